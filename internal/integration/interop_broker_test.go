@@ -217,10 +217,12 @@ func TestInteropUnboundDestinationIsAnError(t *testing.T) {
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}})
 	require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}), ladder.ErrUnroutable)
 	require.Never(t, func() bool { return strings.Contains(log.String(), "declared again") }, time.Second, 50*time.Millisecond)
-	// A missing level is one.
+	// A missing level is one. A publisher encodes what is left of the delay, so without the extra
+	// hour a message that took a second to be sent would enter at level 19.
 	_, err := openChannel(t, url).QueueDelete(l.Level(20), false, false, false)
 	require.NoError(t, err)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 1<<20*time.Second, amqp.Publishing{}))
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 1<<20*time.Second+time.Hour, amqp.Publishing{}))
+	waitForCount(t, url, l.Level(20), 1)
 	assert.Contains(t, log.String(), "declared again")
 }
 
