@@ -198,20 +198,23 @@ func TestFaultMemoryAlarm(t *testing.T) {
 
 // TestStalledConnection shows that neither a publish nor Close waits longer than its context for a
 // silent peer.
+//
+// It does not run in parallel. With the race detector, its messages take hundreds of megabytes, and
+// on a busy machine their allocation holds up all other tests for seconds.
 func TestStalledConnection(t *testing.T) {
-	t.Parallel()
 	l, direct := faultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	patient := impatient(nil, through)
 	patient.WriteTimeout, patient.Heartbeat = time.Hour, time.Hour
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: patient})
 	proxy.StallBoth()
+	large := amqp.Publishing{Body: make([]byte, 4<<20)}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	var publishing sync.WaitGroup
 	for range 16 { // more than the buffers in between hold
 		publishing.Go(func() {
-			err := p.PublishDelayed(ctx, "work", time.Second, amqp.Publishing{Body: make([]byte, 4<<20)})
+			err := p.PublishDelayed(ctx, "work", time.Second, large)
 			assert.ErrorIs(t, err, context.DeadlineExceeded)
 		})
 	}
