@@ -288,7 +288,7 @@ func (o *Operator) lookAtPolicies(ctx context.Context, s *snapshot) error {
 
 // lookAtDeadLetters finds out whether messages in dead-letter workers are stuck or on their way. It
 // takes several samples. Messages are stuck if their number and size stay the same and the queue
-// does not become shorter.
+// does not become shorter. The snapshot keeps the last sample.
 func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 	type count struct{ held, bytes, all int64 }
 	seen := map[string][]count{}
@@ -315,11 +315,16 @@ func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 		}
 		for name := range seen {
 			q, err := o.management.Queue(ctx, o.vhost, name)
-			if err != nil && !errors.Is(err, management.ErrNotFound) {
+			switch {
+			case errors.Is(err, management.ErrNotFound):
+				delete(seen, name)
+				delete(s.queue, name)
+			case err != nil:
 				return err
+			default:
+				s.queue[name] = q
+				note(q)
 			}
-			q.Name = name
-			note(q)
 		}
 	}
 	for name, counts := range seen {

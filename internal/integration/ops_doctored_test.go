@@ -5,6 +5,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -61,6 +62,31 @@ func TestFindsFeatureFlagsThatAreOff(t *testing.T) {
 	assert.Len(t, s.inspect().Findings, 1)
 	on.Store(false)
 	s.healthy()
+}
+
+// Statistics can show messages that have long left a dead-letter worker. An inspection then asks
+// again, and reports the newer number.
+func TestInspectReportsItsLastSample(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	level := mustLadder(t, slow()).Level(1)
+	var asked atomic.Bool
+	address, on := doctored(t, broker, rewrite{"/api/queues/", func(answer any) any {
+		if queue, _ := answer.(map[string]any); queue["name"] == level {
+			held := 5
+			if asked.Swap(true) {
+				held = 0
+			}
+			queue["messages"], queue["messages_dlx"] = held, held
+		}
+		return answer
+	}})
+	s := newSite(t, broker, slow(), func(c *ops.Config) { c.ManagementURL = address })
+	on.Store(true)
+	report := s.inspect()
+	require.True(t, asked.Load())
+	assert.Zero(t, report.Waiting)
+	assert.Equal(t, new(int64(0)), report.Levels[1].DeadLettering)
 }
 
 // The API of another broker does not know this ladder, and shows it as empty.

@@ -62,7 +62,9 @@ func TestMove(t *testing.T) {
 			assert.Zero(t, allArrived(t, len(due), there, here))
 			assert.Equal(t, here.different(), result.Done)
 			assert.Positive(t, result.Done)
-			assert.Zero(t, from.inspect().Waiting)
+			report := from.inspect()
+			assert.Zero(t, report.Waiting, "%+v", report.Findings)
+			assert.Zero(t, allArrived(t, len(due), there, here), "copies that arrived during the inspection")
 		})
 	}
 }
