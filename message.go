@@ -25,7 +25,13 @@ type PublishOption interface{ applyPublish(*publishOptions) }
 type publishOptions struct {
 	slack      time.Duration
 	slackGiven bool // otherwise Config.Slack applies
+	wholeDelay bool
 }
+
+// wholeDelayOption is described at seam.WholeDelay.
+type wholeDelayOption struct{}
+
+func (wholeDelayOption) applyPublish(p *publishOptions) { p.wholeDelay = true }
 
 type slackOption time.Duration
 

@@ -20,6 +20,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.ConsumerArguments = consumerArguments
 	seam.Republish = republishEach
 	seam.RepublishToQueues = republishToQueues
+	seam.WholeDelay = wholeDelayOption{}
 	seam.Copied = (*Delivery).copied
 	seam.Publishing = publishingOf
 	seam.Originals = restoreOriginals

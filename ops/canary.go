@@ -55,7 +55,7 @@ func (o *Operator) Canary(ctx context.Context, config CanaryConfig) (*CanaryRepo
 			batch[i] = ladder.Message{Destination: destination, Delay: p.Delay, Publishing: amqp.Publishing{Body: []byte(strconv.Itoa(i))}}
 		}
 		published = true // perhaps, even after an error
-		err = publisher.PublishBatch(ctx, batch, ladder.WithSlack(0))
+		err = publisher.PublishBatch(ctx, batch, ladder.WithSlack(0), wholeDelay)
 		if err := errors.Join(err, publisher.Close(context.WithoutCancel(ctx))); err != nil {
 			return err
 		}
@@ -125,15 +125,14 @@ func (r *CanaryReport) OK() bool { return r.Lost+r.Early+r.Late+r.Doubled == 0 }
 type Probe struct {
 	// Delay is the delay that the message was published with.
 	Delay time.Duration `json:"delay_ns"`
-	// Level is the level that the message waited in, or -1 if there were several. With very short
-	// units, a message for one level can wait in several: some units pass before it is sent.
+	// Level is the level that the message waited in, or -1 if there were several.
 	Level int `json:"level"`
 	// Hops is the number of levels that the message waited in.
 	Hops int `json:"hops"`
 	// Arrived is how many times the message arrived.
 	Arrived int `json:"arrived"`
 	// Lateness is how long after its due time the message first arrived, by this machine's clock.
-	// Negative means early.
+	// It includes the time to send the message. Negative means early.
 	Lateness time.Duration `json:"lateness_ns"`
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// These are unexported functions of package ladder. Package seam describes them.
+// These are unexported parts of package ladder. Package seam describes them.
 var (
 	sessionConfig     = filled[func(*ladder.Connection, string) (session.Config, error)](seam.SessionConfig)
 	verifyEach        = filled[func(context.Context, *ladder.Ladder, func(func(*amqp.Channel) error) error) map[string]error](seam.VerifyEach)
@@ -19,10 +19,11 @@ var (
 	publishingOf      = filled[func(*ladder.Delivery) amqp.Publishing](seam.Publishing)
 	republishEach     = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error](seam.Republish)
 	republishToQueues = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string) []error](seam.RepublishToQueues)
+	wholeDelay        = filled[ladder.PublishOption](seam.WholeDelay)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)
 )
 
-// filled returns a function that package ladder has put into package seam.
+// filled returns a value that package ladder has put into package seam.
 func filled[F any](value any) F {
 	f, ok := value.(F)
 	if !ok {

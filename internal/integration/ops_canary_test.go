@@ -18,7 +18,7 @@ import (
 
 func TestCanary(t *testing.T) {
 	t.Parallel()
-	const unit = 500 * time.Millisecond // more than a busy broker needs to accept a message
+	const unit = 500 * time.Millisecond
 	for name, config := range map[string]ladder.Config{
 		"quorum": {Levels: 6, Unit: unit}, "classic": {Levels: 6, Unit: unit, QueueType: ladder.Classic}, "slack": {Levels: 6, Unit: unit, Slack: 1},
 	} {
@@ -47,9 +47,24 @@ func TestCanary(t *testing.T) {
 	}
 }
 
+// Each level gets its message, even if sending takes longer than the message's delay.
+func TestCanaryOverASlowConnection(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Millisecond})
+	proxy, through := brokertest.Proxied(t, s.url)
+	proxy.Slow(brokertest.Downstream, 1000)
+	o := s.newOperator(func(c *ops.Config) { c.Connection = patient(through) })
+	report, err := o.Canary(patience.Context(t), ops.CanaryConfig{Random: -1, Tolerance: patience.Limit / 2})
+	require.NoError(t, err)
+	assertCanary(t, report)
+	require.Len(t, report.Probes, 3)
+	for k, p := range report.Probes {
+		assert.Equal(t, k, p.Level, "%+v", p)
+	}
+}
+
 func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 	t.Parallel()
-	// A message that waits longer than a unit to be sent goes through other levels.
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Second})
 	config := ops.CanaryConfig{MaxDelay: 4 * time.Second, Random: -1, Tolerance: 3 * time.Second}
 	setPolicy("queues", "level-02$", false, map[string]any{"message-ttl": 200})(s)
@@ -66,13 +81,13 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 	unbind("PREFIX.level-01", "PREFIX.level-01", "*.1.#")(s)
 	report, err := s.operator.Canary(patience.Context(t), config)
 	require.NoError(t, err)
-	assert.Equal(t, 1, report.Lost)
+	assert.Equal(t, 1, report.Lost, "%+v", report)
 	assert.False(t, report.OK())
 	assert.Zero(t, report.Probes[1].Arrived)
 	s.declare()
 	report, err = s.operator.Canary(patience.Context(t), config)
 	require.NoError(t, err)
-	assert.True(t, report.OK())
+	assertCanary(t, report)
 	s.waitForDepth(s.ladder.ParkingQueue(), 1) // the lost one
 }
 

@@ -40,6 +40,12 @@ var (
 	//	func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string) []error
 	RepublishToQueues any
 
+	// WholeDelay makes a message wait for its whole delay, however long it takes to send. The delay
+	// alone then decides which levels the message passes.
+	//
+	//	ladder.PublishOption
+	WholeDelay any
+
 	// Copied returns a copy of a delivery that a handler can change but not settle.
 	//
 	//	func(*ladder.Delivery) *ladder.Delivery
