@@ -186,12 +186,14 @@ func Force() RemoveOption { return forceOption{} }
 //
 // It deletes from the highest level down, and checks each queue again just before. If a message has
 // arrived meanwhile, it stops with a [*NotEmptyError]. What is left of the ladder then parks
-// messages, and Declare restores the rest.
+// messages, and Declare restores the rest. The check of a quorum queue that answers slowly needs
+// read permission.
 //
 // Remove only sees messages that are ready, because AMQP 0-9-1 reports no others. A quorum queue
 // keeps messages separately that were due but could not move on, because the next queue rejects
 // them or the next exchange is missing. Remove deletes these with the queue. The management API
-// shows them as neither ready nor unacknowledged.
+// shows them as neither ready nor unacknowledged. A quorum queue without a leader can look empty,
+// too. Operator.Remove in package ops detects both.
 func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
 	if ch == nil {
 		return errNoChannel
@@ -262,7 +264,12 @@ func checkEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
 	var steps []step
 	for _, q := range queues {
 		steps = append(steps, step{"count messages in queue " + q.Name, func() error {
+			asked := time.Now()
 			state, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+			doubtful := q.Arguments["x-queue-type"] == string(Quorum) && time.Since(asked) >= session.CountTimeout
+			if err == nil && state.Messages == 0 && doubtful {
+				state.Messages, err = session.CountByReading(ch, q.Name)
+			}
 			if state.Messages > 0 {
 				messages[q.Name] = state.Messages
 			}

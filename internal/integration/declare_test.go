@@ -298,6 +298,21 @@ func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
 }
 
+// RabbitMQ reports 0 messages for a quorum queue that does not answer within 250 ms.
+func TestFaultRemoveKeepsTheMessagesOfASlowQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.Controlled(t), slow())
+	level := s.ladder.Level(3)
+	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
+	ch := openChannel(t, s.url)
+	// The broker resumes the queue, because rabbitmqctl can take longer to start than a read waits.
+	s.withMember(level, "sys:suspend(Member), timer:apply_after(5000, sys, resume, [Member])")
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, s.ladder.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{level: 3}, notEmpty.Messages)
+	waitForCount(t, s.url, level, 3)
+}
+
 func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
 	t.Parallel()
 	l, url := small(t), brokertest.VHost(t)

@@ -126,6 +126,21 @@ func (s *site) collect() *arrivals {
 	return collect(s, channelOn(s, s.conn), s.ladder, boundQueue)
 }
 
+// tellMember tells the only member of a quorum queue to "stop" or to "restart".
+func (s *site) tellMember(queue, call string) {
+	s.Helper()
+	s.withMember(queue, "ok = ra:"+call+"_server(quorum_queues, Member)")
+}
+
+// withMember runs Erlang code on the broker, with the only member of a quorum queue in Member.
+func (s *site) withMember(queue, code string) {
+	s.Helper()
+	_, err := s.broker.Ctl(patience.Context(s), "eval", fmt.Sprintf(
+		`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)), Member = amqqueue:get_pid(Q), %s.`,
+		s.vhost, queue, code))
+	require.NoError(s, err)
+}
+
 // exchanges lists the exchanges of the virtual host.
 func (s *site) exchanges() []string {
 	s.Helper()

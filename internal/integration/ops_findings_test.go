@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -357,19 +356,12 @@ func TestFaultInspectStuckDeadLetters(t *testing.T) {
 // A quorum queue can restart without a leader if its node was killed right after the declaration.
 func TestFaultInspectAQueueWithoutALeader(t *testing.T) {
 	t.Parallel()
-	broker := brokertest.Controlled(t)
-	s := newSite(t, broker, slow())
+	s := newSite(t, brokertest.Controlled(t), slow())
 	s.healthy()
-	member := func(queue, call string) {
-		_, err := broker.Ctl(patience.Context(t), "eval", fmt.Sprintf(
-			`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)), ok = ra:%s_server(quorum_queues, amqqueue:get_pid(Q)).`,
-			s.vhost, queue, call))
-		require.NoError(t, err)
-	}
 	for queue, says := range map[string]string{s.ladder.Level(1): "no leader", boundQueue: "a level stands still for all destinations"} {
-		member(queue, "stop")
+		s.tellMember(queue, "stop")
 		assert.Equal(t, ops.Error, s.findsSaying(ops.QueueNotRunning, "queue "+queue, says).Severity)
-		member(queue, "restart")
+		s.tellMember(queue, "restart")
 		s.healthy()
 	}
 }

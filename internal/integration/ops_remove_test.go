@@ -73,3 +73,28 @@ func TestRemoveLosesNothingThatIsDue(t *testing.T) {
 	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(patience.Context(t), ch) })
 	require.NoError(t, s.operator.RemoveByForce(patience.Context(t)))
 }
+
+// A declaration reports 0 messages for a quorum queue without a leader, and its statistics are from
+// before the messages came.
+func TestFaultRemoveKeepsAQueueWithoutALeader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.Controlled(t), slow())
+	level := s.ladder.Level(3)
+	s.until("the level has statistics", func() bool { return s.inspect().Levels[3].DeadLettering != nil })
+	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
+	s.tellMember(level, "stop")
+	err := s.operator.Remove(patience.Context(t))
+	require.Error(t, err, lostOrEarly)
+	assert.ErrorContains(t, err, level+" does not answer")
+	s.tellMember(level, "restart")
+	waitForCount(t, s.url, level, 3)
+}
+
+func TestFaultRemoveWithoutReadPermission(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, slow(classic))
+	url := asUser(t, s.url, ".*", "^$", "^$")
+	o := s.newOperator(func(c *ops.Config) { c.Connection = patient(url) })
+	require.NoError(t, o.Remove(patience.Context(t)))
+	requireGone(t, s.ladder, s.url)
+}
