@@ -327,3 +327,12 @@ func TestHorizonAndLimitsAgreeWithOracle(t *testing.T) {
 		require.Equal(t, want.horizon().String(), fmt.Sprint(int64(l.Horizon())))
 	})
 }
+
+// With another default, updated programs would declare a second ladder beside their messages.
+func TestTheDefaultLadderNeverChanges(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	assert.Equal(t, "ladder.25x1s", l.String())
+	assert.Equal(t, ladder.Config{Format: "ladder", Name: "ladder", Unit: time.Second, Levels: 25, QueueType: "quorum"}, l.Config())
+}
