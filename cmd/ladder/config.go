@@ -34,6 +34,7 @@ func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	if err := json.Unmarshal(text, &file.values); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+	delete(file.values, "layout") // a key of early versions; both of their layouts work without it
 	ctx.AddResolver(file)
 	return nil
 }

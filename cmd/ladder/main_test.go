@@ -310,6 +310,9 @@ func TestConfigurationFileAndEnvironment(t *testing.T) { // no t.Parallel: it se
 		assert.Equal(t, 2, r.code, text)
 		assert.Contains(t, r.err, want)
 	}
+	write("ladder.json", `{"levels": 20, "layout": "chain"}`)
+	r = command(t, "explain", "1s")
+	assert.Contains(t, r.out, "ladder.20x1s", r.err)
 	require.NoError(t, os.Remove("ladder.json"))
 
 	t.Setenv("LADDER_LEVELS", "8")
