@@ -32,6 +32,10 @@ var errNoChannel = errors.New("ladder: the channel is nil")
 // channel after an error. If ctx ends during a call to the broker, Declare returns, but the call
 // ends only with its channel: close the connection. The same is true of Verify, Bind, Unbind and
 // Remove.
+//
+// Early versions declared quorum queues without x-queue-leader-locator. Publishers, consumers and
+// package ops accept such a ladder. Declare, Verify and Remove cannot, because the broker closes
+// their only channel over the difference.
 func (l *Ladder) Declare(ctx context.Context, ch *amqp.Channel) error {
 	if ch == nil {
 		return errNoChannel
@@ -419,7 +423,11 @@ func (e *TopologyMismatchError) Error() string {
 	if got == "" {
 		got = "another value"
 	}
-	return fmt.Sprintf("%s %s has %s %s on the broker, not %s", e.Kind, e.Object, e.Argument, got, e.Want)
+	text := fmt.Sprintf("%s %s has %s %s on the broker, not %s", e.Kind, e.Object, e.Argument, got, e.Want)
+	if got == "none" && e.betweenVersions() {
+		text += " (if an early version of ladder declared it, use an ops.Operator)"
+	}
+	return text
 }
 
 // Unwrap returns the broker's refusal, an [*amqp.Error].

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/internal/session"
 )
 
 func init() { //nolint:gochecknoinits // what packages laddertest and ops use cannot be reached in another way
@@ -17,6 +18,8 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.NewWorker = newInMemoryWorker
 	seam.SessionConfig = (*Connection).sessionConfig
 	seam.VerifyEach = verifyEach
+	seam.Adapt = (*Ladder).adapt
+	seam.LegacyChain = (*Ladder).legacyChain
 	seam.ConsumerArguments = consumerArguments
 	seam.Republish = republishEach
 	seam.RepublishToQueues = republishToQueues
@@ -49,20 +52,27 @@ func newInMemoryWorker(
 	}, config, nil
 }
 
-func verifyEach(ctx context.Context, l *Ladder, on func(func(*amqp.Channel) error) error) map[string]error {
-	errs := map[string]error{}
+func verifyEach(ctx context.Context, l *Ladder, on *session.Session) (errs map[string]error, legacy []string) {
+	errs = map[string]error{}
 	t := l.Topology()
 	for _, e := range t.Exchanges {
-		if err := on(func(ch *amqp.Channel) error { return run(ctx, []step{verifyExchange(ch, e)}) }); err != nil {
+		if err := on.Do(ctx, func(ch *amqp.Channel) error { return run(ctx, []step{verifyExchange(ch, e)}) }); err != nil {
 			errs["exchange "+e.Name] = err
 		}
 	}
-	for _, q := range t.Queues {
-		if err := on(func(ch *amqp.Channel) error { return run(ctx, []step{verifyQueue(ch, q)}) }); err != nil {
+	for i, q := range t.Queues {
+		var isLegacy bool
+		err := l.adapt(ctx, on, func(l *Ladder, ch *amqp.Channel) error {
+			isLegacy = l.legacy[q.Name]
+			return run(ctx, []step{verifyQueue(ch, l.Topology().Queues[i])})
+		})
+		if err != nil {
 			errs["queue "+q.Name] = err
+		} else if isLegacy {
+			legacy = append(legacy, q.Name)
 		}
 	}
-	return errs
+	return errs, legacy
 }
 
 // republishEach publishes received messages again, each to a destination through the ladder; see

@@ -71,7 +71,10 @@ func (d *diagnosis) checkQueues() {
 		}
 		// Compare the type apart from the arguments: a queue that was declared without x-queue-type
 		// has the virtual host's default.
-		arguments := compareArguments(withoutType(want.Arguments), withoutType(got.Arguments))
+		var arguments []string
+		if !slices.Contains(d.snapshot.legacy, want.Name) {
+			arguments = compareArguments(withoutType(want.Arguments), withoutType(got.Arguments))
+		}
 		if got.Type != "" {
 			arguments = append(arguments, compare("type", want.Arguments["x-queue-type"], got.Type)...)
 		}
@@ -142,10 +145,7 @@ func inBrackets(s string) string {
 // checkBindings checks the bindings within the ladder. Those of the delivery exchange belong to its
 // users.
 func (d *diagnosis) checkBindings() {
-	wanted := map[string][]ladder.Binding{}
-	for _, b := range d.topology.Bindings {
-		wanted[b.Source] = append(wanted[b.Source], b)
-	}
+	wanted, chain := bySource(d.topology.Bindings), bySource(withParking(legacyChain(d.ladder)).Bindings)
 	for _, e := range d.topology.Exchanges {
 		if _, ok := d.snapshot.exchange[e.Name]; !ok || e.Name == d.ladder.DeliveryExchange() {
 			continue
@@ -154,20 +154,32 @@ func (d *diagnosis) checkBindings() {
 		for _, b := range d.snapshot.bindings[e.Name] {
 			got[ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}] = true
 		}
+		// The chain of early versions leads each message to the same queue, alone or beside ours.
+		chained := !slices.ContainsFunc(chain[e.Name], func(b ladder.Binding) bool { return !got[b] })
 		for _, want := range wanted[e.Name] {
-			if !got[want] && d.canBeBound(want) {
+			if !got[want] && !chained && d.canBeBound(want) {
 				d.add(Error, BindingMissing, bindingObject(want), "It does not exist. Messages that need it "+d.fateOfUnrouted()+".", d.declareAgain())
 			}
 			delete(got, want)
 		}
 		var surplus []string
 		for b := range got {
-			surplus = append(surplus, bindingObject(b))
+			if !slices.Contains(chain[e.Name], b) {
+				surplus = append(surplus, bindingObject(b))
+			}
 		}
 		if len(surplus) > 0 {
 			d.add(Error, BindingSurplus, "exchange "+e.Name, fmt.Sprintf("It has bindings that are not the ladder's: %s. Messages can arrive early, twice or in the wrong queue.", some(surplus)), "Delete these bindings.")
 		}
 	}
+}
+
+func bySource(bindings []ladder.Binding) map[string][]ladder.Binding {
+	from := map[string][]ladder.Binding{}
+	for _, b := range bindings {
+		from[b.Source] = append(from[b.Source], b)
+	}
+	return from
 }
 
 // canBeBound tells whether a missing binding is worth a finding. It is not if its destination is

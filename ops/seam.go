@@ -14,7 +14,9 @@ import (
 // These are unexported parts of package ladder. Package seam describes them.
 var (
 	sessionConfig     = filled[func(*ladder.Connection, string) (session.Config, error)](seam.SessionConfig)
-	verifyEach        = filled[func(context.Context, *ladder.Ladder, func(func(*amqp.Channel) error) error) map[string]error](seam.VerifyEach)
+	verifyEach        = filled[func(context.Context, *ladder.Ladder, *session.Session) (map[string]error, []string)](seam.VerifyEach)
+	adapt             = filled[func(*ladder.Ladder, context.Context, *session.Session, func(*ladder.Ladder, *amqp.Channel) error) error](seam.Adapt)
+	legacyChain       = filled[func(*ladder.Ladder) *ladder.Ladder](seam.LegacyChain)
 	consumerArguments = filled[func(ladder.QueueType, map[string]any) map[string]any](seam.ConsumerArguments)
 	publishingOf      = filled[func(*ladder.Delivery) amqp.Publishing](seam.Publishing)
 	republishEach     = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error](seam.Republish)

@@ -39,7 +39,9 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 	if err := o.lookAtDepths(ctx, with, s, queueNames(withParking(o.ladder))); err != nil || s.managed {
 		return err
 	}
-	for what, err := range verifyEach(ctx, o.ladder, func(f func(*amqp.Channel) error) error { return with.Do(ctx, f) }) {
+	var errs map[string]error
+	errs, s.legacy = verifyEach(ctx, o.ladder, with)
+	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
 		_, refused := refusal(err)
 		switch {

@@ -27,6 +27,7 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 	if err := o.lookAtObjects(ctx, s); err != nil {
 		return err
 	}
+	s.legacy = legacyQueues(o.ladder, s)
 	if err := o.lookAtDestinations(ctx, s); err != nil {
 		return err
 	}

@@ -151,6 +151,9 @@ func printReport(out io.Writer, r *ops.Report) error {
 			return err
 		}
 	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(out, "\nNOTE: %s\n", harmless(note, ""))
+	}
 	printFindings(out, r)
 	return nil
 }

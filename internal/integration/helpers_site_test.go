@@ -78,6 +78,8 @@ func (s *site) newOperator(change ...func(*ops.Config)) *ops.Operator {
 	return o
 }
 
+func withoutAPI(c *ops.Config) { c.ManagementURL = "" }
+
 // declare declares the ladder and a bound queue.
 func (s *site) declare() {
 	s.Helper()

@@ -55,7 +55,7 @@ func TestFaultLostConnectionsAreErrors(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, gentle())
 	for name, change := range map[string]func(*ops.Config){
-		"with the management API": func(*ops.Config) {}, "without it": func(c *ops.Config) { c.ManagementURL = "" },
+		"with the management API": func(*ops.Config) {}, "without it": withoutAPI,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

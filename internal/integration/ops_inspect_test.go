@@ -98,7 +98,7 @@ func TestGlance(t *testing.T) {
 			s.publish("", queue, amqp.Publishing{})
 		}
 	}
-	blind := s.newOperator(func(c *ops.Config) { c.ManagementURL = "" })
+	blind := s.newOperator(withoutAPI)
 	for o, failed := range map[*ops.Operator][]ops.FailedQueue{
 		s.operator: {{Queue: "inbox.dead", Ready: 2, Limited: true}, {Queue: failedQueue, Ready: 1}}, blind: nil,
 	} {
@@ -123,7 +123,7 @@ func TestALadderThatIsNotThere(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, slow())
 	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(patience.Context(t), ch) })
-	for _, o := range []*ops.Operator{s.operator, s.newOperator(func(c *ops.Config) { c.ManagementURL = "" })} {
+	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
 		report, err := o.Inspect(patience.Context(t))
 		require.NoError(t, err)
 		require.Len(t, report.Findings, 1)
@@ -138,7 +138,7 @@ func TestALadderThatIsNotThere(t *testing.T) {
 func TestWithoutTheManagementAPI(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, slow())
-	alone := s.newOperator(func(c *ops.Config) { c.ManagementURL = "" })
+	alone := s.newOperator(withoutAPI)
 	unreachable := s.newOperator(func(c *ops.Config) { c.ManagementURL = "http://127.0.0.1:1" })
 	for _, o := range []*ops.Operator{alone, unreachable} {
 		report, err := o.Inspect(patience.Context(t))
@@ -188,7 +188,7 @@ func TestAUserWhoMayLookAtNothing(t *testing.T) {
 	assert.Contains(t, report.Findings[0].Problem, fmt.Sprintf("%d of %d objects", n, n))
 	var findings *ops.FindingsError
 	require.ErrorAs(t, s.operator.Verify(patience.Context(t), ops.Error), &findings)
-	s.operator = s.newOperator(func(c *ops.Config) { c.ManagementURL = "" })
+	s.operator = s.newOperator(withoutAPI)
 	assert.Empty(t, s.inspect().Findings)
 }
 
@@ -284,7 +284,7 @@ func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 			assert.Len(t, listed, parked)
 
 			setPolicy("queues", "parking$", false, map[string]any{"delivery-limit": 1000})(s)
-			blind := s.beside(config, func(c *ops.Config) { c.ManagementURL = "" })
+			blind := s.beside(config, withoutAPI)
 			if config.QueueType == ladder.Classic {
 				assert.Len(t, s.inspect().Parking.Sample, 5, "it has no such limit")
 				assert.Len(t, blind.inspect().Parking.Sample, 5)

@@ -123,7 +123,7 @@ func TestRealignRefusesAnotherClock(t *testing.T) {
 func TestRealignsThatCannotBe(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, slow())
-	unmanaged := s.newOperator(func(c *ops.Config) { c.ManagementURL = "" })
+	unmanaged := s.newOperator(withoutAPI)
 	_, err := unmanaged.Realign(patience.Context(t), nil)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	require.ErrorContains(t, err, "management URL")

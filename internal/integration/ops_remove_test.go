@@ -65,7 +65,7 @@ func TestRemoveLosesNothingThatIsDue(t *testing.T) {
 	s.waitForDepth(full, 1)
 	s.waitForDepth(s.ladder.Level(0), 0)
 
-	err := s.newOperator(func(c *ops.Config) { c.ManagementURL = "" }).Remove(patience.Context(t))
+	err := s.newOperator(withoutAPI).Remove(patience.Context(t))
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	assert.ErrorContains(t, err, "ManagementURL")
 	var held *ladder.NotEmptyError

@@ -62,10 +62,23 @@ var (
 	//	func(headers amqp.Table, replyTo, kind *string)
 	Originals any
 
-	// VerifyEach is [ladder.Ladder.Verify] for each object separately. The function passes a
-	// channel for each. The keys of the result are "exchange " or "queue " followed by the object's
-	// name.
+	// VerifyEach is [ladder.Ladder.Verify] for each object separately. The keys of the errors are
+	// "exchange " or "queue " followed by the object's name. It accepts queues with the arguments
+	// of early versions, and returns their names.
 	//
-	//	func(context.Context, *ladder.Ladder, func(func(*amqp.Channel) error) error) map[string]error
+	//	func(context.Context, *ladder.Ladder, *session.Session) (map[string]error, []string)
 	VerifyEach any
+
+	// Adapt calls a function with a new channel. If the broker refuses it over a queue of an early
+	// version, Adapt calls it again with a ladder that has that version's arguments.
+	//
+	//	func(*ladder.Ladder, context.Context, *session.Session,
+	//		func(*ladder.Ladder, *amqp.Channel) error) error
+	Adapt any
+
+	// LegacyChain returns a ladder with the arguments of early versions, and with the chain of
+	// exchanges that they bound on request.
+	//
+	//	func(*ladder.Ladder) *ladder.Ladder
+	LegacyChain any
 )

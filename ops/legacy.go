@@ -1,0 +1,32 @@
+package ops
+
+import (
+	"fmt"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// legacyQueues returns the queues of a ladder that have the arguments of early versions, and not
+// today's.
+func legacyQueues(l *ladder.Ladder, s *snapshot) (names []string) {
+	matches := func(want ladder.Queue) bool {
+		return len(compareArguments(withoutType(want.Arguments), withoutType(s.queue[want.Name].Arguments))) == 0
+	}
+	current := withParking(l).Queues
+	for i, legacy := range withParking(legacyChain(l)).Queues {
+		if matches(legacy) && !matches(current[i]) {
+			names = append(names, legacy.Name)
+		}
+	}
+	return names
+}
+
+// legacyNotes returns one note for all legacy queues, if there are any.
+func legacyNotes(s *snapshot) []string {
+	if len(s.legacy) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("An early version of ladder declared %d of the queues. They work, but a cluster does not spread their leaders. "+
+		"On RabbitMQ 4, a message leaves such a level early if it is read and put back 20 times. "+
+		"Inspections therefore read none, and cannot tell whether a restart made messages late.", len(s.legacy))}
+}
