@@ -125,16 +125,15 @@ func (g group) Seen() string {
 func (g group) Shown() []message { return g.Messages[:min(maxShown, len(g.Messages))] }
 
 // groups returns the first messages of a queue in groups, the largest first.
-func (h *handler) groups(ctx context.Context, queue string) ([]*group, error) {
-	all, err := h.list(ctx, queue)
-	isParked := h.isParking(queue)
+func (h *handler) groups(ctx context.Context, q queue) ([]*group, error) {
+	all, err := h.list(ctx, q)
 	var groups []*group
 	byID := map[string]*group{}
 	for _, m := range all {
-		id := groupID(queue, m)
+		id := groupID(q.Name, m)
 		g := byID[id]
 		if g == nil {
-			g = &group{ID: id, Queue: queue, Why: m.Why, Parked: isParked, CanAct: !h.ReadOnly, First: m.First}
+			g = &group{ID: id, Queue: q.Name, Why: m.Why, Parked: q.Parks != nil, CanAct: !h.ReadOnly && !q.Sibling, First: m.First}
 			byID[id], groups = g, append(groups, g)
 		}
 		g.Messages = append(g.Messages, m)
@@ -152,12 +151,12 @@ func (h *handler) groups(ctx context.Context, queue string) ([]*group, error) {
 
 func (h *handler) isParking(queue string) bool { return queue == h.Operator.Ladder().ParkingQueue() }
 
-func (h *handler) list(ctx context.Context, queue string) ([]message, error) {
-	if h.isParking(queue) {
-		listed, err := h.Operator.ListParked(ctx, maxRead)
+func (h *handler) list(ctx context.Context, q queue) ([]message, error) {
+	if q.Parks != nil {
+		listed, err := h.Operator.For(q.Parks).ListParked(ctx, maxRead)
 		return each(listed, parked), err
 	}
-	listed, err := h.Operator.ListFailed(ctx, queue, maxRead)
+	listed, err := h.Operator.ListFailed(ctx, q.Name, maxRead)
 	return each(listed, failed), err
 }
 
@@ -169,7 +168,7 @@ func each[A, B any](all []A, f func(A) B) []B {
 	return result
 }
 
-// A queue is a failed queue or the parking queue.
+// A queue is a failed queue or a parking queue.
 type queue struct {
 	Name   string
 	Ready  int // -1: unknown
@@ -181,6 +180,11 @@ type queue struct {
 	Limited bool
 	Replay  string
 	Err     error
+	// Parks is the ladder of a parking queue. If that is a sibling, the page only shows the
+	// messages. Migrate is then the command that brings them into the page's ladder, or "".
+	Parks   *ladder.Ladder
+	Sibling bool
+	Migrate string
 }
 
 // home shows the failed, parked and waiting messages.
@@ -197,7 +201,7 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 			return err
 		}
 		if len(report.Unseen) == 0 && !slices.ContainsFunc(report.Levels, func(l ops.Level) bool { return l.Exists }) {
-			return fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
+			return errNoLadder(report)
 		}
 		content.Waiting, content.Unmanaged, content.Unseen = newWaiting(report), report.FailedQueues == nil, report.Unseen
 		queues := h.queues(report)
@@ -208,7 +212,7 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 			}
 			switch {
 			case q.Looked == 0 && q.Err == nil && (!q.Limited || q.Ready == 0):
-			case h.isParking(q.Name):
+			case q.Parks != nil:
 				content.Parked = append(content.Parked, q)
 			default:
 				content.Failed = append(content.Failed, q)
@@ -222,30 +226,52 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 	return content, nil
 }
 
+func errNoLadder(report *ops.Report) error {
+	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
+	for _, sibling := range report.Siblings {
+		err = fmt.Errorf("%w. There is %s, with %s parked", err, sibling.Ladder, numberOr(sibling.Parking.Ready))
+	}
+	return err
+}
+
 // look reads the messages of queues, of eight at a time: each needs a connection.
 func (h *handler) look(ctx context.Context, queues []queue) {
 	for some := range slices.Chunk(queues, 8) {
 		var wg sync.WaitGroup
 		for i := range some {
 			if q := &some[i]; !q.Limited && q.Ready != 0 {
-				wg.Go(func() { q.Groups, q.Err = h.groups(ctx, q.Name) })
+				wg.Go(func() { q.Groups, q.Err = h.groups(ctx, *q) })
 			}
 		}
 		wg.Wait()
 	}
 }
 
-// queues returns the parking queue and the failed queues.
+// queues returns the parking queues and the failed queues.
 func (h *handler) queues(report *ops.Report) []queue {
-	replay := func(command string) string { return commandline.Complete("`ladder "+command+"`", h.Operator.Ladder()) }
-	queues := []queue{{Name: report.Parking.Queue, Limited: report.Parking.Limited, Replay: replay("parking replay"), Ready: -1}}
-	if report.Parking.Ready != nil {
-		queues[0].Ready = int(*report.Parking.Ready)
+	l := h.Operator.Ladder()
+	queues := []queue{parkingQueue(l, report.Parking)}
+	for _, sibling := range report.Siblings {
+		q := parkingQueue(sibling.Ladder, sibling.Parking)
+		q.Sibling = true
+		if command, ok := commandline.Migrate(sibling.Ladder, l); ok {
+			q.Migrate = commandline.Complete(command, l)
+		}
+		queues = append(queues, q)
 	}
 	for _, q := range report.FailedQueues {
-		queues = append(queues, queue{Name: q.Queue, Ready: int(q.Ready), Limited: q.Limited, Replay: replay("failed replay " + q.Queue)})
+		replay := commandline.Complete("`ladder failed replay "+q.Queue+"`", l)
+		queues = append(queues, queue{Name: q.Queue, Ready: int(q.Ready), Limited: q.Limited, Replay: replay})
 	}
 	return queues
+}
+
+func parkingQueue(l *ladder.Ladder, parking ops.Parking) queue {
+	q := queue{Name: parking.Queue, Parks: l, Limited: parking.Limited, Replay: commandline.Complete("`ladder parking replay`", l), Ready: -1}
+	if parking.Ready != nil {
+		q.Ready = int(*parking.Ready)
+	}
+	return q
 }
 
 // group shows the messages of a group, after retrying, sending or deleting some of them for a POST.
@@ -261,14 +287,19 @@ func (h *handler) group(r *http.Request, tell func(string)) (any, error) {
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(h.queues(report), func(q queue) bool { return q.Name == name && !q.Limited }) {
+		queues := h.queues(report)
+		at := slices.IndexFunc(queues, func(q queue) bool { return q.Name == name && !q.Limited })
+		if at < 0 {
 			return fmt.Errorf("there is no queue %q with failed or parked messages to show", name)
 		}
 		if r.Method == http.MethodPost {
+			if queues[at].Sibling {
+				return fmt.Errorf("nothing was done: %s belongs to another ladder", name)
+			}
 			content.Done, err = h.act(r, name, tell)
 			h.glanced = nil // the numbers have changed
 		}
-		groups, failure := h.groups(r.Context(), name)
+		groups, failure := h.groups(r.Context(), queues[at])
 		content.Listed = failure == nil
 		if i := slices.IndexFunc(groups, func(g *group) bool { return g.ID == r.FormValue("group") }); i >= 0 {
 			content.Group = groups[i]

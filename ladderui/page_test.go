@@ -94,6 +94,27 @@ func TestParkedMessages(t *testing.T) {
 	s.arrives("third")
 }
 
+func TestParkedMessagesOfASibling(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.publish("email.welcom", "first", "second")
+	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 2 })
+	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 4})
+	require.NoError(t, err)
+	s.serve(s.operator.For(l), nil)
+	s.open("", false).sees("There is ladder.3x1m, with 2 parked")
+
+	require.NoError(t, s.operator.For(l).Declare(patience.Context(t)))
+	s.serve(s.operator.For(l), nil)
+	page := s.open("", false)
+	page.sees("In ladder.3x1m: 2 parked.", "ladder --unit 1m0s --levels 4 migrate --from-levels 3")
+	page.click(`//a[.="email.welcom"]`)
+	page.sees("first", "second")
+	require.Zero(t, eval[int](page, `document.querySelectorAll("button").length`))
+	eval[bool](page, `document.forms[0].submit() === undefined`)
+	page.sees("belongs to another ladder")
+}
+
 func TestTimers(t *testing.T) {
 	t.Parallel()
 	pool, err := pgxpool.New(t.Context(), postgrestest.URL(t))

@@ -44,21 +44,6 @@ func (d *diagnosis) checkBroker() {
 	}
 }
 
-// checkOtherGeometries finds ladders with the same name, but another unit or number of levels.
-func (d *diagnosis) checkOtherGeometries() {
-	if !d.format.sized {
-		return
-	}
-	for _, other := range d.snapshot.ladders {
-		shape, ok := strings.CutPrefix(other, d.ladder.Config().Name+".")
-		if !ok || strings.Contains(shape, ".") {
-			continue // a ladder of another name
-		}
-		d.add(Warning, OtherGeometry, "ladder "+other, "It has the same name as this ladder, but another unit or number of levels. Messages in it are not in this ladder.",
-			"If programs still use it, give all of them the same unit and levels. When none uses it, move its messages or wait until it is empty, then remove it.")
-	}
-}
-
 // checkSharedQueues finds queues that get messages from several environments.
 func (d *diagnosis) checkSharedQueues() {
 	for queue, ladders := range d.snapshot.shared {

@@ -57,22 +57,18 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 	}
 	slices.Sort(s.missing)
 	slices.SortFunc(s.mismatches, func(a, b *ladder.TopologyMismatchError) int { return strings.Compare(a.Object, b.Object) })
+	o.lookForEarlyDefault(ctx, with, s)
 	return nil
 }
 
-// lookAtDepths reads the number of ready messages of each queue.
+// lookAtDepths reads the number of ready messages of each queue, and of the siblings.
 func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *snapshot, names []string) error {
 	for _, name := range names {
-		err := with.Do(ctx, func(ch *amqp.Channel) error {
-			state, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
-			if err == nil {
-				s.ready[name] = int64(state.Messages)
-			}
-			return err
-		})
+		ready, err := depthOf(ctx, with, name)
 		refused, ok := refusal(err)
 		switch {
 		case err == nil:
+			s.ready[name] = ready
 		case !ok || ctx.Err() != nil:
 			return during(ctx, "look into queue "+name, err)
 		case session.NodeDown(refused):
@@ -86,7 +82,18 @@ func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *s
 			}
 		}
 	}
+	lookAtSiblings(ctx, with, s)
 	return nil
+}
+
+// depthOf returns the number of ready messages that a passive declaration reports.
+func depthOf(ctx context.Context, with *session.Session, queue string) (ready int64, err error) {
+	err = with.Do(ctx, func(ch *amqp.Channel) error {
+		state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		ready = int64(state.Messages)
+		return err
+	})
+	return ready, err
 }
 
 // queueNames returns the names of all queues of a topology.

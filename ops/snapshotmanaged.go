@@ -31,9 +31,6 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 	if err := o.lookAtDestinations(ctx, s); err != nil {
 		return err
 	}
-	if err := o.lookAtOtherLadders(ctx, s); err != nil {
-		return err
-	}
 	// These need more than the tag management, so the API may refuse them.
 	for _, part := range []struct {
 		what string
@@ -53,6 +50,9 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 			return err
 		}
 	}
+	if err := o.lookAtOtherLadders(ctx, s); err != nil {
+		return err
+	}
 	if err := o.lookAtFailed(ctx, s); err != nil {
 		return err
 	}
@@ -70,6 +70,11 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	if err := o.lookAtPolicies(ctx, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
 		return err
 	}
+	queues, err := o.parkingQueues(ctx)
+	if err != nil {
+		return err
+	}
+	s.siblings = o.siblingsAmong(s, queues)
 	return o.lookAtFailed(ctx, s)
 }
 
@@ -201,10 +206,11 @@ func boundQueues(bindings []management.Binding) map[string]bool {
 // lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
 func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
-	queues, err := o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.parking$`)
+	queues, err := o.parkingQueues(ctx)
 	if err != nil {
 		return err
 	}
+	s.siblings = o.siblingsAmong(s, queues)
 	ours := boundQueues(s.bindings[o.ladder.DeliveryExchange()])
 	s.shared = map[string][]string{}
 	for _, q := range queues {

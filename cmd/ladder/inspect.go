@@ -123,10 +123,8 @@ func printReport(out io.Writer, r *ops.Report) error {
 		return err
 	}
 	fmt.Fprintf(out, "\n  waiting %d, parked %s\n", r.Waiting, count(r.Parking.Ready))
-	if len(r.Parking.Sample) > 0 {
-		if err := printParked(out, r.Parking.Sample, "  "); err != nil {
-			return err
-		}
+	if err := printSamples(out, r); err != nil {
+		return err
 	}
 	if len(r.Destinations) > 0 {
 		fmt.Fprintln(out)
@@ -156,6 +154,20 @@ func printReport(out io.Writer, r *ops.Report) error {
 	}
 	printFindings(out, r)
 	return nil
+}
+
+// printSamples prints some parked messages of the ladder, then of each sibling.
+func printSamples(out io.Writer, r *ops.Report) (err error) {
+	if len(r.Parking.Sample) > 0 {
+		err = printParked(out, r.Parking.Sample, "  ")
+	}
+	for _, sibling := range r.Siblings {
+		if len(sibling.Parking.Sample) > 0 {
+			fmt.Fprintf(out, "\n  in %s: parked %s\n", sibling.Ladder, count(sibling.Parking.Ready))
+			err = errors.Join(err, printParked(out, sibling.Parking.Sample, "  "))
+		}
+	}
+	return err
 }
 
 // waits says how long messages wait in a level, and how long they should if that differs.

@@ -36,6 +36,20 @@ func flags(l *ladder.Ladder) string {
 	return b.String()
 }
 
+// Migrate returns the command that replaces a ladder with another of the same name, for a text that
+// [Complete] gets with the latter. ok is false if the command would refuse the shorter horizon.
+func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
+	c := from.Config()
+	command = fmt.Sprintf("ladder migrate --from-levels %d", c.Levels)
+	if c.Unit != to.Config().Unit {
+		command += " --from-unit " + c.Unit.String()
+	}
+	if c.QueueType != to.Config().QueueType {
+		command += " --from-queue-type " + string(c.QueueType)
+	}
+	return "`" + command + "`", from.Horizon() <= to.Horizon()
+}
+
 // Quote quotes an argument for a POSIX shell.
 func Quote(argument string) string { return "'" + strings.ReplaceAll(argument, "'", `'\''`) + "'" }
 

@@ -300,3 +300,26 @@ func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 		})
 	}
 }
+
+func TestInspectShowsParkedMessagesOfASibling(t *testing.T) {
+	t.Parallel()
+	old := newSite(t, brokertest.For(t).Broker, slow(classic))
+	old.park(7, "misspelt")
+	waitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
+	for _, stranger := range []string{"ladder.eu.4x10m.parking", "other.4x10m.parking", "ladder.99x1s.parking"} {
+		queueLike(stranger, nil)(old)
+	}
+	finding, report := old.beside(ladder.Config{}).reports(ops.OtherGeometry, "ladder ladder.4x10m", "It holds 7 messages in its parking queue")
+	assert.Contains(t, finding.Remedy, "`ladder migrate --from-levels 4 --from-unit 10m0s --from-queue-type classic`")
+	require.Len(t, report.Siblings, 1)
+	assert.Equal(t, old.ladder.Config(), report.Siblings[0].Ladder.Config())
+	require.Len(t, report.Siblings[0].Parking.Sample, 5)
+	assert.Equal(t, "misspelt", report.Siblings[0].Parking.Sample[0].Destination)
+	waitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
+
+	assert.NotContains(t, old.beside(ladder.Config{Levels: 2}).finds(ops.OtherGeometry, "").Remedy, "migrate", "its horizon is too short")
+
+	queueLike("ladder.20x1s.parking", nil)(old)
+	old.publish("", "ladder.20x1s.parking", amqp.Publishing{})
+	old.beside(ladder.Config{}, withoutAPI).findsSaying(ops.OtherGeometry, "ladder ladder.20x1s", "It holds 1 message")
+}
