@@ -237,3 +237,14 @@ func wildcardWord(destination string) string {
 	}
 	return ""
 }
+
+// parkingRoute returns a route that ends in the parking queue, whose exchange takes no publishes.
+// The key has no bits, so it matches neither binding of the lowest level. A parked message with
+// such a key has the whole key as its destination.
+func (l *Ladder) parkingRoute(destination string) (exchange, key string, err error) {
+	words, last := strings.Split(destination, "."), l.config.Levels-1
+	if last < len(words) && (words[last] == "0" || words[last] == "1") {
+		return "", "", fmt.Errorf("%w %q: %s would take word %d for a bit, and not park the message", ErrInvalidDestination, destination, l, last+1)
+	}
+	return l.levels[0], destination, nil
+}

@@ -22,6 +22,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.LegacyChain = (*Ladder).legacyChain
 	seam.ConsumerArguments = consumerArguments
 	seam.Republish = republishEach
+	seam.Park = parkEach
 	seam.RepublishToQueues = republishToQueues
 	seam.WholeDelay = wholeDelayOption{}
 	seam.Copied = (*Delivery).copied
@@ -78,6 +79,19 @@ func verifyEach(ctx context.Context, l *Ladder, on *session.Session) (errs map[s
 // republishEach publishes received messages again, each to a destination through the ladder; see
 // package seam.
 func republishEach(ctx context.Context, p *Publisher, deliveries []*Delivery, destinations []string, notBefore []time.Time) []error {
+	return p.sendAll(ctx, repackEach(ctx, p, deliveries, destinations, notBefore))
+}
+
+// parkEach publishes received messages again, into the parking queue; see package seam.
+func parkEach(ctx context.Context, p *Publisher, deliveries []*Delivery, destinations []string, notBefore []time.Time) []error {
+	outs := repackEach(ctx, p, deliveries, destinations, notBefore)
+	for _, out := range outs {
+		out.parked = true
+	}
+	return p.sendAll(ctx, outs)
+}
+
+func repackEach(ctx context.Context, p *Publisher, deliveries []*Delivery, destinations []string, notBefore []time.Time) []*outgoing {
 	outs := make([]*outgoing, len(deliveries))
 	for i, d := range deliveries {
 		headers := amqp.Table{}
@@ -92,7 +106,7 @@ func republishEach(ctx context.Context, p *Publisher, deliveries []*Delivery, de
 		}
 		outs[i] = p.packer.repack(ctx, d, destinations[i], due, headers)
 	}
-	return p.sendAll(ctx, outs)
+	return outs
 }
 
 // republishToQueues publishes received messages again, each straight into a queue; see package

@@ -19,11 +19,14 @@ var (
 	legacyChain       = filled[func(*ladder.Ladder) *ladder.Ladder](seam.LegacyChain)
 	consumerArguments = filled[func(ladder.QueueType, map[string]any) map[string]any](seam.ConsumerArguments)
 	publishingOf      = filled[func(*ladder.Delivery) amqp.Publishing](seam.Publishing)
-	republishEach     = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error](seam.Republish)
+	republishEach     = filled[sendEach](seam.Republish)
+	parkEach          = filled[sendEach](seam.Park)
 	republishToQueues = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string) []error](seam.RepublishToQueues)
 	wholeDelay        = filled[ladder.PublishOption](seam.WholeDelay)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)
 )
+
+type sendEach = func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error
 
 // filled returns a value that package ladder has put into package seam.
 func filled[F any](value any) F {

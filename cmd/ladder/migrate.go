@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -21,7 +22,7 @@ type migrateCommand struct {
 func (migrateCommand) Help() string {
 	return `Replaces an old ladder with the one that the general flags describe. The first call declares and tests
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
-waiting messages and removes the old ladder.
+waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
@@ -166,7 +167,7 @@ func (c *migrateCommand) finish(
 	if err := from.Declare(ctx); err != nil {
 		return err
 	}
-	result, err := moveAll(ctx, from, to, with)
+	result, err := moveWithParked(ctx, from, to, with)
 	if err = finished(with, there, "moved", result, err); err == nil {
 		err = from.Remove(ctx)
 	}
@@ -179,4 +180,24 @@ func (c *migrateCommand) finish(
 		return err
 	}
 	return printRemoved(with.out, old, report)
+}
+
+// moveWithParked moves the waiting messages, then the parked ones. The parking queues of other
+// formats are not part of their ladders, and stay as they are.
+func moveWithParked(ctx context.Context, from, to *ops.Operator, with streams) (ops.Result, error) {
+	result, err := moveAll(ctx, from, to, with)
+	if err != nil || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
+		return result, err
+	}
+	show, end := progress(with.err, "moved")
+	parked, err := from.MoveParked(ctx, to, func(r ops.Result) { show(result.Done + r.Done) })
+	end()
+	if parked.Done > 0 {
+		fmt.Fprintf(with.err, "The parking queue of %s got %s. %s\n",
+			to.Ladder(), countOf(parked.Done, "parked message"), commandline.Complete("See `ladder parking list`.", to.Ladder()))
+	}
+	result.Done += parked.Done
+	result.Kept += parked.Kept
+	result.Errors = append(result.Errors, parked.Errors...)
+	return result, err
 }

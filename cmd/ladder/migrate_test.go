@@ -69,10 +69,13 @@ func TestMigrate(t *testing.T) {
 	in("old", "publish", "email", "13m", "--body", "x") // still waits on a busy machine
 	publish(t, address, "new", each)
 	in("old", "publish", "emial", "0s", "--body", "x")
+	// This one is parked without a destination, so it cannot move.
+	require.NoError(t, channel(t, address).Publish("old.13x100ms.delivery", "", false, false, amqp.Publishing{}))
 	assert.Equal(t, 2, migrate("--switched").code, "it does not ask where there is no terminal")
 	r = migrate("--switched", "--yes")
 	require.Equal(t, 1, r.code, r.out+r.err)
-	assert.Regexp(t, `^moved [1-9]\d*, kept 0\n$`, r.out)
+	assert.Regexp(t, `^moved [1-9]\d*, kept 1\n$`, r.out)
+	assert.Contains(t, r.err, "The parking queue of new.13x100ms got 1 parked message.")
 	assert.Contains(t, r.err, "1 in old.13x100ms.parking")
 	assert.Contains(t, r.err, "replay or drop what is parked")
 	in("old", "parking", "drop", "--note", "typing error", "--yes")

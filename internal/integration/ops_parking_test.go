@@ -223,3 +223,49 @@ func TestDropParked(t *testing.T) {
 	left := s.take(s.ladder.ParkingQueue())
 	assert.False(t, slices.ContainsFunc(left, func(d *ladder.Delivery) bool { return d.Destination != "nobody" }))
 }
+
+func TestMoveParked(t *testing.T) {
+	t.Parallel()
+	const n = 250 // several batches
+	old := newSite(t, brokertest.For(t).Broker, slow())
+	old.park(n, "late.consumer")
+	old.park(1, "a.b.c.d.1")
+	waitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
+	before, err := old.operator.ListParked(patience.Context(t), n)
+	require.NoError(t, err)
+	s := old.beside(ladder.Config{Levels: 5, Unit: 10 * time.Minute})
+	move := func() ops.Result {
+		waitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
+		result, err := old.operator.MoveParked(patience.Context(t), s.operator, nil)
+		require.NoError(t, err)
+		return result
+	}
+	for _, to := range []*ops.Operator{nil, old.operator, old.beside(foreign["NServiceBus"]).operator} {
+		_, err := old.operator.MoveParked(patience.Context(t), to, nil)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+	}
+	s.declare()
+	unbind("PREFIX.parking", "PREFIX.unroutable", "")(s)
+	require.Zero(t, move().Done, lostOrEarly+"the other ladder cannot park")
+
+	s.declare()
+	require.NoError(t, s.operator.Bind(patience.Context(t), boundQueue, "late.consumer"))
+	result := move()
+	assert.Equal(t, n, result.Done)
+	require.Len(t, result.Errors, 1)
+	require.ErrorContains(t, result.Errors[0], "would take word 5 for a bit")
+	waitForCount(t, s.url, old.ladder.ParkingQueue(), 1)
+	waitForCount(t, s.url, s.ladder.ParkingQueue(), n)
+	assert.Zero(t, s.depth(boundQueue), "only an operator decides that parked messages are delivered")
+
+	after, err := s.operator.ListParked(patience.Context(t), n)
+	require.NoError(t, err)
+	for i := range before {
+		before[i].Exchange, before[i].Key = s.ladder.Level(0), "late.consumer"
+	}
+	assert.ElementsMatch(t, before, after)
+	waitForCount(t, s.url, s.ladder.ParkingQueue(), n)
+	_, err = s.operator.ReplayParked(patience.Context(t), nil, nil)
+	require.NoError(t, err)
+	waitForCount(t, s.url, boundQueue, n)
+}

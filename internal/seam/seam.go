@@ -34,6 +34,10 @@ var (
 	//	func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error
 	Republish any
 
+	// Park is like Republish, but the messages go to the parking queue at once. The ladder must
+	// have this library's format.
+	Park any
+
 	// RepublishToQueues publishes received messages again, each straight into the queue at the same
 	// index and as a first attempt. It returns an error, or nil, for each message.
 	//
