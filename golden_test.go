@@ -20,21 +20,23 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files in testdata from the code")
+var update = flag.Bool("update", false, "write the golden files that testdata lacks")
 
-// goldenFile compares the code's output with a file in testdata, or updates the file with -update.
+// goldenFile compares the code's output with a file in testdata, which -update writes if it is
+// missing.
+//
 // A difference is a change of the wire contract: new code must read messages that old code wrote.
 func goldenFile(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
-	if *update {
+	if _, err := os.Stat(path); *update && os.IsNotExist(err) {
 		require.NoError(t, os.MkdirAll("testdata", 0o755))
 		require.NoError(t, os.WriteFile(path, got, 0o644))
 	}
 	want, err := os.ReadFile(path)
 	require.NoError(t, err, "`go test . -run TestGolden -update` writes it")
 	require.Equal(t, strings.Split(string(want), "\n"), strings.Split(string(got), "\n"),
-		"%s differs from the code; if that is meant, `go test . -run TestGolden -update` rewrites it", path)
+		"%s differs from the code. A released file never changes; delete any other and run `make golden`", path)
 }
 
 const routesHeader = `# Routes of ladders named "ladder", written by TestGoldenRoutes. Columns are divided by tabs; "-" is empty.

@@ -19,13 +19,13 @@ func TestGoldenDefinitions(t *testing.T) {
 	got, err := ops.Definitions(l, ops.DefinitionsConfig{Consumers: []ops.ConsumerObjects{{Queue: "mailer", Destinations: []string{"email.delivery"}}}})
 	require.NoError(t, err)
 	path := filepath.Join("testdata", "definitions-2x1s.golden.json")
-	if *update {
+	if _, err := os.Stat(path); *update && os.IsNotExist(err) {
 		require.NoError(t, os.MkdirAll("testdata", 0o755))
 		require.NoError(t, os.WriteFile(path, got, 0o600))
 	}
 	want, err := os.ReadFile(path)
 	require.NoError(t, err)
-	assert.Equal(t, string(want), string(got), "`make golden` rewrites it, if the difference is meant")
+	assert.Equal(t, string(want), string(got), "%s is released and never changes", path)
 }
 
 func TestDefinitionsOfABadDestination(t *testing.T) {

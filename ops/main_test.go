@@ -2,4 +2,4 @@ package ops_test
 
 import "flag"
 
-var update = flag.Bool("update", false, "rewrite the golden files in testdata from the code")
+var update = flag.Bool("update", false, "write the golden files that testdata lacks")
