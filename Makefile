@@ -80,10 +80,19 @@ test-watermill: ## run the tests that Watermill has for each Pub/Sub, in two min
 	@scripts/ensure-broker
 	@$(GOTEST) -tags stress -run '^TestFault' $(TESTFLAGS)
 
+# The cache of go test does not see the code that these tests build.
+.PHONY: compat
+compat: PACKAGES = ./internal/compat
+compat: RACE =
+compat: ## check that the programs and the data of each release still work
+	@scripts/ensure-broker
+	@scripts/ensure-postgres
+	@$(GOTEST) -count=1 -parallel 4 $(TESTFLAGS)
+
 .PHONY: lint
 lint: ## vet, lint and check the format
-	$(GO) vet $(PACKAGES) $(MODULES)
-	$(GOLANGCI_LINT) run $(PACKAGES) $(MODULES)
+	$(GO) vet $(PACKAGES) $(MODULES) ./internal/compat
+	$(GOLANGCI_LINT) run $(PACKAGES) $(MODULES) ./internal/compat
 	$(GOLANGCI_LINT) fmt --diff
 
 .PHONY: bench
@@ -105,7 +114,7 @@ soak: ## publish and consume through cut connections for SOAKTIME (default 5m), 
 	@$(WITHBROKER) $(GO) test -run '^TestFaultSoak$$' -v -timeout 1h -soak $(SOAKTIME) ./internal/integration
 
 .PHONY: golden
-golden: ## write the golden files anew
+golden: ## write missing golden files, and docs/explain.html anew
 	$(GO) test . ./ops ./ladderui -run TestGolden -update
 
 .PHONY: fmt

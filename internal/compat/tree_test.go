@@ -66,7 +66,7 @@ func extract(t *testing.T, commit, dir string) {
 	_, err := execute(t.Context(), workingTree(t).dir, nil, "git", "archive", "--output", archive, commit)
 	require.NoError(t, err)
 	require.NoError(t, os.MkdirAll(filepath.Dir(dir), 0o755))
-	partial, err := os.MkdirTemp(filepath.Dir(dir), "partial")
+	partial, err := os.MkdirTemp(filepath.Dir(dir), "partial") //nolint:usetesting // Rename needs one file system
 	require.NoError(t, err)
 	defer func() { require.NoError(t, os.RemoveAll(partial)) }()
 	_, err = execute(t.Context(), partial, nil, "tar", "-xf", archive)

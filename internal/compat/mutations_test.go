@@ -1,0 +1,92 @@
+package compat
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A mutation breaks a promise. files, pattern and cause are regular expressions.
+type mutation struct {
+	name                        string
+	files, pattern, replacement string
+	check                       check
+	cause                       string // in the error of the check
+}
+
+var mutations = []mutation{
+	{
+		name:  "a removed method",
+		files: `^ops/.*\.go$`, pattern: `func \(o \*Operator\) Verify\(`, replacement: `func (o *Operator) _(`,
+		check: programChecks["API"], cause: `\(\*Operator\)\.Verify: removed`,
+	},
+	{
+		name:  "a renamed flag",
+		files: `^cmd/ladder/.*\.go$`, pattern: `\bBodyFile\b`, replacement: `BodyPath`,
+		check: programChecks["command line"], cause: `ladder publish: --body-file`,
+	},
+	{
+		name:  "another queue argument",
+		files: `^\w+\.go$`, pattern: `"reject-publish"`, replacement: `"drop-head"`,
+		check: checkData("unit"), cause: `(?s)^step 2.*x-overflow`,
+	},
+	{
+		name:  "another default",
+		files: `^\w+\.go$`, pattern: `DefaultLevels = 25`, replacement: `DefaultLevels = 26`,
+		check: programChecks["API"], cause: `DefaultLevels: value changed from 25 to 26`,
+	},
+	{
+		name:  "a renamed column",
+		files: `^timer/.*\.(go|sql)$`, pattern: `\bcontent_type\b`, replacement: `media_type`,
+		check: checkData("timers"), cause: `(?s)^step 2.*column \S*media_type.* does not exist`,
+	},
+	{
+		name:  "a renamed metric",
+		files: `^ladderotel/.*\.go$`, pattern: `"ladder\.parked"`, replacement: `"ladder.parking"`,
+		check: programChecks["metrics"], cause: `"ladder\.parked"`,
+	},
+	{
+		name:  "a renamed JSON key",
+		files: `^cmd/ladder/.*\.go$`, pattern: `json:"first_failure`, replacement: `json:"first`,
+		check: programChecks["JSON"], cause: `\.first_failure`,
+	},
+	{
+		name:  "a rewritten golden file",
+		files: `^testdata/routes`, pattern: `level-00`, replacement: `level-0`,
+		check: programChecks["golden files"], cause: `testdata/routes\.golden\.tsv`,
+	},
+}
+
+func TestChecksNameEachBreak(t *testing.T) {
+	t.Parallel()
+	for _, m := range mutations {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			err := m.check(t, releases(t)[0], m.apply(t))
+			require.Error(t, err)
+			require.Regexp(t, m.cause, err.Error())
+		})
+	}
+}
+
+// apply returns the working tree with the mutation. Its files stay as they are.
+func (m mutation) apply(t *testing.T) tree {
+	t.Helper()
+	tr, pattern := workingTree(t), regexp.MustCompile(m.pattern)
+	tr.name += " with " + m.name
+	for _, file := range tr.files(t, regexp.MustCompile(m.files).MatchString) {
+		text, err := tr.read(tr.path(file))
+		require.NoError(t, err)
+		if pattern.Match(text) && !strings.HasSuffix(file, "_test.go") {
+			mutated := filepath.Join(t.TempDir(), filepath.Base(file))
+			require.NoError(t, os.WriteFile(mutated, pattern.ReplaceAll(text, []byte(m.replacement)), 0o600))
+			tr = tr.with(file, mutated)
+		}
+	}
+	require.NotEmpty(t, tr.overlay, "%s matches nothing in %s: adapt the mutation", m.pattern, m.files)
+	return tr
+}
