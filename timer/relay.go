@@ -85,8 +85,9 @@ const (
 
 	takeSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.timers WHERE `
-	moveToOutboxSQL = ` ORDER BY due LIMIT 500 FOR UPDATE SKIP LOCKED)) RETURNING *)
-INSERT INTO ladder.outbox SELECT gone.*, clock_timestamp() + interval '30 s' FROM gone` + claimedSQL
+	moveToOutboxSQL = ` ORDER BY due LIMIT 500 FOR UPDATE SKIP LOCKED)) RETURNING ` + movedSQL + `)
+INSERT INTO ladder.outbox (` + movedSQL + `, retry_at) SELECT ` + movedSQL + `, clock_timestamp() + interval '30 s' FROM gone` + claimedSQL
+	movedSQL = `destination, key, due, message_id, content_type, headers, body`
 
 	// retrySQL claims messages that could not be sent, and those of relays that died.
 	retrySQL = `
