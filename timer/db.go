@@ -96,11 +96,11 @@ func ignoreNoRows(err error) error {
 	return err
 }
 
-// explained adds a hint to the error for missing tables.
+// explained adds a hint to the error for a missing table or column.
 func (t *Timers) explained(err error) error {
-	const undefinedTable = "42P01"
-	if sqlState(err) == undefinedTable {
-		return fmt.Errorf("ladder: no timer tables in schema %q: call Migrate, or check Config.Schema: %w", t.config.Schema, err)
+	const undefinedTable, undefinedColumn = "42P01", "42703"
+	if state := sqlState(err); state == undefinedTable || state == undefinedColumn {
+		return fmt.Errorf("ladder: outdated or no timer tables in schema %q: call Migrate as their owner, or check Config.Schema: %w", t.config.Schema, err)
 	}
 	return err
 }

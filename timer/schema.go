@@ -1,30 +1,57 @@
 package timer
 
 import (
-	"context"
 	_ "embed"
+	"fmt"
 )
 
+// A schemaStep leads from one version of the tables to the next.
+type schemaStep struct {
+	sql    string // statements, each with its semicolon
+	alters string // the existing table that sql changes, if any: one of lockOrder
+}
+
 //go:embed schema.sql
-var schema string
+var firstSchema string
 
-// Migration returns the SQL statements that create the tables, for use with a migration tool.
-// Running them again changes nothing.
-func (t *Timers) Migration() string { return t.sql(schema) }
+// schemaSteps lead to the versions 1, 2 and so on. Programs of all releases share the tables, which
+// sets the rules for a change:
+//
+//   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit one.
+//   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
+//     constant default. Statements name their columns, and never use *.
+//   - Add no column to ladder.timers: released relays copy its rows to the outbox by position.
+//   - Write IF NOT EXISTS. A dump of single tables lacks the markers, and the steps then run again.
+//   - Be quick. The altered table is locked until the commit, also while an index is built.
+//   - Keep existing features working on version 1, and without rights on new tables. Some programs
+//     never migrate, and old grants do not cover new tables.
+var schemaSteps = []schemaStep{
+	{sql: firstSchema},
+}
 
-// Migrate creates the tables if they do not exist. Several programs can call it at the same time.
-// The user must own the schema, or be allowed to create it.
-func (t *Timers) Migrate(ctx context.Context, db DB) error {
-	// DB has only QueryRow, which runs one statement, in one transaction. If the tables exist it
-	// locks none of them: even CREATE INDEX IF NOT EXISTS would wait for all writers.
-	//
-	// After waiting for an advisory lock, a session does not yet see the tables that others created
-	// meanwhile. Its next lock on a table makes it look. This one is hardly ever used otherwise.
-	statement := `DO $migration$ BEGIN
-IF to_regclass('ladder.handled') IS NULL THEN
-PERFORM pg_advisory_xact_lock(7161727);
-LOCK TABLE pg_catalog.pg_ts_template IN ACCESS SHARE MODE;
-` + schema + `END IF;
-END $migration$`
-	return ignoreNoRows(t.queryRow(ctx, db, statement).Scan())
+// lockOrder is the order in which handlers and relays use the tables.
+var lockOrder = []string{"ladder.handled", "ladder.timers", "ladder.outbox"}
+
+// marker returns the relation that exists if the tables have at least the given version. After
+// version 1, it is an empty view.
+//
+// Looking up a name needs no grant on a table and takes no lock. Unlike a row or a comment, a name
+// is also up to date in a REPEATABLE READ transaction.
+func marker(version int) string {
+	if version == 1 {
+		return "ladder.handled"
+	}
+	return fmt.Sprintf("ladder.timers_version_%d", version)
+}
+
+// belowSQL returns the condition that the tables are missing or older than version.
+func belowSQL(version int) string { return "to_regclass('" + marker(version) + "') IS NULL" }
+
+// markSQL returns the statement that records a version. The view depends on a table, so that it
+// cannot outlive the tables.
+func markSQL(version int) string {
+	if version == 1 {
+		return ""
+	}
+	return "\nCREATE VIEW " + marker(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
 }

@@ -1,0 +1,26 @@
+package timer
+
+import (
+	"context"
+	"slices"
+)
+
+// A Release is the steps that a program knows.
+type Release []schemaStep
+
+// ThisRelease returns the steps of Migrate.
+func ThisRelease() Release { return schemaSteps }
+
+// With returns a later release, with one more step.
+func (r Release) With(alters, sql string) Release {
+	return append(slices.Clone(r), schemaStep{sql: sql, alters: alters})
+}
+
+// Step returns the step that leads to a version.
+func (r Release) Step(version int) (alters, sql string) { return r[version-1].alters, r[version-1].sql }
+
+// Migrate is the release's Timers.Migrate.
+func (r Release) Migrate(ctx context.Context, t *Timers, db DB) error { return t.migrate(ctx, db, r) }
+
+// Migration is the release's Timers.Migration.
+func (r Release) Migration(t *Timers) string { return t.migration(r) }

@@ -1,0 +1,109 @@
+package timer
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// migratePause is the time between two attempts to lock the tables. Other programs work meanwhile.
+const migratePause = time.Second
+
+// Migration returns SQL for a migration tool. It creates the tables, or upgrades them from any
+// version, and waits for locks like [Timers.Migrate]. Running it again changes nothing. It is one
+// statement: the tool must not split it at semicolons.
+func (t *Timers) Migration() string { return t.migration(schemaSteps) }
+
+func (t *Timers) migration(steps []schemaStep) string {
+	return t.sql(fmt.Sprintf(`DO $migration$ BEGIN
+WHILE %[1]s LOOP
+%[2]s;
+PERFORM pg_sleep(%[3]g) WHERE %[1]s;
+END LOOP;
+END $migration$;
+`, belowSQL(len(steps)), attemptSQL(steps), migratePause.Seconds()))
+}
+
+// Migrate creates the tables, or upgrades them to the version of this release. If they are up to
+// date or newer, it locks nothing. Several programs can call it at the same time, and programs of
+// older releases keep working.
+//
+// To create the tables, the user must own the schema, or be allowed to create it. To upgrade them,
+// the user must also own the tables. For other users, and on a read-only connection, Migrate leaves
+// existing tables as they are and returns nil. Only features that need the upgrade then fail.
+//
+// An upgrade takes effect completely or not at all. If open transactions block it, Migrate lets
+// other statements pass and retries until ctx ends. In a transaction, call Migrate first and commit
+// soon: changed tables stay locked until then.
+func (t *Timers) Migrate(ctx context.Context, db DB) error { return t.migrate(ctx, db, schemaSteps) }
+
+func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
+	if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {
+		return err
+	}
+	// DB has only QueryRow, which runs one statement, in one transaction.
+	attempt := t.sql("DO $migration$ " + attemptSQL(steps) + " $migration$")
+	for {
+		if err := ignoreNoRows(db.QueryRow(ctx, attempt).Scan()); err != nil {
+			dropStale(db, err)
+			return fmt.Errorf("ladder: migrating schema %q to version %d: %w", t.config.Schema, len(steps), err)
+		}
+		if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("ladder: open transactions block the migration of schema %q: %w", t.config.Schema, ctx.Err())
+		case <-time.After(migratePause):
+		}
+	}
+}
+
+// mayUpgradeSQL is the condition that the session can change the existing tables.
+const mayUpgradeSQL = `NOT current_setting('transaction_read_only')::bool
+AND has_schema_privilege(to_regnamespace('ladder')::oid, 'CREATE')
+AND NOT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass('ladder.timers') AND NOT pg_has_role(relowner, 'USAGE'))`
+
+// needsMigration reports whether the tables are missing, or db can upgrade them to version.
+func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, error) {
+	var needed bool
+	err := t.queryRow(ctx, db, fmt.Sprintf("SELECT %s OR (%s AND %s)", belowSQL(1), belowSQL(version), mayUpgradeSQL)).Scan(&needed)
+	return needed && err == nil, err
+}
+
+// The frame of an attempt. Statements queue behind a waiting lock, so the wait is short. It ends
+// well before they look for a deadlock. The exception handler then releases all locks, and leaves
+// the caller's transaction usable.
+//
+// All releases use the same advisory lock. After waiting for it, a session does not yet see the
+// tables that others created meanwhile. Its next new lock on a table makes it look.
+// pg_relation_size takes and releases one, on a table that is hardly ever used otherwise.
+const (
+	beginAttemptSQL = `DECLARE callers_timeout text := current_setting('lock_timeout');
+BEGIN
+PERFORM set_config('lock_timeout', least(200, ceil(extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000 / 5))::text, true);
+PERFORM pg_advisory_xact_lock(7161727);
+PERFORM pg_relation_size('pg_catalog.pg_ts_template');
+`
+	endAttemptSQL = `PERFORM set_config('lock_timeout', callers_timeout, true);
+EXCEPTION WHEN lock_not_available THEN NULL;
+END`
+)
+
+// attemptSQL returns a PL/pgSQL block that runs all missing steps, or none if a table is busy. It
+// takes its locks first: waiting for one after a slow step could make others fail with a deadlock.
+func attemptSQL(steps []schemaStep) string {
+	var body strings.Builder
+	for _, table := range lockOrder {
+		for i, s := range steps {
+			if s.alters == table {
+				fmt.Fprintf(&body, "IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;\n", belowSQL(i+1), table)
+			}
+		}
+	}
+	for i, s := range steps {
+		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", belowSQL(i+1), s.sql, markSQL(i+1))
+	}
+	return beginAttemptSQL + body.String() + endAttemptSQL
+}
