@@ -4,46 +4,146 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-// TestFaultInstall releases a version into a directory, and installs it from there as users will: a
-// service with timers that knows nothing of this workspace, and the command.
+const (
+	modulePath = "github.com/rabbitladder/ladder"
+	version    = "v0.999.0" // no real release has it, so no cache or proxy does
+)
+
+// TestFaultInstall tries a release and then makes it, in a copy of the repository. It installs both
+// with the variables that the script prints.
 func TestFaultInstall(t *testing.T) {
-	const version, path = "v0.1.0", "github.com/rabbitladder/ladder"
-	proxy, service := t.TempDir(), t.TempDir()
-	command := func(directory, name string, arguments ...string) string {
-		cmd := exec.CommandContext(t.Context(), name, arguments...)
-		cmd.Dir = directory
-		output, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s: %s", cmd, output)
-		return strings.TrimSpace(string(output))
-	}
-	command(root, "scripts/release", version, proxy)
+	clone, origin := releasable(t)
+	commit, before := shell(t, clone, "git rev-parse HEAD"), stateOf(t, clone)
 
-	downloaded := command(root, "go", "env", "GOMODCACHE")
-	others := command(root, "go", "env", "GOPROXY")
-	for name, value := range map[string]string{
-		"GOWORK": "off", "GOFLAGS": "-modcacherw", "GOMODCACHE": t.TempDir(), "GONOSUMDB": path + "," + path + "/*",
-		"GOPROXY": "file://" + proxy + ",file://" + downloaded + "/cache/download," + others,
-	} {
-		t.Setenv(name, value)
+	tried := shell(t, clone, `scripts/release "$@"`, version, t.TempDir())
+	require.Equal(t, before, stateOf(t, clone), "a trial changes nothing")
+
+	made := shell(t, clone, `scripts/release "$@"`, version)
+	assert.Empty(t, shell(t, clone, "git status --porcelain"))
+	shell(t, clone, printed(t, made, "git push"))
+	tags := []string{version}
+	for _, module := range []string{"cmd/ladder", "ladderotel", "ladderui", "ladderwatermill", "timer"} {
+		tags = append(tags, module+"/"+version)
 	}
+	assert.ElementsMatch(t, tags, strings.Fields(shell(t, origin, "git tag")))
+	assert.Equal(t, commit, shell(t, origin, "git rev-parse "+version))
+	assert.Equal(t, "1\t0\tinternal/compat/released", shell(t, origin, "git diff --numstat "+commit+" trunk"))
+	assert.Equal(t, commit, shell(t, origin, "git show trunk:internal/compat/released | tail -n 1"))
+	refused(t, clone, "exists already", version)
+
+	cache := filepath.Join(t.TempDir(), "modules")
+	fromProxy := install(t, printed(t, tried, "export"), cache)
+	fromGit := install(t, strings.ReplaceAll(printed(t, made, "export"), clone, origin), cache)
+	assert.Equal(t, fromProxy, fromGit, "the trial has the checksums of the release")
+	assert.NoDirExists(t, filepath.Join(shell(t, clone, "go env GOMODCACHE"), modulePath+"@"+version))
+}
+
+func TestFaultReleaseIsRefused(t *testing.T) {
+	clone, _ := releasable(t)
+	refused(t, clone, "is no version", "1.0")
+	refused(t, clone, "usage", version, "")
+	refused(t, clone, "has no section", "v0.998.0")
+	shell(t, clone, "git tag timer/"+version)
+	refused(t, clone, "exists already", version)
+	refused(t, clone, "exists already", version, t.TempDir())
+	shell(t, clone, "git tag --delete timer/"+version+"; echo 'not published yet' >>README.md")
+	refused(t, clone, "commit or remove your changes", version)
+	shell(t, clone, "git commit --all --message Change")
+	refused(t, clone, "there is no release", version)
+	shell(t, clone, "git checkout --detach HEAD~")
+	refused(t, clone, "check out a branch", version)
+}
+
+// releasable returns a new repository with the files of this checkout, and its empty origin. Its
+// documents are ready for the release.
+func releasable(t *testing.T) (clone, origin string) {
+	t.Helper()
+	clone, origin = t.TempDir(), t.TempDir()
+	t.Setenv("TMPDIR", t.TempDir())
+	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
+	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
+	// Dependencies come from the user's module cache if they are there.
+	t.Setenv("GOPROXY", shell(t, root, `echo "file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"`))
+	shell(t, origin, "git init --bare")
+	shell(t, clone, `
+		git init --initial-branch trunk
+		git config user.name test
+		git config user.email test@localhost
+		git remote add origin "$1"
+		git --work-tree "$2" add --all
+		git checkout -- .
+		for document in README.md CHANGELOG.md; do git show ":$document" | grep -v 'not published yet' >"$document"; done
+		echo "## [${3#v}]" >>CHANGELOG.md
+		git commit --all --message Prepare`, origin, shell(t, root, "pwd"), version)
+	return clone, origin
+}
+
+// install builds the README's program, a service with timers and the command outside the checkout.
+// It returns the checksums of their modules.
+func install(t *testing.T, exports, cache string) (sums string) {
+	t.Helper()
+	for _, found := range regexp.MustCompile(`(\w+)=`).FindAllStringSubmatch(exports, -1) {
+		assert.Contains(t, read(t, "CONTRIBUTING.md"), "`"+found[1]+"`")
+	}
+	service := t.TempDir()
+	// Each installation has its empty module cache at the same path, so that Go compiles only once.
+	require.Contains(t, exports, "GOMODCACHE=$(mktemp -d)")
+	exports = strings.Replace(exports, "$(mktemp -d)", `"$1"`, 1)
+	user := func(script string) string { return shell(t, service, exports+"\n"+script, cache) }
+	defer shell(t, service, `GOMODCACHE="$1" go clean -modcache`, cache)
+
+	program := regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindStringSubmatch(read(t, "README.md"))
+	require.NotNil(t, program)
+	require.NoError(t, os.WriteFile(filepath.Join(service, "main.go"), []byte(program[1]), 0o600))
+	user("go mod init example.com/shop; go get " + modulePath + "@" + version + "; go build .; go mod tidy; go build .")
+
 	require.NoError(t, os.WriteFile(filepath.Join(service, "main.go"), []byte(read(t, "examples/timers/main.go")), 0o600))
-	command(service, "go", "mod", "init", "example.com/shop")
-	command(service, "go", "get", path+"@"+version, path+"/timer@"+version, path+"/ladderotel@"+version, path+"/ladderui@"+version, path+"/ladderwatermill@"+version)
-	needed := command(service, "go", "list", "-m", "all")
-	command(service, "go", "mod", "tidy")
-	command(service, "go", "build", ".")
-
+	user("go get " + modulePath + "/{timer,ladderotel,ladderui,ladderwatermill}@" + version)
+	needed, sums := user("go list -m all"), user("cat go.sum")
+	user("go mod tidy; go build .")
 	// Our tests start containers. Those who import the library must get nothing of that.
-	require.NotRegexp(t, "docker|moby|testcontainers", needed)
-	modules, err := filepath.Glob(os.Getenv("GOMODCACHE") + "/cache/download/*/*")
-	require.NoError(t, err)
-	require.NotEmpty(t, modules)
-	require.NotRegexp(t, "docker|moby|testcontainers", strings.Join(modules, " "))
-	require.Contains(t, command(service, "go", "install", "-n", path+"/cmd/ladder@"+version), "ladder")
+	require.NotRegexp(t, "docker|moby|testcontainers", needed+user(`ls "$GOMODCACHE"/cache/download/*`))
+
+	user(`GOBIN="$PWD" go install ` + modulePath + "/cmd/ladder@" + version)
+	assert.Contains(t, user("./ladder --version"), version)
+	return sums
+}
+
+// refused checks that the script fails for a reason, and changes nothing.
+func refused(t *testing.T, clone, reason string, arguments ...string) {
+	t.Helper()
+	before := stateOf(t, clone)
+	assert.Contains(t, shell(t, clone, `! scripts/release "$@"`, arguments...), reason)
+	assert.Equal(t, before, stateOf(t, clone))
+}
+
+func stateOf(t *testing.T, repository string) string {
+	t.Helper()
+	return shell(t, repository, "git show-ref --head; git status --porcelain")
+}
+
+// printed returns the lines of the script's output that call a command.
+func printed(t *testing.T, output, command string) string {
+	t.Helper()
+	lines := regexp.MustCompile(`(?m)^ +`+command+` .*$`).FindAllString(output, -1)
+	require.NotEmpty(t, lines, output)
+	return strings.Join(lines, "\n")
+}
+
+// shell runs a script that must succeed, and returns its output.
+func shell(t *testing.T, directory, script string, arguments ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, arguments...)...)
+	cmd.Dir = directory
+	output, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s\n%s", script, output)
+	return strings.TrimSpace(string(output))
 }
