@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"maps"
 	"math"
 	"regexp"
 	"slices"
@@ -45,6 +46,27 @@ type Delivery struct {
 
 	// Failure describes the failed attempts. It is nil if there were none.
 	Failure *Failure
+}
+
+// Publishing returns a deep copy of the message, for a handler that passes it on:
+//
+//	return publisher.Publish(ctx, "invoice", d.Publishing())
+//
+// The copy is persistent, and starts at attempt 1: it has none of the ladder's or the broker's
+// headers. Its Headers are never nil. Expiration, UserId, Priority and the headers CC and BCC are
+// dropped, because a [Publisher] can refuse them. The publisher's size limits still apply.
+//
+// The copy keeps MessageId, so that a receiver can detect the duplicate if the handler runs twice.
+// Change the ID if the copy goes to a queue that also got the original, or middleware.Deduplicate
+// skips it there.
+func (d *Delivery) Publishing() amqp.Publishing {
+	msg := publishingOf(d.copied())
+	maps.DeleteFunc(msg.Headers, func(key string, _ any) bool {
+		return isBrokerHeader(key) || strings.HasPrefix(key, reservedPrefix)
+	})
+	msg.MessageId, msg.DeliveryMode = publishedID(d), amqp.Persistent
+	msg.UserId, msg.Priority = "", 0
+	return msg
 }
 
 // A Failure describes the failed attempts of a message that is being retried, or is in a failed

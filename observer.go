@@ -11,7 +11,10 @@ import (
 
 // An Observer is notified of what a [Publisher] or [Consumer] does, for metrics and traces. Its
 // methods are called by the goroutine that does the work, without locks held, and must return
-// quickly. Embed [NopObserver], so that your type still compiles when methods are added.
+// quickly. Embed [NopObserver] to implement only some of them.
+//
+// Observer gets no new methods. New events come as optional interfaces that an Observer can also
+// implement.
 type Observer interface {
 	// Publishing is called once for each message that has passed the checks, before the first
 	// attempt to send it. ctx is the caller's. Publishing may add to m.Headers. The context that it

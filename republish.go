@@ -66,7 +66,7 @@ func (w *worker) fail(during lifetimes, d *Delivery, headers amqp.Table) error {
 func (w *worker) handleFailed(during lifetimes, d *Delivery) {
 	outcome := OutcomeFailed
 	if w.insist(during.sending, d, func() error { return w.fail(during, d, keptHeaders(d)) }) != nil {
-		outcome = OutcomeReturned
+		outcome = OutcomeRequeued
 	}
 	_ = w.settle(d, outcome) // it logs an error
 }

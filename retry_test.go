@@ -171,3 +171,9 @@ func TestRecover(t *testing.T) {
 	require.NoError(t, call(func(context.Context, *ladder.Delivery) error { return nil }))
 	require.ErrorIs(t, call(func(context.Context, *ladder.Delivery) error { return errTest }), errTest)
 }
+
+func TestOutcomeRequeuedKeepsItsLabel(t *testing.T) {
+	t.Parallel()
+	assert.EqualValues(t, "returned", ladder.OutcomeRequeued)
+	assert.Equal(t, ladder.OutcomeRequeued, ladder.OutcomeReturned)
+}

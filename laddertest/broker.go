@@ -199,6 +199,8 @@ func (sender) Ping(ctx context.Context, _ confirm.Setup) error { return ctx.Err(
 
 func (sender) Obstacle(confirm.Setup) error { return nil }
 
+func (sender) Healthy(confirm.Setup) error { return nil }
+
 // Consume declares a queue and its failed queue, binds it to config.Destinations, and calls the
 // handler for its messages, as [ladder.Consumer.Run] does. Retry, FailedQueue, HandlerTimeout, and
 // the Logger and Observer of Connection apply. The fields about connections and concurrency are

@@ -747,3 +747,13 @@ func TestNotBeforeIsTheInstantAskedFor(t *testing.T) {
 		})
 	}
 }
+
+func TestPublisherIsHealthyUntilClosed(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		p := b.Publisher()
+		require.NoError(t, p.Healthy())
+		require.NoError(t, p.Close(t.Context()))
+		require.ErrorIs(t, p.Healthy(), ladder.ErrClosed)
+	})
+}

@@ -179,7 +179,7 @@ func TestHandlerOfRetries(t *testing.T) {
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
 		b.Consume(ladder.ConsumerConfig{Queue: "billing", Destinations: []string{"order"}, Retry: ladder.NoRetry{}}, handle)
 		for _, body := range []string{`{"Number": 0}`, `{"Number": 1}`, `{"Number": 2}`, `{`} {
-			require.NoError(t, b.Publisher().PublishDelayed(t.Context(), "order", 0, amqp.Publishing{Body: []byte(body)}))
+			require.NoError(t, b.Publisher().Publish(t.Context(), "order", amqp.Publishing{Body: []byte(body)}))
 		}
 		b.Advance(time.Hour)
 		var reasons []string
@@ -243,7 +243,7 @@ func TestPassiveConsumerAndReplay(t *testing.T) {
 	for _, fail := range []bool{true, true, false} {
 		fails <- fail
 	}
-	require.NoError(t, publisher.PublishDelayed(ctx, "email.delivery", 0, amqp.Publishing{MessageId: "1"}))
+	require.NoError(t, publisher.Publish(ctx, "email.delivery", amqp.Publishing{MessageId: "1"}))
 	require.Equal(t, ladder.OutcomeRetried, outcomes.next(t))
 	require.Equal(t, ladder.OutcomeFailed, outcomes.next(t))
 	require.NoError(t, replay(ctx, l, url))
@@ -275,7 +275,7 @@ func TestDeliveryLimit(t *testing.T) {
 
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
 	require.NoError(t, err)
-	require.NoError(t, publisher.PublishDelayed(ctx, "email.delivery", 0, amqp.Publishing{MessageId: "deadly"}))
+	require.NoError(t, publisher.Publish(ctx, "email.delivery", amqp.Publishing{MessageId: "deadly"}))
 	defer func() { require.NoError(t, publisher.Close(ctx)) }()
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
 	require.NoError(t, err)

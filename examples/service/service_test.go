@@ -42,7 +42,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	require.NoError(t, err)
 	message, err := ladder.JSONMessage(order{Number: 7})
 	require.NoError(t, err)
-	require.NoError(t, publisher.PublishDelayed(ctx, "order.placed", 0, message))
+	require.NoError(t, publisher.Publish(ctx, "order.placed", message))
 	require.NoError(t, publisher.PublishDelayed(ctx, "order.cancelled", time.Second, message))
 	require.NoError(t, publisher.Close(ctx))
 	logged.WaitFor(t, "order 7 is shipped")

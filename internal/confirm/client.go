@@ -188,5 +188,23 @@ func (c *Client) Obstacle(setup Setup) error {
 	return cmp.Or(c.on(s).blocked(), err)
 }
 
+var errDeclaring = errors.New("the connection is being set up")
+
+// Healthy implements Sender.
+func (c *Client) Healthy(setup Setup) error {
+	s, err := c.keeper.Present()
+	if err != nil {
+		return err
+	}
+	last := s.SetUpErr(setup) // the next run forgets it
+	if s.StartSetUp(setup) {
+		return c.on(s).blocked()
+	}
+	if !session.Refused(last) {
+		last = session.NotConnected(cmp.Or(last, errDeclaring))
+	}
+	return cmp.Or(c.on(s).blocked(), last)
+}
+
 // Close closes the connection, which ends each Send in progress.
 func (c *Client) Close(ctx context.Context) error { return c.keeper.Close(ctx) }

@@ -118,4 +118,7 @@ type Sender interface {
 	Ping(ctx context.Context, setup Setup) error
 	// Obstacle returns why no message that needs setup can be sent at the moment, or nil.
 	Obstacle(setup Setup) error
+	// Healthy is like Obstacle, but also returns an error until setup has succeeded on the present
+	// connection. It starts setup if necessary.
+	Healthy(setup Setup) error
 }

@@ -78,7 +78,7 @@ func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 	assert.Zero(t, duplicates)
 	assert.Zero(t, b.lost)
 	assert.Zero(t, messageCount(t, url, "work.failed.failed"), "an attempt that was interrupted is not counted")
-	assert.Positive(t, b.outcomes[ladder.OutcomeReturned])
+	assert.Positive(t, b.outcomes[ladder.OutcomeRequeued])
 	t.Logf("%v, %d handlers were interrupted", b.outcomes, causes[ladder.ErrShutdownTimeout])
 }
 

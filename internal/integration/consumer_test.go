@@ -296,7 +296,7 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 			receive(t, begun)
 			if obeys {
 				require.NoError(t, stop())
-				assert.Equal(t, ladder.OutcomeReturned, o.list()[0].Outcome)
+				assert.Equal(t, ladder.OutcomeRequeued, o.list()[0].Outcome)
 			} else {
 				require.ErrorIs(t, stop(), ladder.ErrShutdownTimeout)
 			}

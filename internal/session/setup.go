@@ -39,20 +39,32 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 // SetUpAgain is like SetUp, but also runs a setup whose last run began before since, because one of
 // its objects was missing then. The log shows missing as the reason.
 func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, missing error) error {
-	s.setupMu.Lock()
-	r := s.setups[setup]
-	if r == nil || isClosed(r.done) && s.outdated(setup, r, since) {
-		r = &setupRun{began: time.Now(), done: make(chan struct{})}
-		s.setups[setup] = r
-		go s.run(setup, r, since, missing) //nolint:gosec,contextcheck // others wait for it too
-	}
-	s.setupMu.Unlock()
+	r := s.start(setup, since, missing) //nolint:contextcheck // others wait for it too
 	select {
 	case <-r.done:
 		return r.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// StartSetUp is like SetUp, but does not wait. It reports whether the setup has succeeded.
+func (s *Session) StartSetUp(setup Setup) bool {
+	r := s.start(setup, time.Time{}, nil)
+	return isClosed(r.done) && r.err == nil
+}
+
+// start returns the last run of a setup, or a new one if that is outdated.
+func (s *Session) start(setup Setup, since time.Time, missing error) *setupRun {
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	r := s.setups[setup]
+	if r == nil || isClosed(r.done) && s.outdated(setup, r, since) {
+		r = &setupRun{began: time.Now(), done: make(chan struct{})}
+		s.setups[setup] = r
+		go s.run(setup, r, since, missing)
+	}
+	return r
 }
 
 // outdated reports whether a setup must run again. Call it with setupMu held, after its last run
