@@ -4,7 +4,10 @@ import "time"
 
 // An Observer receives the events of a [Relay], for metrics. Package ladderotel has one for
 // OpenTelemetry. Its methods are called from the relay's goroutines and must return quickly. Embed
-// [NopObserver] so that your type still compiles when methods are added.
+// [NopObserver] to implement only some of them.
+//
+// Observer gets no new methods. New events come as optional interfaces that an Observer can also
+// implement.
 type Observer interface {
 	// TimerSent is called for each message that the broker has confirmed. late is the time since it
 	// was due.
