@@ -10,19 +10,17 @@ import (
 // migratePause is the time between two attempts to lock the tables. Other programs work meanwhile.
 const migratePause = time.Second
 
-// Migration returns SQL for a migration tool. It creates the tables, or upgrades them from any
-// version, and waits for locks like [Timers.Migrate]. Running it again changes nothing. It is one
-// statement: the tool must not split it at semicolons.
+// Migration returns SQL statements for a migration tool. They create the tables, or upgrade them
+// from any version. Running them again changes nothing. Unlike [Timers.Migrate], they always lock
+// the tables, and wait for that as long as the tool's lock_timeout allows.
 func (t *Timers) Migration() string { return t.migration(schemaSteps) }
 
 func (t *Timers) migration(steps []schemaStep) string {
-	return t.sql(fmt.Sprintf(`DO $migration$ BEGIN
-WHILE %[1]s LOOP
-%[2]s;
-PERFORM pg_sleep(%[3]g) WHERE %[1]s;
-END LOOP;
-END $migration$;
-`, belowSQL(len(steps)), attemptSQL(steps), migratePause.Seconds()))
+	var script strings.Builder
+	for i, s := range steps {
+		script.WriteString(s.sql + markSQL(i+1))
+	}
+	return t.sql(script.String())
 }
 
 // Migrate creates the tables, or upgrades them to the version of this release. If they are up to

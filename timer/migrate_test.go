@@ -87,13 +87,9 @@ func (s *site) awaitLock(table string) {
 	}, patience.Limit, 5*time.Millisecond)
 }
 
-// upgrades are the ways in which users migrate.
+// upgrades are the ways in which users call Migrate.
 var upgrades = map[string]func(*site, timer.Release) error{
 	"pool": func(s *site, r timer.Release) error { return s.migrate(r, s.pool) },
-	"script": func(s *site, r timer.Release) error {
-		_, err := s.pool.Exec(patience.Context(s), r.Migration(s.timers))
-		return err
-	},
 	"repeatable read": func(s *site, r timer.Release) error {
 		return pgx.BeginTxFunc(s.Context(), s.pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error { return s.migrate(r, tx) })
 	},
@@ -144,6 +140,21 @@ func TestUpgradeKeepsRows(t *testing.T) {
 		require.Equal(s, "100%", s.ask(s.pool, `SELECT note FROM ladder.handled`))
 		s.claim(1) // by position, like the relays of e53f647
 	})
+}
+
+func TestMigrationUpgradesStatementByStatement(t *testing.T) {
+	s := newOldSite(t)
+	s.schedule(timer.Timer{Destination: "mail"})
+	next := timer.ThisRelease().With("ladder.outbox", `ALTER TABLE ladder.outbox ADD IF NOT EXISTS note text;`)
+	for _, release := range []timer.Release{next, next, timer.ThisRelease()} {
+		for statement := range strings.SplitSeq(release.Migration(s.timers), ";\n") {
+			_, err := s.pool.Exec(patience.Context(t), statement)
+			require.NoError(t, err, statement)
+		}
+		s.requireVersion(len(next))
+	}
+	s.claim(1)
+	require.Equal(t, "1", s.ask(s.pool, `SELECT count(*) FROM ladder.outbox WHERE note IS NULL`))
 }
 
 func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {

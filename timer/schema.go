@@ -21,7 +21,8 @@ var firstSchema string
 //   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
 //     constant default. Statements name their columns, and never use *.
 //   - Add no column to ladder.timers: released relays copy its rows to the outbox by position.
-//   - Write IF NOT EXISTS. A dump of single tables lacks the markers, and the steps then run again.
+//   - Write IF NOT EXISTS. Migration repeats all steps.
+//   - End a line with a semicolon only at the end of a statement. Migration tools split there.
 //   - Be quick. The altered table is locked until the commit, also while an index is built.
 //   - Keep existing features working on version 1, and without rights on new tables. Some programs
 //     never migrate, and old grants do not cover new tables.
@@ -53,5 +54,5 @@ func markSQL(version int) string {
 	if version == 1 {
 		return ""
 	}
-	return "\nCREATE VIEW " + marker(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
+	return "\nCREATE OR REPLACE VIEW " + marker(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
 }
