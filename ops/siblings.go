@@ -16,6 +16,8 @@ import (
 // A Sibling is another ladder with the same name, but another unit or number of levels. Usually one
 // of the two replaces the other.
 type Sibling struct {
+	// Name is the prefix of its object names, such as "ladder.20x1s".
+	Name string `json:"ladder"`
 	// Ladder is the other ladder; see [Operator.For].
 	Ladder *ladder.Ladder `json:"-"`
 	// Parking is its parking queue.
@@ -31,7 +33,7 @@ func (o *Operator) parkingQueues(ctx context.Context) ([]management.Queue, error
 func (o *Operator) siblingsAmong(s *snapshot, queues []management.Queue) (siblings []Sibling) {
 	for _, q := range queues {
 		if l, ok := o.siblingWith(q); ok {
-			siblings = append(siblings, Sibling{l, Parking{Queue: q.Name, Exists: true, Ready: q.Ready, Limited: s.limitsDeliveries(q)}})
+			siblings = append(siblings, Sibling{l.String(), l, Parking{Queue: q.Name, Exists: true, Ready: q.Ready, Limited: s.limitsDeliveries(q)}})
 		}
 	}
 	return siblings
@@ -79,7 +81,7 @@ func (o *Operator) lookForEarlyDefault(ctx context.Context, with *session.Sessio
 		return
 	}
 	if ready, err := depthOf(ctx, with, l.ParkingQueue()); err == nil {
-		s.siblings = []Sibling{{l, Parking{Queue: l.ParkingQueue(), Exists: true, Ready: &ready, Limited: config.QueueType == ladder.Quorum}}}
+		s.siblings = []Sibling{{l.String(), l, Parking{Queue: l.ParkingQueue(), Exists: true, Ready: &ready, Limited: config.QueueType == ladder.Quorum}}}
 	}
 }
 
@@ -108,6 +110,6 @@ func (d *diagnosis) checkSiblings() {
 		if command, ok := commandline.Migrate(sibling.Ladder, d.ladder); ok {
 			remedy = "To replace it with this ladder and keep its messages, run " + command + "."
 		}
-		d.add(Warning, OtherGeometry, "ladder "+sibling.Ladder.String(), problem, "If programs still use it, give all of them the same unit and levels. "+remedy)
+		d.add(Warning, OtherGeometry, "ladder "+sibling.Name, problem, "If programs still use it, give all of them the same unit and levels. "+remedy)
 	}
 }
