@@ -98,8 +98,8 @@ func defaults(t *testing.T, tr tree) facts {
 				continue
 			}
 			owner := strings.TrimPrefix(types.TypeString(p.TypesInfo.TypeOf(field.X), (*types.Package).Name), "*")
-			if name, ours := strings.CutPrefix(owner, p.Name+"."); ours && token.IsExported(name) {
-				found.addf("%s.%s defaults to %s by cmp.Or", owner, field.Sel, value)
+			if _, name, _ := strings.Cut(owner, "."); token.IsExported(name) {
+				found.addf("in %s, %s.%s defaults to %s by cmp.Or", p.Name, owner, field.Sel, value)
 			}
 		}
 	}

@@ -40,6 +40,11 @@ var mutations = []mutation{
 		check: programChecks["API"], cause: `DefaultLevels: value changed from 25 to 26`,
 	},
 	{
+		name:  "another default of a field",
+		files: `^consumer\.go$`, pattern: `c\.Concurrency, 10\)`, replacement: `c.Concurrency, 11)`,
+		check: programChecks["defaults"], cause: `ConsumerConfig\.Concurrency defaults to 10`,
+	},
+	{
 		name:  "a renamed column",
 		files: `^timer/.*\.(go|sql)$`, pattern: `\bcontent_type\b`, replacement: `media_type`,
 		check: checkData("timers"), cause: `(?s)^step 2.*column \S*media_type.* does not exist`,

@@ -44,6 +44,22 @@ func releases(t *testing.T) []tree {
 	return all
 }
 
+// mainBefore returns the tree of main that the present work began with, if the clone knows it.
+// Programs can be written against any commit of main, not only against releases.
+func mainBefore(t *testing.T) []tree {
+	t.Helper()
+	base, err := execute(t.Context(), "", nil, "git", "merge-base", "HEAD", "origin/main")
+	if err != nil {
+		t.Log("comparing with releases only:", err)
+		return nil
+	}
+	base = strings.TrimSpace(base)
+	if _, err := execute(t.Context(), "", nil, "git", "diff", "--quiet", base); err == nil {
+		return nil // nothing has changed
+	}
+	return []tree{treeOf(t, base)}
+}
+
 // treeOf returns the tree of a commit or tag. Its directory is the same in each run, because Go's
 // build cache depends on the path.
 func treeOf(t *testing.T, commit string) tree {
