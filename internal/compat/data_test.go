@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -88,11 +89,14 @@ func handOver(t *testing.T, parts []string, trees ...tree) error {
 
 // difference returns an error unless got has each wanted line once, and no other.
 func difference(want, got []string) (err error) {
+	if len(got) < len(want) || slices.ContainsFunc(got, func(line string) bool { return strings.Contains(line, "EARLY") }) {
+		err = errors.New(brokertest.LostOrEarly) // a message that is only slow has a line, too
+	}
 	for _, line := range want {
 		if i := slices.Index(got, line); i >= 0 {
 			got = slices.Delete(got, i, i+1)
 		} else {
-			err = errors.Join(err, fmt.Errorf("%smissing: %s", brokertest.LostOrEarly, line))
+			err = errors.Join(err, fmt.Errorf("missing: %s", line))
 		}
 	}
 	for _, line := range got {
