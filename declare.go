@@ -34,8 +34,8 @@ var errNoChannel = errors.New("ladder: the channel is nil")
 // Remove.
 //
 // Early versions declared quorum queues without x-queue-leader-locator. Publishers, consumers and
-// package ops accept such a ladder. Declare, Verify and Remove cannot, because the broker closes
-// their only channel over the difference.
+// package ops accept such a ladder. Declare, DeclareParking, Verify and Remove cannot, because the
+// broker closes their only channel over the difference.
 func (l *Ladder) Declare(ctx context.Context, ch *amqp.Channel) error {
 	if ch == nil {
 		return errNoChannel

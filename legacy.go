@@ -37,8 +37,9 @@ func (l *Ladder) legacyChain() *Ladder {
 // adapt calls f with a new channel, and with the ladder as the broker has it. AMQP reveals the
 // arguments of a queue only by a refusal, so f must be safe to repeat.
 //
-// After the first legacy queue, adapt expects more of them. A missing queue therefore becomes one
-// too, and early versions can still declare the ladder.
+// After the first legacy queue, adapt expects more of them. A missing level therefore becomes one
+// too, and early versions can still declare the ladder. A missing parking queue does not, because
+// it comes first.
 func (l *Ladder) adapt(ctx context.Context, on *session.Session, f func(*Ladder, *amqp.Channel) error) error {
 	for guess := l; ; {
 		err := on.Do(ctx, func(ch *amqp.Channel) error { return f(guess, ch) })

@@ -47,7 +47,7 @@ func (o *Operator) siblingWith(parking management.Queue) (*ladder.Ladder, bool) 
 	config := o.ladder.Config()
 	config.QueueType = cmp.Or(ladder.QueueType(parking.Type), config.QueueType)
 	shape, unit := strings.TrimSuffix(strings.TrimPrefix(parking.Name, config.Name+"."), ".parking"), ""
-	// If parsing fails, the names differ in the end.
+	// The comparison of names below catches parse errors.
 	_, _ = fmt.Sscanf(shape, "%dx%s", &config.Levels, &unit)
 	config.Unit, _ = time.ParseDuration(unit)
 	l, err := ladder.New(config)

@@ -36,8 +36,8 @@ func flags(l *ladder.Ladder) string {
 	return b.String()
 }
 
-// Migrate returns the command that replaces a ladder with another of the same name, for a text that
-// [Complete] gets with the latter. ok is false if the command would refuse the shorter horizon.
+// Migrate returns the command that replaces a ladder with another of the same name. [Complete] adds
+// the flags of the new ladder. ok is false if that has the shorter horizon.
 func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
 	c := from.Config()
 	command = fmt.Sprintf("ladder migrate --from-levels %d", c.Levels)
