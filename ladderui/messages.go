@@ -229,7 +229,8 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 func errNoLadder(report *ops.Report) error {
 	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
 	for _, sibling := range report.Siblings {
-		err = fmt.Errorf("%w. There is %s, with %s parked", err, sibling.Ladder, numberOr(sibling.Parking.Ready))
+		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, numberOr(sibling.Parking.Ready),
+			commandline.Complete("`ladder ui`", sibling.Ladder))
 	}
 	return err
 }

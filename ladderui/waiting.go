@@ -45,7 +45,7 @@ func newWaiting(report *ops.Report) waiting {
 	}
 	w.Sum = numberOr(failed) + " failed, " + numberOr(report.Parking.Ready) + " parked, " + numberOr(&report.Waiting) + " waiting" + last + "."
 	for _, sibling := range report.Siblings {
-		w.Sum += " In " + sibling.Name + ": " + numberOr(sibling.Parking.Ready) + " parked."
+		w.Sum += " In " + sibling.Name + ": " + numberOr(sibling.Parking.Ready) + " parked, " + numberOr(sibling.Waiting) + " waiting."
 	}
 	return w
 }

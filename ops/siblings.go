@@ -22,6 +22,12 @@ type Sibling struct {
 	Ladder *ladder.Ladder `json:"-"`
 	// Parking is its parking queue.
 	Parking Parking `json:"parking"`
+	// Waiting is the number of ready messages in its levels. It is nil if unknown.
+	Waiting *int64 `json:"waiting,omitempty"`
+}
+
+func newSibling(l *ladder.Ladder, parked *int64, limited bool) Sibling {
+	return Sibling{Name: l.String(), Ladder: l, Parking: Parking{Queue: l.ParkingQueue(), Exists: true, Ready: parked, Limited: limited}}
 }
 
 // parkingQueues returns the parking queues of all ladders that have this library's format.
@@ -33,7 +39,7 @@ func (o *Operator) parkingQueues(ctx context.Context) ([]management.Queue, error
 func (o *Operator) siblingsAmong(s *snapshot, queues []management.Queue) (siblings []Sibling) {
 	for _, q := range queues {
 		if l, ok := o.siblingWith(q); ok {
-			siblings = append(siblings, Sibling{l.String(), l, Parking{Queue: q.Name, Exists: true, Ready: q.Ready, Limited: s.limitsDeliveries(q)}})
+			siblings = append(siblings, newSibling(l, q.Ready, s.limitsDeliveries(q)))
 		}
 	}
 	return siblings
@@ -54,15 +60,23 @@ func (o *Operator) siblingWith(parking management.Queue) (*ladder.Ladder, bool) 
 	return l, err == nil && l.ParkingQueue() == parking.Name
 }
 
-// lookAtSiblings counts the parked messages of siblings by AMQP, whose numbers are current. It
-// ignores errors, because the user may have permissions for one ladder only.
-func lookAtSiblings(ctx context.Context, with *session.Session, s *snapshot) {
-	for i := range s.siblings {
-		parking := &s.siblings[i].Parking
-		if ready, err := depthOf(ctx, with, parking.Queue); err == nil {
-			parking.Ready = &ready
-		}
+// count counts the messages by AMQP, whose numbers are current. It just stops at an error, because
+// the user may have permissions for one ladder only.
+func (s *Sibling) count(ctx context.Context, with *session.Session) {
+	parked, err := depthOf(ctx, with, s.Parking.Queue)
+	if err != nil {
+		return
 	}
+	s.Parking.Ready = &parked
+	var waiting int64
+	for k := range s.Ladder.Config().Levels {
+		ready, err := depthOf(ctx, with, s.Ladder.Level(k))
+		if err != nil {
+			return
+		}
+		waiting += ready
+	}
+	s.Waiting = &waiting
 }
 
 // earlyLevels is the default number of levels in early versions.
@@ -81,7 +95,8 @@ func (o *Operator) lookForEarlyDefault(ctx context.Context, with *session.Sessio
 		return
 	}
 	if ready, err := depthOf(ctx, with, l.ParkingQueue()); err == nil {
-		s.siblings = []Sibling{{l.String(), l, Parking{Queue: l.ParkingQueue(), Exists: true, Ready: &ready, Limited: config.QueueType == ladder.Quorum}}}
+		s.siblings = []Sibling{newSibling(l, &ready, config.QueueType == ladder.Quorum)}
+		s.siblings[0].count(ctx, with)
 	}
 }
 

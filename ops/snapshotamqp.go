@@ -82,7 +82,9 @@ func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *s
 			}
 		}
 	}
-	lookAtSiblings(ctx, with, s)
+	for i := range s.siblings {
+		s.siblings[i].count(ctx, with)
+	}
 	return nil
 }
 

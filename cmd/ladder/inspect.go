@@ -156,14 +156,15 @@ func printReport(out io.Writer, r *ops.Report) error {
 	return nil
 }
 
-// printSamples prints some parked messages of the ladder, then of each sibling.
+// printSamples prints some parked messages of the ladder, then the numbers and the sample of each
+// sibling.
 func printSamples(out io.Writer, r *ops.Report) (err error) {
 	if len(r.Parking.Sample) > 0 {
 		err = printParked(out, r.Parking.Sample, "  ")
 	}
 	for _, sibling := range r.Siblings {
+		fmt.Fprintf(out, "\n  in %s: waiting %s, parked %s\n", sibling.Name, count(sibling.Waiting), count(sibling.Parking.Ready))
 		if len(sibling.Parking.Sample) > 0 {
-			fmt.Fprintf(out, "\n  in %s: parked %s\n", sibling.Ladder, count(sibling.Parking.Ready))
 			err = errors.Join(err, printParked(out, sibling.Parking.Sample, "  "))
 		}
 	}

@@ -48,7 +48,7 @@ func TestDataOfTheEarliestDefaultLadder(t *testing.T) {
 	// A busy quorum queue can report that it is empty.
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		out, _ := s.run(t, command, "inspect")
-		assert.Regexp(c, `in ladder.20x1s: parked 1\n.*\n +1 parked +unbound-default`, out)
+		assert.Regexp(c, `in ladder.20x1s: waiting 2, parked 1\n.*\n +1 parked +unbound-default`, out)
 		assert.Contains(c, out, "run `ladder migrate --from-levels 20`")
 	}, 3*patience.Limit, time.Second)
 
