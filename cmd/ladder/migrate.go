@@ -62,8 +62,8 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	defer to.Close()
 	switch missing := has(report.Findings, ops.LadderMissing); {
 	case missing && c.Switched:
-		printProblems(with.err, report.Findings, nil)
-		fmt.Fprintln(with.err, "If it was removed before, nothing is left to do.")
+		fmt.Fprintf(with.err, "%s: %s does not exist %s. If it was removed before, nothing is left to do. Otherwise check the --from flags.\n",
+			ops.LadderMissing, old, there.place())
 		return finished(with, flags, "moved", ops.Result{}, nil)
 	case missing:
 		printProblems(with.err, report.Findings, nil)
@@ -117,7 +117,7 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 	next := "Deploy the publishers with " + report.Ladder + ". Then run the same command with --switched."
 	if !ready {
 		next = "Consumers bind their destinations when you deploy them with " + report.Ladder +
-			". Solve the other findings, then run the same command again."
+			". Solve any other findings, then run the same command again."
 	}
 	if flags.json() {
 		err = writeJSON(with.out, map[string]any{

@@ -85,6 +85,7 @@ func TestMigrate(t *testing.T) {
 	r = migrate("--switched", "--yes")
 	require.Equal(t, 0, r.code, r.out+r.err)
 	assert.Contains(t, r.err, "nothing is left to do")
+	assert.NotContains(t, r.err, "declare", "the old ladder must not come back")
 	r = migrate()
 	assert.Equal(t, 1, r.code, r.out)
 	assert.Contains(t, r.err, "ladder-missing: ladder old.13x100ms")
