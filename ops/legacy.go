@@ -28,5 +28,6 @@ func legacyNotes(s *snapshot) []string {
 	}
 	return []string{fmt.Sprintf("An early version of ladder declared %d of the queues. They work, but a cluster does not spread their leaders. "+
 		"On RabbitMQ 4, a message leaves such a level early if it is read and put back 20 times. "+
-		"Inspections therefore read none, and cannot tell whether a restart made messages late.", len(s.legacy))}
+		"Inspections therefore read none, and cannot tell whether a restart made messages late. "+
+		"A migration to a new ladder ends these limits.", len(s.legacy))}
 }
