@@ -389,6 +389,8 @@ func mismatch(err error, kind, name string, arguments map[string]any) error {
 func plainValue(s string) string {
 	found := typedValue.FindStringSubmatch(s)
 	switch {
+	case strings.HasSuffix(s, "..."): // the broker has cut it
+		return ""
 	case found == nil:
 		return s
 	case found[1] == "":

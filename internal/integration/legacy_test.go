@@ -146,3 +146,15 @@ func TestLegacyChainOfExchanges(t *testing.T) {
 	s.publish(s.ladder.Level(1), "0.0."+boundDestination, amqp.Publishing{})
 	assert.Len(t, s.take(boundQueue), 1, "two ways lead to one queue")
 }
+
+// RabbitMQ cuts its refusal at 255 bytes. With these lengths, the cut is in or near the last value.
+func TestLegacyQueueWithALongName(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, slow(classic))
+	for length := 98; length <= 100; length++ {
+		long := s.beside(ladder.Config{Levels: 1, Name: strings.Repeat("n", length-len(s.vhost+".1x1s.parking"))})
+		parking := long.ladder.Parking().Queues[0]
+		queueLike(parking.Name, legacyArguments(parking))(long)
+		require.NoError(t, long.operator.Declare(patience.Context(t)))
+	}
+}
