@@ -254,6 +254,24 @@ func (r *reader) settle(raw amqp.Delivery, failure error, result *Result) error 
 	return raw.Ack(false)
 }
 
+// settleAll settles republished messages, each by its error. If strict is true, it returns an error
+// that is not about one message alone, because the next batch would fail too.
+func (r *reader) settleAll(sent []republished, errs []error, result *Result, strict bool) (failure error) {
+	for i, err := range errs {
+		if err != nil && strict && !isOfMessage(err) {
+			failure = err
+			continue
+		}
+		if err != nil {
+			err = fmt.Errorf("message %s: %w", sent[i].delivery.MessageId, err)
+		}
+		if err := r.settle(sent[i].delivery.Delivery, err, result); err != nil {
+			return err
+		}
+	}
+	return failure
+}
+
 // giveBack puts back the messages that were kept or not read.
 func (r *reader) giveBack(ctx context.Context) error {
 	if err := r.stop(ctx); err != nil {

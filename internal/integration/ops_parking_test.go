@@ -234,11 +234,9 @@ func TestMoveParked(t *testing.T) {
 	before, err := old.operator.ListParked(patience.Context(t), n)
 	require.NoError(t, err)
 	s := old.beside(ladder.Config{Levels: 5, Unit: 10 * time.Minute})
-	move := func() ops.Result {
+	move := func() (ops.Result, error) {
 		waitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
-		result, err := old.operator.MoveParked(patience.Context(t), s.operator, nil)
-		require.NoError(t, err)
-		return result
+		return old.operator.MoveParked(patience.Context(t), s.operator, nil)
 	}
 	for _, to := range []*ops.Operator{nil, old.operator, old.beside(foreign["NServiceBus"]).operator} {
 		_, err := old.operator.MoveParked(patience.Context(t), to, nil)
@@ -246,14 +244,18 @@ func TestMoveParked(t *testing.T) {
 	}
 	s.declare()
 	unbind("PREFIX.parking", "PREFIX.unroutable", "")(s)
-	require.Zero(t, move().Done, lostOrEarly+"the other ladder cannot park")
+	result, err := move()
+	require.Zero(t, result.Done, lostOrEarly+"the other ladder cannot park")
+	require.ErrorIs(t, err, ladder.ErrUnroutable)
+	assert.Less(t, result.Kept, n, "it stops after one batch")
 
 	s.declare()
 	require.NoError(t, s.operator.Bind(patience.Context(t), boundQueue, "late.consumer"))
-	result := move()
+	result, err = move()
+	require.NoError(t, err)
 	assert.Equal(t, n, result.Done)
 	require.Len(t, result.Errors, 1)
-	require.ErrorContains(t, result.Errors[0], "would take word 5 for a bit")
+	assert.Regexp(t, "^message a.b.c.d.1-0: .* would take word 5 for a bit", result.Errors[0].Error())
 	waitForCount(t, s.url, old.ladder.ParkingQueue(), 1)
 	waitForCount(t, s.url, s.ladder.ParkingQueue(), n)
 	assert.Zero(t, s.depth(boundQueue), "only an operator decides that parked messages are delivered")
