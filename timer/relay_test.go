@@ -395,9 +395,9 @@ func TestGrantsSuffice(t *testing.T) {
 	granted.relay(newPublisher(t, broker), timer.RelayConfig{Observer: observer})
 	id := granted.schedule(timer.Timer{Destination: "mail"}).MessageID
 	require.Equal(t, id, inbox.wait(t, 1)[0].MessageId)
-	granted.schedule(timer.Timer{Destination: "mail", Key: "a", Delay: time.Hour})
-	require.Len(t, granted.list("mail", timer.ListOptions{Prefix: "a"}), 1)
-	require.Equal(t, timer.Cancelled, granted.cancel("mail", "a"))
+	granted.schedule(timer.Timer{Destination: "mail", Key: "later", Delay: time.Hour})
+	require.Len(t, granted.list("mail", timer.ListOptions{Prefix: "later"}), 1)
+	require.Equal(t, timer.Cancelled, granted.cancel("mail", "later"))
 	require.NoError(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 		first, err := s.timers.FirstTime(t.Context(), tx, "mailer", id)
 		require.True(t, first)
