@@ -4,6 +4,9 @@
 // The file "released" lists the releases. Their code comes from the history of the clone, and is
 // kept in ladder-compat in the user's cache directory.
 //
+// Defaults are compared if they are exported constants, belong to flags, or are written as
+// cmp.Or(c.Field, constant). Other defaults need a test in their package.
+//
 // Tests whose names begin with TestData depend on the broker's version. CI runs them on each
 // version, and the others once.
 package compat
