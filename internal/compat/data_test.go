@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -89,8 +90,8 @@ func handOver(t *testing.T, parts []string, trees ...tree) error {
 
 // difference returns an error unless got has each wanted line once, and no other.
 func difference(want, got []string) (err error) {
-	if len(got) < len(want) || slices.ContainsFunc(got, func(line string) bool { return strings.Contains(line, "EARLY") }) {
-		err = errors.New(brokertest.LostOrEarly) // a message that is only slow has a line, too
+	if lostOrEarly(want, got) {
+		err = errors.New(brokertest.LostOrEarly)
 	}
 	for _, line := range want {
 		if i := slices.Index(got, line); i >= 0 {
@@ -103,6 +104,38 @@ func difference(want, got []string) (err error) {
 		err = errors.Join(err, fmt.Errorf("unexpected: %s", line))
 	}
 	return err
+}
+
+// subject captures the part and the body of the message that a line is about.
+var subject = regexp.MustCompile(`^(\w+): [^"]*("[^"]*").*`)
+
+// lostOrEarly reports whether a message was early, or has too few lines. A slow message has its
+// line, which names another queue.
+func lostOrEarly(want, got []string) bool {
+	found := map[string]int{}
+	for _, line := range got {
+		if strings.Contains(line, "EARLY") {
+			return true
+		}
+		found[subject.ReplaceAllString(line, "$1 $2")]++
+	}
+	for _, line := range want {
+		message := subject.ReplaceAllString(line, "$1 $2")
+		if found[message] == 0 {
+			return true
+		}
+		found[message]--
+	}
+	return false
+}
+
+func TestADuplicateHidesNoLoss(t *testing.T) {
+	t.Parallel()
+	const a, b = `unit: received "a" for welcome`, `unit: received "b" for welcome`
+	want := []string{a, b}
+	require.True(t, lostOrEarly(want, []string{a, a}))
+	require.True(t, lostOrEarly(want, []string{a, b + ", EARLY by 1s"}))
+	require.False(t, lostOrEarly(want, []string{a, `unit: a level holds "b" for welcome`}))
 }
 
 // expected returns the lines that testdata/stored prints when it opens whole data.
