@@ -74,6 +74,7 @@ type Connection struct {
 
 	publishing shared[*confirm.Client]
 	consuming  shared[*session.Keeper]
+	probers    probers
 	quota      session.Quota
 }
 

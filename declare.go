@@ -72,6 +72,16 @@ func (l *Ladder) DeclareParking(ctx context.Context, ch *amqp.Channel) error {
 	return run(ctx, declareSteps(ch, l.Parking()))
 }
 
+// DeclareHolding declares the objects that [Ladder.Holding] returns, for passive publishers on
+// RabbitMQ 4.4 and later. Other publishers declare them when needed. It needs the same permissions
+// and returns the same errors as Declare.
+func (l *Ladder) DeclareHolding(ctx context.Context, ch *amqp.Channel) error {
+	if ch == nil {
+		return errNoChannel
+	}
+	return run(ctx, declareSteps(ch, l.Holding()))
+}
+
 // Verify checks that every exchange and queue of the ladder exists as [Ladder.Declare] would
 // declare it. It returns the first difference: an error that wraps [ErrTopologyMissing] and names
 // the object, or a [*TopologyMismatchError].
@@ -332,17 +342,20 @@ type step struct {
 
 // run makes the calls one after another, up to the first error or the end of ctx.
 func run(ctx context.Context, steps []step) error {
-	return await(ctx, func() error {
-		for _, s := range steps {
-			if err := ctx.Err(); err != nil {
-				return fmt.Errorf("ladder: %s: %w", s.name, err)
-			}
-			if err := s.call(); err != nil {
-				return fmt.Errorf("ladder: %s: %w", s.name, session.Explain(err))
-			}
+	return await(ctx, func() error { return runToEnd(ctx, steps) })
+}
+
+// runToEnd is like run, but waits for a call that has begun. The channel can be closed afterwards.
+func runToEnd(ctx context.Context, steps []step) error {
+	for _, s := range steps {
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("ladder: %s: %w", s.name, err)
 		}
-		return nil
-	})
+		if err := s.call(); err != nil {
+			return fmt.Errorf("ladder: %s: %w", s.name, session.Explain(err))
+		}
+	}
+	return nil
 }
 
 // await runs f and returns when f is done or ctx ends: amqp091-go's calls take no context.

@@ -189,7 +189,7 @@ func parseFailure(headers amqp.Table) *Failure {
 // routing key. It is often a level's exchange: those are bound to the delivery exchange, and the
 // message keeps the name of the first one.
 func (l *Ladder) owns(exchange string) bool {
-	return strings.HasPrefix(exchange, l.geometry) && (exchange == l.delivery || slices.Contains(l.levels, exchange))
+	return strings.HasPrefix(exchange, l.geometry) && (exchange == l.delivery || slices.Contains(l.levels, exchange) || slices.Contains(l.holding, exchange))
 }
 
 // ofLadder matches the exchanges of any ladder that a delivery can name. It captures the ladder's

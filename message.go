@@ -74,6 +74,10 @@ const (
 	// is not called again.
 	headerFailed = "ladder-failed"
 
+	// headerDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until an instant: an
+	// int64, milliseconds since 1970 UTC.
+	headerDeliveryTime = "x-opt-delivery-time"
+
 	reservedPrefix = "ladder-"
 )
 
@@ -88,10 +92,11 @@ func isConsumerHeader(key string) bool {
 
 // isBrokerHeader reports whether a header is the broker's record of a message's history. Such
 // headers must not be published again. RabbitMQ before 4.0 trusts an x-death header from a client,
-// and drops the message as a cycle when it reaches a level that the header names.
+// and drops the message as a cycle when it reaches a level that the header names. A delivery time
+// would keep a message in a level beyond its wait.
 func isBrokerHeader(key string) bool {
 	switch key {
-	case "x-death", "x-delivery-count", "x-acquired-count":
+	case "x-death", "x-delivery-count", "x-acquired-count", headerDeliveryTime:
 		return true
 	}
 	return strings.HasPrefix(key, "x-first-death-") || strings.HasPrefix(key, "x-last-death-")

@@ -92,10 +92,12 @@ type PublishEvent struct {
 	// labels: there are too many values.
 	Destination, MessageID string
 	// Level is the level at which the message entered the ladder in its last attempt, from 0, or -1
-	// if it went to the delivery exchange or there was no attempt.
+	// if it went to the delivery exchange or a holding queue, or there was no attempt.
 	Level int
-	// Hops is the number of level queues that the message was to wait in.
+	// Hops is the number of queues that the message was to wait in.
 	Hops int
+	// Held is true if the last attempt went to a holding queue; see [Ladder.HoldingQueues].
+	Held bool
 	// Attempts is the number of times the message was handed to a connection.
 	Attempts int
 	// Duration is the time from the call to the outcome.

@@ -28,6 +28,22 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.Copied = (*Delivery).copied
 	seam.Publishing = publishingOf
 	seam.Originals = restoreOriginals
+	seam.OffersHolding = (*Ladder).offersHolding
+	seam.AwaitHolding = awaitHolding
+	seam.NewLevelPublisher = newLevelPublisher
+}
+
+func awaitHolding(ctx context.Context, p *Publisher) error {
+	if p.packer.prober == nil {
+		return fmt.Errorf("%s has no holding queues", p.ladder)
+	}
+	return p.packer.prober.await(ctx)
+}
+
+func newLevelPublisher(l *Ladder, config PublisherConfig) (*Publisher, error) {
+	levels := *l
+	levels.holding = nil
+	return NewPublisher(&levels, config)
 }
 
 func newPublisherOver(l *Ladder, config PublisherConfig, sender confirm.Sender) (*Publisher, error) {

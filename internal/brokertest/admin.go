@@ -70,6 +70,7 @@ func (b *Broker) CreateVHost(ctx context.Context, vhost string) error {
 	if err := b.manage(ctx, http.MethodPut, "/api/vhosts/"+url.PathEscape(vhost), struct{}{}, nil); err != nil {
 		return err
 	}
+	b.addSite(vhost)
 	return b.permit(ctx, b.amqp.User.Username(), vhost, ".*", ".*", ".*")
 }
 
@@ -77,6 +78,7 @@ func (b *Broker) CreateVHost(ctx context.Context, vhost string) error {
 // 4.3 can stop at-least-once dead-lettering on the whole node if quorum queues are deleted while
 // messages move between them.
 func (b *Broker) DeleteVHost(ctx context.Context, vhost string) error {
+	removeSite(vhost)
 	exchanges, err := b.Exchanges(ctx, vhost)
 	if err != nil {
 		return err

@@ -54,6 +54,9 @@ func (c *Client) ready(ctx context.Context, setup Setup) (*connection, error) {
 	}
 }
 
+// Session returns the present session, and waits for one if there is none.
+func (c *Client) Session(ctx context.Context) (*session.Session, error) { return c.keeper.Current(ctx) }
+
 // on returns the connection for a session.
 func (c *Client) on(s *session.Session) *connection {
 	c.mu.Lock()

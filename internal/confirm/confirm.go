@@ -74,6 +74,12 @@ type Path interface {
 	// Route returns the exchange and the routing key. Send calls it again right before the write,
 	// in another goroutine, because the result can depend on the time. It must not change anything.
 	Route() (exchange, key string, err error)
+	// Stamp returns the message as it is written now to the Exchange of the Message. It must not
+	// change anything.
+	Stamp() amqp.Publishing
+	// Avoid is called when the broker refuses the message at an optional exchange. Route must not
+	// return such an exchange again.
+	Avoid(reason error)
 }
 
 // A Setup declares what messages need on the broker. Equal values are the same setup.
@@ -92,6 +98,9 @@ type Exchange struct {
 	Bound bool
 	// Shared is true if the exchange routes messages to several queues by their destination.
 	Shared bool
+	// Optional is true if messages can take another route. They do so if the broker refuses them, or
+	// leaves them unanswered for ten seconds, even in an alarm.
+	Optional bool
 }
 
 // A Peer describes a connection and its broker.
@@ -102,6 +111,8 @@ type Peer struct {
 	Version string
 	// FrameSize is the maximum frame size in bytes; 0 means no limit.
 	FrameSize int
+	// Generation counts the connections of a Client, from 1. It is 0 for any other connection.
+	Generation uint64
 }
 
 // A Sender sends messages until they are confirmed. Client implements it with a broker, and package

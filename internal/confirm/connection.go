@@ -61,7 +61,7 @@ func (c *connection) retire() {
 
 // try sends a message once. again is true if another try can succeed.
 func (c *connection) try(ctx context.Context, m *Message) (again bool, err error) {
-	peer := Peer{User: c.session.User, Version: c.session.Version(), FrameSize: c.session.FrameSize()}
+	peer := Peer{User: c.session.User, Version: c.session.Version(), FrameSize: c.session.FrameSize(), Generation: c.session.Generation}
 	if err := cmp.Or(m.Path.Fit(peer), c.lessons.checkSize(m)); err != nil {
 		return false, err
 	}
@@ -69,7 +69,11 @@ func (c *connection) try(ctx context.Context, m *Message) (again bool, err error
 		return false, err
 	}
 	l := c.lane(m)
-	switch l.send(ctx, m) {
+	answer := l.send(ctx, m)
+	if answer != confirmed && m.Setup.Exchange(m.Exchange).Optional && detour(m, l, answer) {
+		return true, nil
+	}
+	switch answer {
 	case confirmed:
 		return false, nil
 	case returned:
@@ -88,6 +92,34 @@ func (c *connection) try(ctx context.Context, m *Message) (again bool, err error
 		}
 	}
 	return true, c.obstacle(l, m)
+}
+
+// detour gives a message another route if its optional exchange has refused it.
+func detour(m *Message, l *lane, answer answer) bool {
+	var reason error
+	switch answer {
+	case returned:
+		reason = ErrUnroutable
+	case nacked:
+		reason = ErrNacked
+	case unanswered:
+		<-l.ended
+		refused := refusalOf(l.reason)
+		if refused == nil || refused.Code != amqp.AccessRefused && refused.Code != amqp.NotFound {
+			return false
+		}
+		m.MaybeSent = m.MaybeSent || !l.isToBlame(m, refused)
+		reason = session.Explain(refused)
+	case unsent, confirmed, abandoned:
+		return false
+	}
+	m.Path.Avoid(fmt.Errorf("exchange %s: %w", m.Exchange, reason))
+	return true
+}
+
+// isToBlame reports whether the broker has certainly ended the lane over this message.
+func (l *lane) isToBlame(m *Message, refused *amqp.Error) bool {
+	return l.open.Load() == 1 || names(refused, m.Key)
 }
 
 // obstacle returns why a message on a lane is not confirmed, if that is known.
@@ -173,7 +205,7 @@ func (c *connection) unroutable(ctx context.Context, m *Message) (again bool, er
 func (c *connection) blame(ctx context.Context, m *Message, l *lane) (again bool, err error) {
 	<-l.ended
 	refused := refusalOf(l.reason)
-	certain := l.open.Load() == 1 || names(refused, m.Key)
+	certain := l.isToBlame(m, refused)
 	switch {
 	case refused == nil:
 	case c.lessons.learnSize(refused):

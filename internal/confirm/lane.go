@@ -110,7 +110,7 @@ func (l *lane) run() {
 func (l *lane) openChannel() (refused <-chan *amqp.Error, err error) {
 	answered := make(chan struct{})
 	defer close(answered)
-	go l.await(answered)
+	go l.await(answered, false)
 	if l.channel, refused, err = l.session.OpenChannel(); err != nil {
 		return nil, err
 	}
@@ -218,7 +218,7 @@ func (a *attempt) run(ctx context.Context) {
 	if confirm == nil {
 		return
 	}
-	l.await(confirm.Done())
+	l.await(confirm.Done(), a.message.Setup.Exchange(a.message.Exchange).Optional)
 	if !confirm.Acked() && l.channel.IsClosed() {
 		// This is not a nack. When a channel ends, amqp091-go marks it closed and then resolves all
 		// open confirms like this.
@@ -264,7 +264,7 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	}
 	a.key, a.written = key, time.Now()
 	l.open.Add(1)
-	confirm, err := l.channel.PublishWithDeferredConfirm(exchange, key, true, false, a.message.Publishing)
+	confirm, err := l.channel.PublishWithDeferredConfirm(exchange, key, true, false, a.message.Path.Stamp())
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel was closed before the last frame was written, so the broker cannot have the
 		// message.
@@ -278,8 +278,10 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	return confirm
 }
 
-// await waits for an answer from the broker, and drops the session if it takes too long.
-func (l *lane) await(answered <-chan struct{}) {
+// await waits for an answer from the broker, and drops the session if it takes too long. A message
+// to an optional exchange must not reach its queue much later, and only the end of the session takes
+// it back.
+func (l *lane) await(answered <-chan struct{}, optional bool) {
 	for waited := time.Duration(0); ; {
 		select {
 		case <-answered:
@@ -288,7 +290,7 @@ func (l *lane) await(answered <-chan struct{}) {
 			return
 		case <-time.After(silence):
 		}
-		if l.blocked() != nil {
+		if l.blocked() != nil && !optional {
 			waited = 0
 			l.heard.Store(time.Now().UnixNano())
 			continue
@@ -297,7 +299,7 @@ func (l *lane) await(answered <-chan struct{}) {
 		if !l.silent.Swap(true) {
 			l.config.Logger.Warn("ladder: exchange does not answer", "connection", l.config.Session.Name, "exchange", l.exchange, "waited", waited.String())
 		}
-		if time.Since(time.Unix(0, l.heard.Load())) >= silence || waited >= laneSilence {
+		if optional || time.Since(time.Unix(0, l.heard.Load())) >= silence || waited >= laneSilence {
 			l.session.Drop(fmt.Errorf("exchange %q has confirmed nothing for %v", l.exchange, waited))
 		}
 	}

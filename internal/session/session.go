@@ -123,6 +123,9 @@ func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 // Done returns a channel that is closed when the session has ended.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
+// Closed reports whether the session has ended or is ending. A call can fail before Done is closed.
+func (s *Session) Closed() bool { return s.conn.IsClosed() }
+
 // Err waits until the session has ended, and returns the reason: an *amqp.Error if the broker or
 // amqp091-go gave one.
 func (s *Session) Err() error {
@@ -181,6 +184,9 @@ func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
 	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
 }
 
+// DoAside is like Do for optional work. It never ends the session and makes no new login.
+func (s *Session) DoAside(f func(*amqp.Channel) error) error { return s.do(context.Background(), f) }
+
 func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 	select {
 	case s.channels.calls <- struct{}{}:
@@ -237,6 +243,9 @@ func (s *Session) Version() string {
 	version, _ := s.conn.Properties["version"].(string)
 	return version
 }
+
+// VHost returns the name of the virtual host.
+func (s *Session) VHost() string { return s.conn.Config.Vhost }
 
 // Cluster returns the name of the broker's cluster, or "" if it is unknown.
 func (s *Session) Cluster() string {

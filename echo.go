@@ -1,0 +1,109 @@
+package ladder
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// An echo tests whether the broker holds a message until an instant by this machine's clock. The
+// publisher sends itself two messages that expire after echoExpiry. The first is to be held for
+// echoDelay, and the second is plain.
+//
+// The plain message can overtake only one that is held. Times alone would not prove that: a slow
+// broker that ignores the header can look punctual.
+type echo struct {
+	held  time.Duration // until the first message came back, or 0 if it did not
+	plain time.Duration // the same for the second, but 0 unless it overtook the first
+}
+
+const (
+	echoExpiry  = 500 * time.Millisecond
+	echoDelay   = time.Second
+	echoTimeout = 3 * time.Second
+
+	// clockTolerance is how far this machine's clock may be behind the broker's. A message from such
+	// a machine delays the others in its holding queue by the difference.
+	clockTolerance = 50 * time.Millisecond
+	// echoTolerance is how late an echo may be. It is less than echoExpiry, to exclude a broker that
+	// starts the expiry after the hold and would double each delay.
+	echoTolerance = 400 * time.Millisecond
+)
+
+// errSlowEcho is the result of an echo that proves nothing.
+var errSlowEcho = errors.New("a test message was late: the broker is busy, or this machine's clock is ahead")
+
+// judge returns nil if the echo proves that the broker holds messages.
+func (e echo) judge() error {
+	switch {
+	case e.held > 0 && e.held < echoDelay-clockTolerance:
+		return errors.New("a test message was early: the broker does not hold messages yet, or this machine's clock is behind")
+	case e.held == 0 && e.plain > 0 && e.plain <= echoExpiry+echoTolerance:
+		return errors.New("a test message was held too long: this machine's clock is ahead")
+	case e.held == 0 || e.held > echoDelay+echoTolerance || e.plain == 0:
+		return errSlowEcho
+	}
+	return nil
+}
+
+// sendEcho sends an echo and judges it. It receives the messages in an exclusive queue, which the
+// broker deletes when ch is closed.
+func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel, queue string) error {
+	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
+	key := rand.Text()
+	var back <-chan amqp.Delivery
+	publish := func(kind string, headers amqp.Table) error {
+		return ch.Publish(l.echoQueue(), key, false, false, amqp.Publishing{
+			Type: kind, Headers: headers, Expiration: strconv.FormatInt(echoExpiry.Milliseconds(), 10),
+		})
+	}
+	err := runToEnd(ctx, []step{
+		{"declare queue " + queue, func() error {
+			_, err := ch.QueueDeclare(queue, false, true, true, false, amqp.Table{"x-queue-type": string(Classic)})
+			return err
+		}},
+		{"consume queue " + queue, func() (err error) {
+			back, err = ch.Consume(queue, "", true, true, false, false, nil)
+			return err
+		}},
+		{"bind queue " + queue, func() error { return ch.QueueBind(queue, key, l.echoExchange(), false, nil) }},
+	})
+	if err != nil {
+		return err
+	}
+	sent := time.Now()
+	// After an error the channel is closed, and closed has the reason.
+	_ = publish("held", amqp.Table{headerDeliveryTime: sent.Add(echoDelay).UnixMilli()})
+	_ = publish("plain", nil)
+
+	var e echo
+	for timeout := time.After(echoTimeout); e.held == 0; {
+		select {
+		case d, open := <-back:
+			switch {
+			case !open:
+				back = nil
+			case d.RoutingKey != key: // of an earlier echo
+			case d.Type == "plain":
+				e.plain = time.Since(sent)
+			default:
+				e.held = time.Since(sent)
+			}
+		case reason := <-closed:
+			return fmt.Errorf("ladder: send a test message: %w", session.Explain(cmp.Or(reason, amqp.ErrClosed)))
+		case <-timeout:
+			return e.judge()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return e.judge()
+}

@@ -1,0 +1,82 @@
+package ladder
+
+import (
+	"hash/crc32"
+	"slices"
+	"strconv"
+)
+
+// holdingQueues is the number of a ladder's holding queues. A destination that refuses messages
+// stops only one of them.
+const holdingQueues = 8
+
+// holdingNames returns the names of the holding queues, or nil if the ladder cannot have any.
+func (l *Ladder) holdingNames() []string {
+	if l.config.Format != FormatLadder || l.config.QueueType != Quorum {
+		return nil
+	}
+	names := make([]string, holdingQueues)
+	for i := range names {
+		names[i] = l.geometry + ".hold-" + strconv.Itoa(i)
+	}
+	return names
+}
+
+// HoldingQueues returns the names of the holding queues, which are also the names of their
+// exchanges. On RabbitMQ 4.4 and later, a message waits in one of them for its whole delay. Classic
+// ladders and ladders of other formats have none.
+func (l *Ladder) HoldingQueues() []string { return slices.Clone(l.holding) }
+
+// HoldingQueue returns the name of a destination's holding queue, or "" if the ladder has none.
+func (l *Ladder) HoldingQueue(destination string) string {
+	if l.holding == nil {
+		return ""
+	}
+	return l.holding[crc32.ChecksumIEEE([]byte(destination))%holdingQueues]
+}
+
+// Holding returns the objects that a ladder has besides [Ladder.Topology] on RabbitMQ 4.4 and
+// later. They are the [Ladder.HoldingQueues], and the objects with which a publisher tests the
+// broker. Without them, messages wait in the levels. The caller may modify the result.
+func (l *Ladder) Holding() Topology {
+	if l.holding == nil {
+		return Topology{}
+	}
+	return l.echoObjects().with(l.holdingObjects())
+}
+
+// holdingObjects returns the holding queues with their exchanges. These have no alternate exchange:
+// the broker returns a message whose queue is missing, and the publisher sends it to the levels.
+func (l *Ladder) holdingObjects() Topology {
+	var t Topology
+	for _, name := range l.holding {
+		arguments := ownArguments(Quorum)
+		arguments["x-dead-letter-exchange"] = l.delivery
+		t.Exchanges = append(t.Exchanges, Exchange{Name: name, Kind: "topic"})
+		t.Queues = append(t.Queues, Queue{Name: name, Arguments: arguments})
+		t.Bindings = append(t.Bindings, Binding{Source: name, Destination: name, Target: ToQueue, Key: "#"})
+	}
+	return t
+}
+
+// echoObjects returns a queue that holds a publisher's test messages, and an exchange that returns
+// them. The queue dead-letters at most once, or messages for closed connections would block it.
+func (l *Ladder) echoObjects() Topology {
+	queue, back := l.echoQueue(), l.echoExchange()
+	return Topology{
+		Exchanges: []Exchange{{Name: back, Kind: "direct"}, {Name: queue, Kind: "fanout"}},
+		Queues: []Queue{{Name: queue, Arguments: map[string]any{
+			"x-queue-type":           string(Quorum),
+			"x-dead-letter-exchange": back,
+			// A queue holds messages only when all its members can. With a member on every node, this
+			// one shows that the whole cluster is upgraded.
+			"x-quorum-initial-group-size": int64(99),
+			// A policy can limit the length, and drop-head cannot drop a message that is held.
+			"x-overflow": "reject-publish",
+		}}},
+		Bindings: []Binding{{Source: queue, Destination: queue, Target: ToQueue}},
+	}
+}
+
+func (l *Ladder) echoQueue() string    { return l.geometry + ".hold-echo" }
+func (l *Ladder) echoExchange() string { return l.geometry + ".echo" }

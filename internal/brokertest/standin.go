@@ -1,0 +1,126 @@
+package brokertest
+
+import (
+	"context"
+	"math"
+	"strconv"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// StandInTag begins the consumer tags of a stand-in.
+const StandInTag = "stand-in"
+
+// standIn plays the part of RabbitMQ 4.4 for a ladder until ctx ends. It consumes the holding queues,
+// and rejects each message when RabbitMQ 4.4 would dead-letter it. AMQP can neither count nor read
+// such a message meanwhile. The management API counts it as unacknowledged, not as delayed.
+func standIn(ctx context.Context, url, ladder string) {
+	queues := []string{ladder + ".hold-echo"}
+	for i := range 8 {
+		queues = append(queues, ladder+".hold-"+strconv.Itoa(i))
+	}
+	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
+		if conn, err := amqp.Dial(url); err == nil {
+			holdAll(ctx, conn, queues)
+		}
+	}
+}
+
+// holdAll holds the messages of the queues until ctx or the connection ends. It waits for missing
+// queues one at a time, because the broker logs each attempt.
+func holdAll(ctx context.Context, conn *amqp.Connection, queues []string) {
+	var holding sync.WaitGroup
+	defer holding.Wait()
+	defer context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(dialTimeout)) })()
+	missing := make(chan string, len(queues))
+	for _, queue := range queues {
+		missing <- queue
+	}
+	for queue := range missing {
+		deliveries, err := subscribe(conn, queue)
+		for ; err != nil; deliveries, err = subscribe(conn, queue) {
+			if conn.IsClosed() {
+				return
+			}
+			time.Sleep(pollInterval)
+		}
+		holding.Go(func() {
+			hold(ctx, deliveries)
+			missing <- queue
+		})
+	}
+}
+
+func subscribe(conn *amqp.Connection, queue string) (<-chan amqp.Delivery, error) {
+	ch, err := conn.Channel()
+	if err != nil {
+		return nil, err
+	}
+	if err := ch.Qos(math.MaxUint16, 0, false); err != nil {
+		return nil, err
+	}
+	return ch.Consume(queue, StandInTag, false, false, false, false, nil)
+}
+
+// hold keeps each message until the instant in its header. The message then waits in line until it
+// expires, and delays those behind it. Messages whose instant had passed on arrival have a second
+// line.
+func hold(ctx context.Context, deliveries <-chan amqp.Delivery) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var held, plain line
+	for d := range deliveries {
+		ttl, err := strconv.ParseInt(d.Expiration, 10, 64)
+		if err != nil {
+			continue // it never expires
+		}
+		instant, _ := d.Headers["x-opt-delivery-time"].(int64)
+		due, expiry := time.UnixMilli(instant), time.Now().Add(time.Duration(ttl)*time.Millisecond)
+		if d.Redelivered {
+			expiry = due // its arrival is unknown
+		}
+		if time.Until(due) <= 0 {
+			plain.join(ctx, d, expiry)
+			continue
+		}
+		go func() {
+			if sleep(ctx, time.Until(due)) {
+				held.join(ctx, d, expiry)
+			}
+		}()
+	}
+}
+
+// A line rejects messages in their order, each when it has expired.
+type line struct {
+	mu   sync.Mutex
+	last chan struct{} // closed when the last message has left
+}
+
+func (l *line) join(ctx context.Context, d amqp.Delivery, expiry time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	before, left := l.last, make(chan struct{})
+	l.last = left
+	go func() {
+		defer close(left)
+		if before != nil {
+			<-before
+		}
+		if sleep(ctx, time.Until(expiry)) {
+			_ = d.Reject(false) // after an error the broker delivers it again
+		}
+	}()
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,26 @@
+package integration_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
+)
+
+var awaitHolding, _ = seam.AwaitHolding.(func(context.Context, *ladder.Publisher) error)
+
+// holdingPublisher returns a publisher that uses holding queues. Call brokertest.UseHolding first.
+func holdingPublisher(tb testing.TB, l *ladder.Ladder, config ladder.PublisherConfig) *ladder.Publisher {
+	tb.Helper()
+	p, ctx := connecting(tb, l, config), unhurried(tb)
+	// A stand-in can miss the first echo, which is then early.
+	for err := awaitHolding(ctx, p); err != nil; err = awaitHolding(ctx, p) {
+		require.NoError(tb, ctx.Err(), "the publisher uses the levels: %v", err)
+		time.Sleep(20 * time.Millisecond)
+	}
+	return p
+}
