@@ -76,7 +76,7 @@ func capacity(ctx context.Context, l *lab) (*section, error) {
 		}
 		var measured runs
 		if err := interleaved(rounds, systems, func(of *system) error {
-			rate, err := sustained(ctx, l, l.url, of)
+			rate, err := sustained(ctx, usualLoad(l), l.url, of)
 			if err != nil {
 				return fmt.Errorf("%s, %s queues: %w", of.name, queueType, err)
 			}
@@ -149,10 +149,19 @@ const (
 	warmUp = 2 * capacityRange * capacityUnit
 )
 
+// A load says how sustained measures.
+type load struct {
+	onTheirWay     int
+	warmUp, window time.Duration
+}
+
+func usualLoad(l *lab) load {
+	return load{onTheirWay: pick(l, quickOnTheirWay, onTheirWay), warmUp: warmUp, window: pick(l, quickWindow, fullWindow)}
+}
+
 // sustained declares a system, keeps a constant number of messages on their way through it, and
 // returns the rate of arrivals. Then it removes the system.
-func sustained(ctx context.Context, l *lab, url string, of *system) (perSecond float64, err error) {
-	unfinished, measure := pick(l, quickOnTheirWay, onTheirWay), pick(l, quickWindow, fullWindow)
+func sustained(ctx context.Context, load load, url string, of *system) (perSecond float64, err error) {
 	if err := with(url, of.declare); err != nil {
 		return 0, err
 	}
@@ -168,7 +177,7 @@ func sustained(ctx context.Context, l *lab, url string, of *system) (perSecond f
 	}
 	defer func() { err = errors.Join(err, arriving.close()) }()
 
-	places := make(chan struct{}, unfinished)
+	places := make(chan struct{}, load.onTheirWay)
 	enough := make(chan struct{})
 	receiving, failed := context.WithCancelCause(ctx)
 	defer failed(nil)
@@ -185,7 +194,7 @@ func sustained(ctx context.Context, l *lab, url string, of *system) (perSecond f
 			}
 			delay := time.Duration(1+random.Int64N(capacityRange-1)) * capacityUnit
 			exchange, key, err := of.route(delay)
-			return letter{exchange: exchange, key: key, publishing: stamped(time.Now().Add(delay), 0)}, true, err
+			return letter{exchange: exchange, key: key, publishing: of.message(delay, 0)}, true, err
 		})
 		if err != nil {
 			failed(fmt.Errorf("sending: %w", err)) // nothing more will arrive
@@ -205,10 +214,10 @@ func sustained(ctx context.Context, l *lab, url string, of *system) (perSecond f
 		case !from.IsZero():
 			counted++
 			to = at
-		case arrived >= unfinished || at.Sub(start) > warmUp:
+		case arrived >= load.onTheirWay || at.Sub(start) > load.warmUp:
 			from, to = at, at
 		}
-		return to.Sub(from) < measure
+		return to.Sub(from) < load.window
 	})
 	close(enough)
 	if failure := <-sent; err == nil {
@@ -250,7 +259,7 @@ func settings(ctx context.Context, l *lab) (_ *section, err error) {
 		variants = variants[:1]
 	}
 	if !l.quick { // warm up
-		if _, err := sustained(ctx, &lab{quick: true}, url, of); err != nil {
+		if _, err := sustained(ctx, usualLoad(&lab{quick: true}), url, of); err != nil {
 			return nil, err
 		}
 	}
@@ -264,7 +273,7 @@ func settings(ctx context.Context, l *lab) (_ *section, err error) {
 		if _, err := broker.Ctl(ctx, "eval", set); err != nil {
 			return err
 		}
-		rate, err := sustained(ctx, l, url, of)
+		rate, err := sustained(ctx, usualLoad(l), url, of)
 		if err != nil {
 			return fmt.Errorf("%s: %w", v.name, err)
 		}

@@ -25,11 +25,7 @@ const (
 // lateness measures how late messages are at fixed rates, and compares that with a queue per delay,
 // where each message has one hop.
 func lateness(ctx context.Context, l *lab) (*section, error) {
-	most := pick(l, 1<<4, 1<<latenessLevels) - 1
-	var delays []time.Duration
-	for units := range most {
-		delays = append(delays, time.Duration(units+1)*latenessUnit)
-	}
+	delays := latenessDelays(l)
 	config := ladder.Config{Name: "lateness", Unit: latenessUnit}
 	exact, err := ladderSystem(slackNone, config)
 	if err != nil {
@@ -100,7 +96,7 @@ func lateness(ctx context.Context, l *lab) (*section, error) {
 		title: "Lateness",
 		text: fmt.Sprintf("Delays are uniform over 1 to %d times %s, on quorum queues. The floor is one queue for each of the %d delays, where each message has one hop. "+
 			"Both are published with as many goroutines as needed, each waiting for its confirm. "+
-			"The last column is the median of the rounds' ratios; the others are over all messages.", most, latenessUnit, most),
+			"The last column is the median of the rounds' ratios; the others are over all messages.", len(delays), latenessUnit, len(delays)),
 		tables:  []table{t, hopTable},
 		figures: []figure{f},
 		targets: []target{
@@ -108,6 +104,13 @@ func lateness(ctx context.Context, l *lab) (*section, error) {
 			{what: "p99 at 500 per second to the floor's", got: p99[500].ratio(exact.name, floor.name), want: 3, atMost: true},
 		},
 	}, nil
+}
+
+func latenessDelays(l *lab) (delays []time.Duration) {
+	for units := range pick(l, 1<<4, 1<<latenessLevels) - 1 {
+		delays = append(delays, time.Duration(units+1)*latenessUnit)
+	}
+	return delays
 }
 
 // describe returns percentiles of a sorted sample in milliseconds, then the number of early
@@ -181,7 +184,7 @@ func post(ctx context.Context, ch *amqp.Channel, of *system, delays []time.Durat
 		return err
 	}
 	hops := bits.OnesCount64(uint64(delay / latenessUnit))
-	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, false, false, stamped(time.Now().Add(delay), uint32(hops)))
+	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, false, false, of.message(delay, uint32(hops)))
 	if err != nil {
 		return err
 	}

@@ -29,11 +29,13 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/seam"
 )
 
 // A lab is the environment of the scenarios.
 type lab struct {
 	quick bool
+	holds bool // the broker can hold messages
 	// url is the URL of a virtual host that only this run uses.
 	url   string
 	start time.Time
@@ -64,6 +66,7 @@ var scenarios = []scenario{
 	{"consume", consume, false},
 	{"capacity", capacity, false},
 	{"lateness", lateness, false},
+	{"holding", holding, false},
 	{"deadline", deadline, false},
 	{"timers", timers, false},
 	{"timers-open", timersOpen, false},
@@ -122,7 +125,9 @@ func run(ctx context.Context, arguments []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, broker.DeleteVHost(context.WithoutCancel(ctx), vhost)) }()
-	l := &lab{quick: *quick, url: broker.URL(vhost), start: time.Now()}
+	// The scenarios with a Publisher measure the levels, on any broker.
+	seam.BrokerHolds = func(_, _, _ string) bool { return false }
+	l := &lab{quick: *quick, holds: broker.Holds(), url: broker.URL(vhost), start: time.Now()}
 	about := []string{
 		fmt.Sprintf("RabbitMQ %s, one node, on the same machine as the client", broker.Version()),
 		machine(),

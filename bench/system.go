@@ -22,6 +22,7 @@ const (
 type system struct {
 	name     string
 	ours     bool
+	holds    bool // messages wait in holding queues
 	topology ladder.Topology
 	// route returns the exchange and the routing key for a delay.
 	route func(time.Duration) (exchange, key string, err error)
