@@ -165,6 +165,16 @@ func TestGoldenTopologies(t *testing.T) {
 	}
 }
 
+func TestGoldenHolding(t *testing.T) {
+	t.Parallel()
+	goldenFile(t, "holding-4x1s.golden.json", topologyJSON(t, mustLadder(t, ladder.Config{Levels: 4}).Holding()))
+	for _, config := range []ladder.Config{{QueueType: ladder.Classic}, {Format: ladder.FormatCelery}, {Format: ladder.FormatNServiceBusV2}} {
+		l := mustLadder(t, config)
+		assert.Zero(t, l.Holding())
+		assert.Empty(t, l.HoldingQueue("work"))
+	}
+}
+
 // topologyJSON formats a topology as JSON with one object per line, which makes differences easy to
 // read.
 func topologyJSON(t *testing.T, topology ladder.Topology) []byte {

@@ -36,6 +36,7 @@ type FaultProxy struct {
 	logins  int // how many logins are still to be cut
 	links   map[*link]struct{}
 	ways    [2]way
+	edit    func(header []byte) // changes x-opt-delivery-time, or is nil
 }
 
 // way has the faults of one direction.
@@ -58,6 +59,8 @@ const (
 	proxyDialTimeout = 5 * time.Second
 	// slowSteps is the number of writes per second if the rate is limited.
 	slowSteps = 20
+	// protocolHeader is the number of bytes before the first frame of a client.
+	protocolHeader = 8
 )
 
 // NewFaultProxy starts a proxy without faults in front of an address (host:port). It runs until
@@ -196,7 +199,7 @@ func (p *FaultProxy) serve(ctx context.Context, l *link) {
 		l.reset()
 	} else {
 		var both sync.WaitGroup
-		both.Go(func() { p.pass(l, Upstream, l.client, l.server) })
+		both.Go(func() { p.pass(l, Upstream, p.edited(l.client), l.server) })
 		both.Go(func() { p.pass(l, Downstream, l.server, l.client) })
 		both.Wait()
 	}
@@ -224,7 +227,6 @@ func (p *FaultProxy) cutsLogin() bool {
 // passCredentials passes the AMQP handshake up to the client's connection.start-ok, which has the
 // credentials. It stops at an error.
 func passCredentials(l *link) {
-	const protocolHeader = 8
 	if _, err := io.CopyN(l.server, l.client, protocolHeader); err != nil {
 		return
 	}
@@ -272,7 +274,7 @@ func (l *link) reset() {
 }
 
 // pass copies bytes in one direction until the sender ends or the connection breaks.
-func (p *FaultProxy) pass(l *link, d Direction, from, to *net.TCPConn) {
+func (p *FaultProxy) pass(l *link, d Direction, from io.Reader, to *net.TCPConn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
