@@ -42,6 +42,9 @@
 // messages or delays. Policies with a message TTL, an expiry or a length limit must not match these
 // queues. They would make messages early, or delete them.
 //
+// On RabbitMQ 4.4 and later, a message waits in one of the [Ladder.HoldingQueues] instead, and its
+// delay is not rounded. Publishers and consumers choose that way once the broker has passed a test.
+//
 // # Words
 //
 //   - The unit is the resolution of a ladder, one second by default. Delays are rounded up to it.
