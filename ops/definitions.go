@@ -19,6 +19,12 @@ func Definitions(l *ladder.Ladder, config DefinitionsConfig) ([]byte, error) {
 		t = withParking(l)
 		d.Policies = []ParkingPolicy{parkingPolicy(l, config.VHost)}
 	}
+	if config.Holding {
+		holding := l.Holding()
+		t.Exchanges = append(t.Exchanges, holding.Exchanges...)
+		t.Queues = append(t.Queues, holding.Queues...)
+		t.Bindings = append(t.Bindings, holding.Bindings...)
+	}
 	for _, e := range t.Exchanges {
 		d.Exchanges = append(d.Exchanges, definedExchange{Name: e.Name, VHost: config.VHost, Type: e.Kind, Durable: true, Internal: e.Internal, Arguments: orEmpty(e.Arguments)})
 	}
@@ -64,6 +70,9 @@ type DefinitionsConfig struct {
 	Parking bool
 	// Consumers are the queues and bindings of passive consumers. Defaults to none.
 	Consumers []ConsumerObjects
+	// Holding adds the objects of [ladder.Ladder.Holding], for RabbitMQ 4.4 and later. Without them,
+	// passive publishers use the levels. Defaults to false.
+	Holding bool
 }
 
 // definitions is a definitions file, as RabbitMQ reads it.

@@ -21,7 +21,7 @@ type Permissions struct {
 // no permission for declaring alone.
 func PublisherPermissions(l *ladder.Ladder, passive bool) Permissions {
 	if passive {
-		return Permissions{Configure: nothing, Write: "^" + entries(l), Read: nothing}
+		return passivePermissions(l, nil, nil)
 	}
 	all := "^" + objects(l)
 	return Permissions{Configure: all, Write: all, Read: all}
@@ -40,13 +40,24 @@ func ConsumerPermissions(l *ladder.Ladder, queues []string, passive bool) Permis
 		failed = append(failed, regexp.QuoteMeta(ladder.FailedQueue(queue))+"$")
 	}
 	if passive {
-		return Permissions{Configure: nothing, Write: anyOf(entries(l), `amq\.default$`), Read: anyOf(own...)}
+		return passivePermissions(l, []string{`amq\.default$`}, own)
 	}
 	return Permissions{
 		Configure: anyOf(slices.Concat([]string{objects(l)}, own, failed)...),
 		Write:     anyOf(slices.Concat([]string{objects(l)}, own, []string{`amq\.default$`})...),
 		Read:      anyOf(slices.Concat([]string{objects(l)}, own)...),
 	}
+}
+
+// passivePermissions returns the permissions of a passive publisher, with more patterns to write and
+// to read. Before it uses holding queues, a publisher receives test messages in a queue echo-ID.
+func passivePermissions(l *ladder.Ladder, write, read []string) Permissions {
+	configure := nothing
+	if len(l.HoldingQueues()) > 0 {
+		configure = "^" + objects(l) + "echo-"
+		read = append([]string{objects(l) + "echo(-|$)"}, read...)
+	}
+	return Permissions{Configure: configure, Write: anyOf(append([]string{entries(l)}, write...)...), Read: anyOf(read...)}
 }
 
 // OperatorPermissions returns the least permissions that an [Operator] needs. The management API
@@ -69,11 +80,14 @@ func objects(l *ladder.Ladder) string {
 	return regexp.QuoteMeta(l.String() + ".")
 }
 
-// entries matches the exchanges that publishers write to.
+// entries matches the exchanges that publishers write to, and the queues that they bind.
 func entries(l *ladder.Ladder) string {
 	if !formatOf(l).prefixed {
 		level := strings.TrimRight(l.Level(0), "0")
 		return "(" + regexp.QuoteMeta(level) + "[0-9]+$|" + regexp.QuoteMeta(l.DeliveryExchange()) + "$)"
+	}
+	if len(l.HoldingQueues()) > 0 {
+		return objects(l) + "(level-|hold-|echo-|delivery$)"
 	}
 	return objects(l) + "(level-|delivery$)"
 }

@@ -23,6 +23,7 @@ var (
 	parkEach          = filled[sendEach](seam.Park)
 	republishToQueues = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string) []error](seam.RepublishToQueues)
 	wholeDelay        = filled[ladder.PublishOption](seam.WholeDelay)
+	offersHolding     = filled[func(*ladder.Ladder, *session.Session) bool](seam.OffersHolding)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)
 )
 

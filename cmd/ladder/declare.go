@@ -91,6 +91,7 @@ func printPermissions(out io.Writer, vhost, user string, p ops.Permissions) erro
 
 type definitionsCommand struct {
 	VHost    string         `help:"The virtual host. Leave it empty to import the file through /api/definitions/VHOST." name:"vhost" default:"/"`
+	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
 	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
 	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to destinations." placeholder:"QUEUE=DESTINATION,..." mapsep:";" sep:","`
 }
@@ -108,7 +109,7 @@ func (c *definitionsCommand) Run(flags *ladderFlags, with streams) error {
 	if err != nil {
 		return err
 	}
-	text, err := ops.Definitions(l, ops.DefinitionsConfig{VHost: c.VHost, Parking: c.Parking, Consumers: c.Consumer.objects()})
+	text, err := ops.Definitions(l, ops.DefinitionsConfig{VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects()})
 	if err != nil {
 		return err
 	}
