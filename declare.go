@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -175,130 +173,6 @@ func (l *Ladder) eachBinding(ctx context.Context, verb, queue string, destinatio
 	return errors.Join(errs...)
 }
 
-// transitTime is how long Remove waits for messages that are moving between two queues.
-const transitTime = 250 * time.Millisecond
-
-// A RemoveOption changes what [Ladder.Remove] does.
-type RemoveOption interface{ applyRemove(*removeOptions) }
-
-type removeOptions struct{ force bool }
-
-type forceOption struct{}
-
-func (forceOption) applyRemove(o *removeOptions) { o.force = true }
-
-// Force makes [Ladder.Remove] delete the ladder even if messages wait in it, and whatever arguments
-// its objects have. It deletes the exchanges first, so that no message moves while its queue is
-// deleted.
-func Force() RemoveOption { return forceOption{} }
-
-// Remove deletes the whole ladder: its queues, its exchanges, and with them all destination
-// bindings. Stop the publishers first. Without [Force] it returns a [*NotEmptyError] if a level or
-// the parking queue holds messages, and a [*TopologyMismatchError] if an object has other
-// arguments. Missing objects are not an error. A ladder of another format is removed for all
-// programs that use it.
-//
-// It deletes from the highest level down, and checks each queue again just before. If a message has
-// arrived meanwhile, it stops with a [*NotEmptyError]. What is left of the ladder then parks
-// messages, and Declare restores the rest. The check of a quorum queue that answers slowly needs
-// read permission.
-//
-// Remove only sees messages that are ready, because AMQP 0-9-1 reports no others. A quorum queue
-// keeps messages separately that were due but could not move on, because the next queue rejects
-// them or the next exchange is missing. Remove deletes these with the queue. The management API
-// shows them as neither ready nor unacknowledged. A quorum queue without a leader can look empty,
-// too. Operator.Remove in package ops detects both.
-func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
-	if ch == nil {
-		return errNoChannel
-	}
-	var o removeOptions
-	for _, opt := range opts {
-		opt.applyRemove(&o)
-	}
-	parking, t := l.parts()
-	levels := slices.Clone(t.Queues)
-	slices.Reverse(levels)
-
-	if o.force {
-		// Without exchanges no message moves. In RabbitMQ 4.3 the process that dead-letters
-		// messages fails if its quorum queue is deleted meanwhile. After many such failures the
-		// node dead-letters nothing from any quorum queue (rabbitmq-server#16652).
-		if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
-			return err
-		}
-	} else if err := checkEmpty(ctx, ch, append(t.Queues, parking.Queues...)); err != nil {
-		return err
-	}
-	select {
-	case <-time.After(transitTime):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	remove := func(q Queue) error {
-		if !o.force {
-			if err := checkEmpty(ctx, ch, []Queue{q}); err != nil {
-				return err
-			}
-		}
-		return run(ctx, []step{{"delete queue " + q.Name, func() error {
-			_, err := ch.QueueDelete(q.Name, false, false, false)
-			return err
-		}}})
-	}
-	for _, q := range levels {
-		if err := remove(q); err != nil {
-			return err
-		}
-	}
-	// The parking queue and its exchange go last, to catch messages until the end.
-	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
-		return err
-	}
-	for _, q := range parking.Queues {
-		if err := remove(q); err != nil {
-			return err
-		}
-	}
-	return deleteExchanges(ctx, ch, parking.Exchanges)
-}
-
-func deleteExchanges(ctx context.Context, ch *amqp.Channel, exchanges []Exchange) error {
-	var steps []step
-	for _, e := range exchanges {
-		steps = append(steps, step{"delete exchange " + e.Name, func() error { return ch.ExchangeDelete(e.Name, false, false) }})
-	}
-	return run(ctx, steps)
-}
-
-// checkEmpty returns a *NotEmptyError if one of the queues has messages. It declares them, because
-// the broker closes the channel when asked for the length of a missing queue.
-func checkEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
-	messages := map[string]int{}
-	var steps []step
-	for _, q := range queues {
-		steps = append(steps, step{"count messages in queue " + q.Name, func() error {
-			asked := time.Now()
-			state, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
-			doubtful := q.Arguments["x-queue-type"] == string(Quorum) && time.Since(asked) >= session.CountTimeout
-			if err == nil && state.Messages == 0 && doubtful {
-				state.Messages, err = session.CountByReading(ch, q.Name)
-			}
-			if state.Messages > 0 {
-				messages[q.Name] = state.Messages
-			}
-			return mismatch(err, "queue", q.Name, q.Arguments)
-		}})
-	}
-	if err := run(ctx, steps); err != nil {
-		return err
-	}
-	if len(messages) > 0 {
-		return &NotEmptyError{Messages: messages}
-	}
-	return nil
-}
-
 func declareExchange(ch *amqp.Channel, e Exchange) error {
 	err := ch.ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
 	return mismatch(err, "exchange", e.Name, e.Arguments)
@@ -447,18 +321,3 @@ func (e *TopologyMismatchError) Error() string {
 
 // Unwrap returns the broker's refusal, an [*amqp.Error].
 func (e *TopologyMismatchError) Unwrap() error { return e.err }
-
-// A NotEmptyError reports that [Ladder.Remove] found messages, and stopped.
-type NotEmptyError struct {
-	// Messages has the number of ready messages for each queue that has any.
-	Messages map[string]int
-}
-
-// Error names the queues and their messages.
-func (e *NotEmptyError) Error() string {
-	var waiting []string
-	for _, name := range slices.Sorted(maps.Keys(e.Messages)) {
-		waiting = append(waiting, fmt.Sprintf("%d in %s", e.Messages[name], name))
-	}
-	return "ladder: not removed, messages wait: " + strings.Join(waiting, ", ")
-}

@@ -18,7 +18,7 @@ type removeCommand struct {
 // Help is what kong adds to the command's help.
 func (removeCommand) Help() string {
 	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url and takes 15 seconds: AMQP
-does not show messages that are due but stuck.`
+does not show messages in holding queues, or those that are due but stuck.`
 }
 
 // Run runs the command.
@@ -45,7 +45,9 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if err != nil {
 		return err
 	}
-	if has(report.Findings, ops.LadderMissing) {
+	if gone, err := isGone(ctx, o, report); err != nil {
+		return err
+	} else if gone {
 		printProblems(with.err, report.Findings, nil)
 		return errors.Join(errFindings, errReported)
 	}
@@ -61,6 +63,15 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 		return writeJSON(with.out, map[string]any{"ladder": l.String(), "removed": true})
 	}
 	return printRemoved(with.out, l, report)
+}
+
+// isGone tells whether nothing is left of a ladder, not even its holding queues.
+func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
+	if !has(report.Findings, ops.LadderMissing) {
+		return false, nil
+	}
+	left, err := o.HasHolding(ctx)
+	return !left, err
 }
 
 // printRemoved says that a ladder is removed, and what stays of it.

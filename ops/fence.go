@@ -1,0 +1,70 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// Only statistics count the messages of a holding queue, and they lag. They prove that a queue is
+// empty only if no message could enter it since. A fence ensures that: it replaces the queue's
+// binding. The broker then returns new messages, and their publishers send them to the levels.
+
+const (
+	openKey = "#"
+	// fenceKey matches no message. Ladder.Remove finds holding queues by their bindings, so a fenced
+	// queue must keep one.
+	fenceKey = "ladder-remove"
+)
+
+func fence(ch *amqp.Channel, queue string) error   { return rebind(ch, queue, openKey, fenceKey) }
+func unfence(ch *amqp.Channel, queue string) error { return rebind(ch, queue, fenceKey, openKey) }
+
+func rebind(ch *amqp.Channel, queue, from, to string) error {
+	if err := ch.QueueBind(queue, to, queue, false, nil); err != nil {
+		return err
+	}
+	return ch.QueueUnbind(queue, from, queue, nil)
+}
+
+// deleteFenced deletes a holding queue and its exchange. The broker refuses with a 406 if the queue
+// was bound again.
+func deleteFenced(ch *amqp.Channel, queue string) error {
+	if err := ch.QueueUnbind(queue, fenceKey, queue, nil); err != nil {
+		return err
+	}
+	if err := ch.ExchangeDelete(queue, true, false); err != nil {
+		return err
+	}
+	_, err := ch.QueueDelete(queue, false, false, false)
+	return err
+}
+
+// unfenceAfter binds queues again after a failure, even if ctx has ended. It returns the failure.
+func (o *Operator) unfenceAfter(ctx context.Context, queues []string, failure error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.session.DialTimeout+statisticsAge)
+	defer cancel()
+	if err := o.eachQueue(ctx, "bind", queues, unfence); err != nil {
+		return errors.Join(failure, fmt.Errorf("ladder: holding queues may be unbound until the next `ladder declare`: %w", err))
+	}
+	return failure
+}
+
+// eachQueue calls f for each queue, with a new channel. Missing objects are not an error.
+func (o *Operator) eachQueue(ctx context.Context, verb string, queues []string, f func(*amqp.Channel, string) error) error {
+	if len(queues) == 0 {
+		return nil
+	}
+	return o.connected(ctx, func(s *session.Session) error {
+		for _, queue := range queues {
+			if err := s.Do(ctx, func(ch *amqp.Channel) error { return f(ch, queue) }); err != nil && !isNotFound(err) {
+				return during(ctx, verb+" queue "+queue, session.Explain(err))
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,88 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// Remove deletes the ladder if it holds no messages, and returns a [*ladder.NotEmptyError]
+// otherwise. Stop the publishers first.
+//
+// It needs the management API and takes 15 seconds. Messages that are due but stuck, for example
+// because their destination is full, would be deleted with their queue. AMQP does not show them,
+// and the management API shows them up to 15 seconds late. Remove fails if a queue does not answer,
+// which it can only tell with read permission.
+//
+// Remove unbinds the holding queues while it waits, so publishers use the levels. That needs
+// [OperatorPermissions]. It binds them again if it fails; after a crash, [Operator.Declare] does. If
+// a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues] the
+// third time.
+//
+// Objects that [Operator.AddParkingPolicy] added stay.
+func (o *Operator) Remove(ctx context.Context) error {
+	if err := o.requireStatistics(ctx); err != nil {
+		return err
+	}
+	for range removeAttempts {
+		if err := o.removeIfEmpty(ctx); !errors.Is(err, ladder.ErrHoldingQueues) {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: stop the programs that declare %s, and remove other bindings from its holding exchanges", ladder.ErrHoldingQueues, o.ladder)
+}
+
+// removeAttempts allows for programs that connect during a removal, and declare holding queues.
+const removeAttempts = 3
+
+func (o *Operator) removeIfEmpty(ctx context.Context) (err error) {
+	holding, err := o.existingHolding(ctx, o.ladder.HoldingQueues())
+	if err != nil {
+		return err
+	}
+	queues := slices.Concat(queueNames(o.ladder.Topology()), holding)
+	if err := o.requireNoneReady(ctx, queues); err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = o.unfenceAfter(ctx, holding, err)
+		}
+	}()
+	if err := o.eachQueue(ctx, "unbind", holding, fence); err != nil {
+		return err
+	}
+	if err := o.requireStillEmpty(ctx, queues); err != nil {
+		return err
+	}
+	err = o.eachQueue(ctx, "delete", holding, deleteFenced)
+	if refused, ok := refusal(err); ok && refused.Code == amqp.PreconditionFailed {
+		return ladder.ErrHoldingQueues
+	}
+	if err != nil {
+		return err
+	}
+	return o.remove(ctx)
+}
+
+// RemoveByForce deletes the ladder with all messages in it.
+func (o *Operator) RemoveByForce(ctx context.Context) error { return o.remove(ctx, ladder.Force()) }
+
+func (o *Operator) remove(ctx context.Context, opts ...ladder.RemoveOption) error {
+	return o.connected(ctx, func(s *session.Session) error {
+		return adapt(o.ladder, ctx, s, func(l *ladder.Ladder, ch *amqp.Channel) error { return l.Remove(ctx, ch, opts...) })
+	})
+}
+
+// HasHolding reports whether the broker has a queue of [ladder.Ladder.Holding]. Earlier versions
+// leave these behind when they remove a ladder. [Operator.Remove] deletes them.
+func (o *Operator) HasHolding(ctx context.Context) (bool, error) {
+	found, err := o.existingHolding(ctx, queueNames(o.ladder.Holding()))
+	return len(found) > 0, err
+}

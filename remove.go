@@ -1,0 +1,212 @@
+package ladder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// transitTime is how long Remove waits for messages that are moving between two queues.
+const transitTime = 250 * time.Millisecond
+
+// ErrHoldingQueues means that a ladder was not removed, because its holding queues may have messages
+// that cannot be counted.
+var ErrHoldingQueues = errors.New("ladder: not removed, holding queues may have messages")
+
+// A RemoveOption changes what [Ladder.Remove] does.
+type RemoveOption interface{ applyRemove(*removeOptions) }
+
+type removeOptions struct{ force bool }
+
+type forceOption struct{}
+
+func (forceOption) applyRemove(o *removeOptions) { o.force = true }
+
+// Force makes [Ladder.Remove] delete the ladder even if messages wait in it, and whatever arguments
+// its objects have. It deletes the exchanges first, so that no message moves while its queue is
+// deleted.
+func Force() RemoveOption { return forceOption{} }
+
+// Remove deletes the whole ladder: its queues, its exchanges, and with them all destination
+// bindings. Stop the publishers first. Without [Force] it returns a [*NotEmptyError] if a level or
+// the parking queue holds messages, and a [*TopologyMismatchError] if an object has other
+// arguments. Missing objects are not an error. A ladder of another format is removed for all
+// programs that use it.
+//
+// It deletes from the highest level down, and checks each queue again just before. If a message has
+// arrived meanwhile, it stops with a [*NotEmptyError]. What is left of the ladder then parks
+// messages, and Declare restores the rest. The check of a quorum queue that answers slowly needs
+// read permission.
+//
+// Remove only sees messages that are ready, because AMQP 0-9-1 reports no others. A quorum queue
+// keeps messages separately that were due but could not move on, because the next queue rejects
+// them or the next exchange is missing. Remove deletes these with the queue. The management API
+// shows them as neither ready nor unacknowledged. A quorum queue without a leader can look empty,
+// too. Operator.Remove in package ops detects both.
+//
+// AMQP does not count the messages in [Ladder.HoldingQueues] either. If the broker has such a queue,
+// Remove without Force returns [ErrHoldingQueues] and keeps the ladder: use Operator.Remove. Remove
+// finds a holding queue by its binding. One that was unbound by hand stays behind with its messages.
+func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
+	if ch == nil {
+		return errNoChannel
+	}
+	var o removeOptions
+	for _, opt := range opts {
+		opt.applyRemove(&o)
+	}
+	if o.force {
+		return l.removeByForce(ctx, ch)
+	}
+	return l.removeIfEmpty(ctx, ch)
+}
+
+func (l *Ladder) removeByForce(ctx context.Context, ch *amqp.Channel) error {
+	parking, t := l.parts()
+	slices.Reverse(t.Queues)
+	t = l.Holding().with(t)
+	// Without exchanges no message moves. In RabbitMQ 4.3 the process that dead-letters messages
+	// fails if its quorum queue is deleted meanwhile. After many such failures the node dead-letters
+	// nothing from any quorum queue (rabbitmq-server#16652).
+	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
+		return err
+	}
+	if !elapses(ctx, transitTime, nil) {
+		return ctx.Err()
+	}
+	return deleteObjects(ctx, ch, t.with(parking))
+}
+
+func (l *Ladder) removeIfEmpty(ctx context.Context, ch *amqp.Channel) error {
+	parking, t := l.parts()
+	if err := l.checkNoHolding(ctx, ch); err != nil {
+		return err
+	}
+	if err := checkEmpty(ctx, ch, slices.Concat(t.Queues, parking.Queues)); err != nil {
+		return err
+	}
+	if !elapses(ctx, transitTime, nil) {
+		return ctx.Err()
+	}
+	if err := deleteEmpty(ctx, ch, t.Queues); err != nil {
+		return err
+	}
+	// A publisher may have declared holding queues meanwhile. They need the delivery exchange.
+	if err := l.checkNoHolding(ctx, ch); err != nil {
+		return err
+	}
+	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
+		return err
+	}
+	if l.holding != nil {
+		if err := deleteObjects(ctx, ch, l.echoObjects()); err != nil {
+			return err
+		}
+	}
+	// The parking queue and its exchange go last, to catch messages until the end.
+	if err := deleteEmpty(ctx, ch, parking.Queues); err != nil {
+		return err
+	}
+	return deleteExchanges(ctx, ch, parking.Exchanges)
+}
+
+// checkNoHolding returns ErrHoldingQueues if a holding exchange has a binding. It deletes each "if
+// unused", which succeeds for a missing exchange. A passive declaration would close the channel.
+func (l *Ladder) checkNoHolding(ctx context.Context, ch *amqp.Channel) error {
+	var steps []step
+	for _, name := range l.holding {
+		steps = append(steps, step{"delete exchange " + name, func() error { return ch.ExchangeDelete(name, true, false) }})
+	}
+	err := run(ctx, steps)
+	if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Code == amqp.PreconditionFailed {
+		return fmt.Errorf("%w: AMQP cannot count them, so remove %s with an ops.Operator", ErrHoldingQueues, l)
+	}
+	return err
+}
+
+// deleteEmpty deletes queues from the last to the first, and stops at one that has messages.
+func deleteEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
+	for _, q := range slices.Backward(queues) {
+		if err := checkEmpty(ctx, ch, []Queue{q}); err != nil {
+			return err
+		}
+		if err := deleteObjects(ctx, ch, Topology{Queues: []Queue{q}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteObjects deletes the queues with their messages, then the exchanges.
+func deleteObjects(ctx context.Context, ch *amqp.Channel, t Topology) error {
+	var steps []step
+	for _, q := range t.Queues {
+		steps = append(steps, step{"delete queue " + q.Name, func() error {
+			_, err := ch.QueueDelete(q.Name, false, false, false)
+			return err
+		}})
+	}
+	if err := run(ctx, steps); err != nil {
+		return err
+	}
+	return deleteExchanges(ctx, ch, t.Exchanges)
+}
+
+func deleteExchanges(ctx context.Context, ch *amqp.Channel, exchanges []Exchange) error {
+	var steps []step
+	for _, e := range exchanges {
+		steps = append(steps, step{"delete exchange " + e.Name, func() error { return ch.ExchangeDelete(e.Name, false, false) }})
+	}
+	return run(ctx, steps)
+}
+
+// checkEmpty returns a *NotEmptyError if one of the queues has messages. It declares them, because
+// the broker closes the channel when asked for the length of a missing queue.
+func checkEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
+	messages := map[string]int{}
+	var steps []step
+	for _, q := range queues {
+		steps = append(steps, step{"count messages in queue " + q.Name, func() error {
+			asked := time.Now()
+			state, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+			doubtful := q.Arguments["x-queue-type"] == string(Quorum) && time.Since(asked) >= session.CountTimeout
+			if err == nil && state.Messages == 0 && doubtful {
+				state.Messages, err = session.CountByReading(ch, q.Name)
+			}
+			if state.Messages > 0 {
+				messages[q.Name] = state.Messages
+			}
+			return mismatch(err, "queue", q.Name, q.Arguments)
+		}})
+	}
+	if err := run(ctx, steps); err != nil {
+		return err
+	}
+	if len(messages) > 0 {
+		return &NotEmptyError{Messages: messages}
+	}
+	return nil
+}
+
+// A NotEmptyError reports that [Ladder.Remove] found messages, and stopped.
+type NotEmptyError struct {
+	// Messages has the number of messages for each queue that has any.
+	Messages map[string]int
+}
+
+// Error names the queues and their messages.
+func (e *NotEmptyError) Error() string {
+	var waiting []string
+	for _, name := range slices.Sorted(maps.Keys(e.Messages)) {
+		waiting = append(waiting, fmt.Sprintf("%d in %s", e.Messages[name], name))
+	}
+	return "ladder: not removed, messages wait: " + strings.Join(waiting, ", ")
+}
