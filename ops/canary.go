@@ -24,6 +24,9 @@ import (
 // name is the ladder's with ".canary-" and an identifier. It deletes that queue when all messages
 // have arrived.
 //
+// On RabbitMQ 4.4 and later it also sends a message through each holding queue. If its publisher
+// cannot use them, the report says why and can still be OK.
+//
 // If Canary is interrupted, or messages do not arrive in time, the queue stays. It collects
 // messages that are still in the ladder, which could otherwise block a level. RabbitMQ deletes the
 // queue and its messages an hour after the last message must have arrived.
@@ -42,26 +45,20 @@ func (o *Operator) Canary(ctx context.Context, config CanaryConfig) (*CanaryRepo
 		if err != nil {
 			return err
 		}
-		arriving := make(chan arrival, 2*len(report.Probes))
+		arriving := make(chan arrival, 2*(len(report.Probes)+len(o.ladder.HoldingQueues())))
 		go noteArrivals(s, raw, arriving)
 		publisher, err := o.publisher(ctx)
 		if err != nil {
 			return err
 		}
-		batch := make([]ladder.Message, len(report.Probes))
-		due := make([]time.Time, len(report.Probes))
-		for i, p := range report.Probes {
-			due[i] = time.Now().Add(p.Delay)
-			batch[i] = ladder.Message{Destination: destination, Delay: p.Delay, Publishing: amqp.Publishing{Body: []byte(strconv.Itoa(i))}}
-		}
 		published = true // perhaps, even after an error
-		err = publisher.PublishBatch(ctx, batch, ladder.WithSlack(0), wholeDelay)
+		due, err := o.sendProbes(ctx, s, publisher, report, queue, destination, config)
 		if err := errors.Join(err, publisher.Close(context.WithoutCancel(ctx))); err != nil {
 			return err
 		}
 		return o.receive(ctx, s, report, arriving, due, config)
 	})
-	underWay := published && slices.ContainsFunc(report.Probes, func(p Probe) bool { return p.Arrived == 0 })
+	underWay := published && slices.ContainsFunc(report.all(), func(p *Probe) bool { return p.Arrived == 0 })
 	if declared && !underWay {
 		o.closeCanary(ctx, queue)
 	}
@@ -70,6 +67,38 @@ func (o *Operator) Canary(ctx context.Context, config CanaryConfig) (*CanaryRepo
 	}
 	report.judge(config)
 	return report, nil
+}
+
+// sendProbes publishes the probes, and returns when each is due, in the order of report.all.
+func (o *Operator) sendProbes(
+	ctx context.Context, s *session.Session, levels *ladder.Publisher, report *CanaryReport, queue, destination string, config CanaryConfig,
+) (due []time.Time, err error) {
+	message := func(p Probe, destination string) ladder.Message {
+		due = append(due, time.Now().Add(p.Delay))
+		return ladder.Message{Destination: destination, Delay: p.Delay, Publishing: amqp.Publishing{Body: []byte(strconv.Itoa(len(due) - 1))}}
+	}
+	if offersHolding(o.ladder, s) {
+		report.HoldingUntested, err = o.withHoldingPublisher(ctx, func(publisher *ladder.Publisher) error {
+			destinations := holdingDestinations(o.ladder, destination)
+			if err := s.Do(ctx, func(ch *amqp.Channel) error { return o.ladder.Bind(ctx, ch, queue, destinations...) }); err != nil {
+				return err
+			}
+			var batch []ladder.Message
+			for _, destination := range destinations {
+				p := holdingProbe(o.ladder, destination, config)
+				report.Holding, batch = append(report.Holding, p), append(batch, message(p, destination))
+			}
+			return publisher.PublishBatch(ctx, batch, ladder.WithSlack(0))
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	var batch []ladder.Message
+	for _, p := range report.Probes {
+		batch = append(batch, message(p, destination))
+	}
+	return due, levels.PublishBatch(ctx, batch, ladder.WithSlack(0), wholeDelay)
 }
 
 // CanaryConfig configures [Operator.Canary]. The zero value is valid.
@@ -107,7 +136,7 @@ func (c CanaryConfig) withDefaults(l *ladder.Ladder) (CanaryConfig, error) {
 // A CanaryReport is the result of [Operator.Canary].
 type CanaryReport struct {
 	Ladder string `json:"ladder"`
-	// Probes are the messages, shortest delay first.
+	// Probes are the messages for the levels, shortest delay first.
 	Probes []Probe `json:"probes"`
 	// Lost counts messages that did not arrive, Early those that arrived before they were due, Late
 	// those that arrived more than the tolerance after it, and Doubled those that arrived more than
@@ -116,6 +145,21 @@ type CanaryReport struct {
 	Early   int `json:"early"`
 	Late    int `json:"late"`
 	Doubled int `json:"doubled"`
+	// Holding are the messages for the holding queues. The counts include them.
+	Holding []Probe `json:"holding,omitempty"`
+	// HoldingUntested says why holding queues were not tested, although the broker offers them.
+	HoldingUntested string `json:"holding_untested,omitempty"`
+}
+
+// all returns the probes in the order in which they are sent.
+func (r *CanaryReport) all() []*Probe {
+	var all []*Probe
+	for _, probes := range [][]Probe{r.Holding, r.Probes} {
+		for i := range probes {
+			all = append(all, &probes[i])
+		}
+	}
+	return all
 }
 
 // OK tells whether each message arrived once and on time.
@@ -125,15 +169,17 @@ func (r *CanaryReport) OK() bool { return r.Lost+r.Early+r.Late+r.Doubled == 0 }
 type Probe struct {
 	// Delay is the delay that the message was published with.
 	Delay time.Duration `json:"delay_ns"`
-	// Level is the level that the message waited in, or -1 if there were several.
+	// Level is the level that the message waited in, or -1 if there were several or none.
 	Level int `json:"level"`
-	// Hops is the number of levels that the message waited in.
+	// Hops is the number of queues that the message waited in.
 	Hops int `json:"hops"`
 	// Arrived is how many times the message arrived.
 	Arrived int `json:"arrived"`
 	// Lateness is how long after its due time the message first arrived, by this machine's clock.
 	// It includes the time to send the message. Negative means early.
 	Lateness time.Duration `json:"lateness_ns"`
+	// Queue is the holding queue that the message waited in, or "".
+	Queue string `json:"queue,omitempty"`
 }
 
 // canaryQueue follows the ladder's name in the name of a canary's queue. An identifier follows.
@@ -243,7 +289,7 @@ func (o *Operator) receive(ctx context.Context, s *session.Session, r *CanaryRep
 	}
 	giveUp := time.NewTimer(time.Until(last) + config.Tolerance)
 	defer giveUp.Stop()
-	missing := len(due)
+	probes, missing := r.all(), len(due)
 	for {
 		select {
 		case a, ok := <-arriving:
@@ -255,15 +301,13 @@ func (o *Operator) receive(ctx context.Context, s *session.Session, r *CanaryRep
 			if err != nil || i < 0 || i >= len(due) {
 				continue // not a message of this canary
 			}
-			p := &r.Probes[i]
+			p := probes[i]
 			p.Arrived++
 			if p.Arrived > 1 {
 				continue
 			}
 			p.Lateness = a.at.Sub(due[i])
-			if units, _, err := o.ladder.ParseKey(a.raw.RoutingKey); err == nil {
-				p.waits(units)
-			}
+			o.noteWay(r, p, a.raw)
 			missing--
 			if missing == 0 {
 				giveUp.Reset(doubling)
@@ -276,6 +320,21 @@ func (o *Operator) receive(ctx context.Context, s *session.Session, r *CanaryRep
 	}
 }
 
+// noteWay records where a message has really waited.
+func (o *Operator) noteWay(r *CanaryReport, p *Probe, raw amqp.Delivery) {
+	if p.Queue != "" {
+		if raw.Headers["x-first-death-queue"] == p.Queue {
+			return
+		}
+		r.HoldingUntested = cmp.Or(r.HoldingUntested, "the message for "+p.Queue+
+			" went another way: a holding queue is missing or refuses messages, or sending took longer than the delay")
+		p.Queue = ""
+	}
+	if units, _, err := o.ladder.ParseKey(raw.RoutingKey); err == nil {
+		p.waits(units)
+	}
+}
+
 // doubling is how long a canary waits for duplicates after the last message.
 const doubling = 250 * time.Millisecond
 
@@ -284,7 +343,7 @@ var errConsumerCancelled = errors.New("the broker cancelled the consumer: its qu
 
 // judge counts the messages that were lost, early, late or doubled.
 func (r *CanaryReport) judge(config CanaryConfig) {
-	for _, p := range r.Probes {
+	for _, p := range r.all() {
 		switch {
 		case p.Arrived == 0:
 			r.Lost++

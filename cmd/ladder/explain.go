@@ -21,7 +21,10 @@ type explainCommand struct {
 
 // Help is what kong adds to the command's help.
 func (explainCommand) Help() string {
-	return `Examples:
+	return `Shows the way through the levels. On RabbitMQ 4.4 and later, a publisher can use a holding queue instead: one hop, without
+rounding or slack.
+
+Examples:
   ladder explain 42s
   ladder explain 1023s billing --slack 1%
   ladder --levels 24 --unit 500ms explain 30d --svg way.svg`

@@ -29,7 +29,7 @@ import (
 type ladderFlags struct {
 	Format    string    `help:"The ladder's format: ${enum}. The last two are those of NServiceBus and Celery, with a fixed unit and number of levels." enum:"ladder,nservicebus-v2,celery" default:"ladder" env:"LADDER_FORMAT" group:"The ladder"`
 	Name      *string   `help:"The ladder's name. With --format celery it is a prefix, by default none." placeholder:"\"ladder\"" env:"LADDER_NAME" group:"The ladder"`
-	Unit      *duration `help:"The resolution of delays. Delays are rounded up to a multiple of it." placeholder:"1s" env:"LADDER_UNIT" group:"The ladder"`
+	Unit      *duration `help:"The resolution of delays. The levels round delays up to a multiple of it." placeholder:"1s" env:"LADDER_UNIT" group:"The ladder"`
 	Levels    *int      `help:"The number of levels. Each one doubles the longest delay." placeholder:"25" env:"LADDER_LEVELS" group:"The ladder"`
 	QueueType *string   `help:"The type of the ladder's queues: ${enum}." enum:"quorum,classic" placeholder:"\"quorum\"" env:"LADDER_QUEUE_TYPE" group:"The ladder"`
 

@@ -306,10 +306,14 @@ func printUntried(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) err
 func printCanary(out io.Writer, report *ops.CanaryReport) error {
 	t := newTable(out, "  ")
 	t.row("delay", "level", "hops", "arrived", "lateness")
-	for _, p := range report.Probes {
+	probes := slices.Concat(report.Probes, report.Holding)
+	for _, p := range probes {
 		level, lateness := "random", inWords(p.Lateness.Round(100*time.Microsecond))
 		if p.Level >= 0 {
 			level = fmt.Sprintf("%02d", p.Level)
+		}
+		if p.Queue != "" {
+			level = strings.TrimPrefix(p.Queue, report.Ladder+".")
 		}
 		if p.Arrived == 0 {
 			lateness = "LOST"
@@ -319,6 +323,9 @@ func printCanary(out io.Writer, report *ops.CanaryReport) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(out, "\n%s: %d lost, %d early, %d late, %d doubled\n", countOf(len(report.Probes), "message"), report.Lost, report.Early, report.Late, report.Doubled)
+	_, err := fmt.Fprintf(out, "\n%s: %d lost, %d early, %d late, %d doubled\n", countOf(len(probes), "message"), report.Lost, report.Early, report.Late, report.Doubled)
+	if report.HoldingUntested != "" {
+		_, err = fmt.Fprintf(out, "Holding queues not tested: %s.\n", report.HoldingUntested)
+	}
 	return err
 }

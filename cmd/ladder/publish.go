@@ -29,7 +29,8 @@ type publishCommand struct {
 // Help is what kong adds to the command's help.
 func (publishCommand) Help() string {
 	return `Exits with 0 once the broker has confirmed the message. The ladder must exist, unless you pass --declare. Take care with --declare:
-with a wrong --levels it declares another ladder, in which no queue is bound.
+with a wrong --levels it declares another ladder, in which no queue is bound. The command does not wait for the test that
+holding queues need, so the message normally takes the levels.
 
 Examples:
   ladder publish email.delivery 42s --body hello
