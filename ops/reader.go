@@ -25,6 +25,8 @@ type Result struct {
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
+	// Holding is how many messages are still in holding queues after [Operator.Move].
+	Holding int `json:"holding,omitempty"`
 }
 
 // fail counts a message that stays because of an error.

@@ -84,7 +84,7 @@ func dropping[T any](
 
 // finished prints the result of an operation, unless it failed before the first message.
 func finished(with streams, flags *ladderFlags, verb string, result ops.Result, err error) error {
-	if err != nil && result.Done+result.Kept == 0 {
+	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
 	}
 	failures := make([]string, len(result.Errors))
@@ -92,9 +92,14 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 		failures[i] = failure.Error()
 	}
 	if flags.json() {
-		_ = writeJSON(with.out, map[string]any{verb: result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen})
+		_ = writeJSON(with.out, map[string]any{
+			verb: result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
+		})
 	} else {
 		fmt.Fprintf(with.out, "%s %d, kept %d\n", verb, result.Done, result.Kept)
+		if result.Holding > 0 {
+			fmt.Fprintf(with.out, "%s left in holding queues\n", countOf(result.Holding, "message"))
+		}
 		printLines(with.out, slices.Concat(result.Unseen, failures))
 	}
 	if err == nil && len(failures) > 0 {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ func (migrateCommand) Help() string {
 	return `Replaces an old ladder with the one that the general flags describe. The first call declares and tests
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
 waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
+Messages in holding queues cannot be moved. The old ladder stays to deliver them: call it again then.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
@@ -60,7 +62,9 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return err
 	}
 	defer to.Close()
-	switch missing := has(report.Findings, ops.LadderMissing); {
+	switch missing, err := isGone(ctx, from, report); {
+	case err != nil:
+		return err
 	case missing && c.Switched:
 		fmt.Fprintf(with.err, "%s: %s does not exist %s. If it was removed before, nothing is left to do. Otherwise check the --from flags.\n",
 			ops.LadderMissing, old, there.place())
@@ -172,6 +176,10 @@ func (c *migrateCommand) finish(
 		err = from.Remove(ctx)
 	}
 	switch {
+	case result.Holding > 0:
+		fmt.Fprintf(with.err, "%s stays with its bindings. Run the same command again when its holding queues are empty. %s\n",
+			old, commandline.Complete("See `ladder inspect`.", old))
+		return err
 	case codeOf(err) == exitFindings:
 		fmt.Fprintf(with.err, "%s is not empty. Bind the missing destinations in %s, replay or drop what is parked, "+
 			"then run the same command again.\n", old, l)
@@ -186,11 +194,12 @@ func (c *migrateCommand) finish(
 // formats are not part of their ladders, and stay as they are.
 func moveWithParked(ctx context.Context, from, to *ops.Operator, with streams) (ops.Result, error) {
 	result, err := moveAll(ctx, from, to, with)
-	if err != nil || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
+	failed := err != nil && result.Holding == 0 // parked messages need not wait for held ones
+	if failed || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
 		return result, err
 	}
 	show, end := progress(with.err, "moved")
-	parked, err := from.MoveParked(ctx, to, func(r ops.Result) { show(result.Done + r.Done) })
+	parked, parkedErr := from.MoveParked(ctx, to, func(r ops.Result) { show(result.Done + r.Done) })
 	end()
 	if parked.Done > 0 {
 		fmt.Fprintf(with.err, "The parking queue of %s got %s. %s\n",
@@ -199,5 +208,5 @@ func moveWithParked(ctx context.Context, from, to *ops.Operator, with streams) (
 	result.Done += parked.Done
 	result.Kept += parked.Kept
 	result.Errors = append(result.Errors, parked.Errors...)
-	return result, err
+	return result, cmp.Or(parkedErr, err)
 }

@@ -21,6 +21,8 @@ func (moveCommand) Help() string {
 and stop the publishers of this one. Messages stay here if no queue is bound to their destination in the other ladder. If you
 interrupt the command, no message is lost: run it again.
 
+Messages in holding queues cannot be moved. The command counts them and exits with 1: keep this ladder until it has delivered them.
+
 Examples:
   ladder --levels 26 --unit 500ms declare
   ladder move --to-levels 26 --to-unit 500ms
@@ -56,7 +58,7 @@ func moveAll(ctx context.Context, from, to *ops.Operator, with streams) (ops.Res
 	show, end := progress(with.err, "moved")
 	defer end()
 	result, err := from.Move(ctx, to, func(r ops.Result) { show(r.Done) })
-	if held, ok := errors.AsType[*ladder.NotEmptyError](err); ok {
+	if held, ok := errors.AsType[*ladder.NotEmptyError](err); ok && result.Holding == 0 {
 		err = notMovedError{held}
 	}
 	return result, err
@@ -82,6 +84,8 @@ func (realignCommand) Help() string {
 	return `A message waits in several queues, one after another. If the broker is down when it should change queues, it is late by up to the length
 of the outage, even if it is due much later. This command publishes each waiting message again, with the rest of its delay. Publishers
 and consumers can keep running. If you interrupt the command, no message is lost: run it again.
+
+It also sends messages that block a holding queue through the levels. It names and keeps those that this would make much later.
 
 Example:
   ladder realign`
