@@ -41,6 +41,7 @@ func channel(t *testing.T, address string) *amqp.Channel {
 func TestTheLifeOfALadder(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
+	brokertest.UseLevels(t, address) // holding queues add to the canary's messages
 	do := func(arguments ...string) ran { return command(t, append(flags, arguments...)...) }
 
 	r := do("verify")
