@@ -18,7 +18,7 @@ func (d *diagnosis) checkDestinations() {
 	levels := d.ladder.Config().Levels
 	bindings := d.snapshot.bindings[delivery]
 	for _, b := range bindings {
-		object := bindingObject(ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key})
+		object := bindingObject(bindingOf(b))
 		if !matchesSome(wordsOf(b.Key), levels) {
 			d.add(Warning, DestinationUnreachable, object, fmt.Sprintf("It matches no message, because routing keys of this ladder begin with %d bits.", levels),
 				"Delete this binding. Bind the queue with `ladder bind`, or with the key that `Ladder.BindingKey` returns.")

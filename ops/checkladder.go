@@ -31,6 +31,9 @@ func (d *diagnosis) isMissing() bool {
 
 func (d *diagnosis) addLadderMissing() {
 	problem := "None of its queues and exchanges exist."
+	if len(d.snapshot.holding) > 0 {
+		problem = "Only its holding queues exist, and they are empty."
+	}
 	if len(d.snapshot.ladders) > 0 {
 		problem += " This virtual host has other ladders: " + some(d.snapshot.ladders) + "."
 	}
@@ -152,7 +155,7 @@ func (d *diagnosis) checkBindings() {
 		}
 		got := map[ladder.Binding]bool{}
 		for _, b := range d.snapshot.bindings[e.Name] {
-			got[ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}] = true
+			got[bindingOf(b)] = true
 		}
 		// The chain of early versions leads each message to the same queue, alone or beside ours.
 		chained := !slices.ContainsFunc(chain[e.Name], func(b ladder.Binding) bool { return !got[b] })
@@ -172,6 +175,10 @@ func (d *diagnosis) checkBindings() {
 			d.add(Error, BindingSurplus, "exchange "+e.Name, fmt.Sprintf("It has bindings that are not the ladder's: %s. Messages can arrive early, twice or in the wrong queue.", some(surplus)), "Delete these bindings.")
 		}
 	}
+}
+
+func bindingOf(b management.Binding) ladder.Binding {
+	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
 }
 
 func bySource(bindings []ladder.Binding) map[string][]ladder.Binding {
@@ -249,14 +256,7 @@ func (d *diagnosis) checkStuckMessages() {
 	for k := range config.Levels {
 		name := d.ladder.Level(k)
 		object := "queue " + name
-		if stuck := d.snapshot.stuck[name]; stuck > 0 {
-			problem := fmt.Sprintf("%s past their time. The next queue confirmed none of them during this inspection.", messages(stuck))
-			if stuck >= blocking {
-				problem += " With so many, the level stands still for all destinations."
-			}
-			d.add(Error, DeadLettersStuck, object, problem,
-				"The exchange or queue that they go to is missing, rejects them or has no majority. Resolve the other findings first. RabbitMQ retries every three minutes.")
-		}
+		d.checkDeadLetters(name, "level")
 		oldest, ok := d.snapshot.queue[name].Oldest()
 		if !ok {
 			continue
@@ -267,6 +267,18 @@ func (d *diagnosis) checkStuckMessages() {
 			d.add(Warning, MessageOverdue, object, fmt.Sprintf("By its timestamp, the next message was published %s ago. Unless it was published again, it should be %s old at most.", age.Round(time.Second), most),
 				"Ignore this if the message is a retry, was replayed or moved, or if its publisher set the timestamp. Otherwise the queue does not expire messages: check its arguments, its policies and the broker's log.")
 		}
+	}
+}
+
+// checkDeadLetters reports the stuck dead letters of a queue. kind is the word for the queue.
+func (d *diagnosis) checkDeadLetters(name, kind string) {
+	if stuck := d.snapshot.stuck[name]; stuck > 0 {
+		problem := fmt.Sprintf("%s past their time. The next queue confirmed none of them during this inspection.", messages(stuck))
+		if stuck >= blocking {
+			problem += " With so many, the " + kind + " stands still for all destinations."
+		}
+		d.add(Error, DeadLettersStuck, "queue "+name, problem,
+			"The exchange or queue that they go to is missing, rejects them or has no majority. Resolve the other findings first. RabbitMQ retries every three minutes.")
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 // checkPolicies finds policies that change how the ladder's objects work.
 func (d *diagnosis) checkPolicies() {
 	for _, p := range d.snapshot.policies {
+		d.checkHoldingPolicy(p)
 		levels, parking := d.affected(p)
 		if len(levels) > 0 || parking {
 			d.checkQueuePolicy(p, levels, parking)
@@ -88,7 +89,7 @@ func (d *diagnosis) checkExchangePolicy(p policy) {
 		return
 	}
 	var names []string
-	for _, e := range d.topology.Exchanges {
+	for _, e := range d.ladder.Topology().Exchanges {
 		if _, ok := d.snapshot.exchange[e.Name]; ok && d.snapshot.actsOnExchange(p, e.Name) {
 			names = append(names, e.Name)
 		}

@@ -44,7 +44,7 @@ const (
 	QueueDifferent Code = "queue-different"
 	// BindingMissing is a binding within the ladder that does not exist.
 	BindingMissing Code = "binding-missing"
-	// BindingSurplus is a binding of a level exchange or of the unroutable exchange that the ladder
+	// BindingSurplus is a binding of a level, holding or unroutable exchange that the ladder
 	// did not declare.
 	BindingSurplus Code = "binding-surplus"
 	// ParkingUnreachable is an unroutable exchange that is missing or leads to no queue. Messages
@@ -53,7 +53,8 @@ const (
 	// AlternateExchangeMissing is a ladder of another format without a parking queue. The programs
 	// of these formats declare none.
 	AlternateExchangeMissing Code = "alternate-exchange-missing"
-	// PolicyTTL is a policy that shortens the wait of a level or makes parked messages expire.
+	// PolicyTTL is a policy that shortens the wait of a level or makes parked messages expire. In a
+	// holding queue, it removes the protection against wrong clocks.
 	PolicyTTL Code = "policy-ttl"
 	// PolicyExpires is a policy that deletes queues of the ladder when they are not used.
 	PolicyExpires Code = "policy-expires"
@@ -83,6 +84,14 @@ const (
 	MessageOverdue Code = "message-overdue"
 	// DeadLettersStuck are messages that a dead-letter worker holds and cannot pass on.
 	DeadLettersStuck Code = "dead-letters-stuck"
+	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from a
+	// clock that is behind, or stalled on its way to the broker.
+	HoldingBlocked Code = "holding-blocked"
+	// HoldingConsumed is a holding queue with a consumer, on RabbitMQ 4.4 or later.
+	HoldingConsumed Code = "holding-consumed"
+	// HoldingOrphaned is a ladder or a [Sibling] of which only holding queues with messages are left.
+	// It replaces [LadderMissing] and [OtherGeometry].
+	HoldingOrphaned Code = "holding-orphaned"
 	// ParkingNotEmpty is a parking queue with messages.
 	ParkingNotEmpty Code = "parking-not-empty"
 	// FailedNotEmpty is a failed queue with messages.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +24,8 @@ type Sibling struct {
 	Ladder *ladder.Ladder `json:"-"`
 	// Parking is its parking queue.
 	Parking Parking `json:"parking"`
-	// Waiting is the number of ready messages in its levels. It is nil if unknown.
+	// Waiting is the number of ready messages in its levels. With the management API, it includes the
+	// messages in its holding queues. It is nil if unknown.
 	Waiting *int64 `json:"waiting,omitempty"`
 }
 
@@ -30,45 +33,52 @@ func newSibling(l *ladder.Ladder, parked *int64, limited bool) Sibling {
 	return Sibling{Name: l.String(), Ladder: l, Parking: Parking{Queue: l.ParkingQueue(), Exists: true, Ready: parked, Limited: limited}}
 }
 
-// parkingQueues returns the parking queues of all ladders that have this library's format.
-func (o *Operator) parkingQueues(ctx context.Context) ([]management.Queue, error) {
-	return o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.parking$`)
-}
-
-// siblingsAmong finds the siblings by their parking queues. The snapshot must have the policies.
-func (o *Operator) siblingsAmong(s *snapshot, queues []management.Queue) (siblings []Sibling) {
-	for _, q := range queues {
-		if l, ok := o.siblingWith(q); ok {
+// siblingsIn finds the siblings by their parking queues, or by holding queues that still have
+// messages. The snapshot must have the policies.
+func (o *Operator) siblingsIn(s *snapshot) (siblings []Sibling) {
+	for _, q := range s.listed {
+		l, ok := o.siblingWith(q)
+		switch {
+		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Name == l.String() }):
+		case q.Name == l.ParkingQueue():
 			siblings = append(siblings, newSibling(l, q.Ready, s.limitsDeliveries(q)))
+		case !s.isListed(l.ParkingQueue()) && s.heldBy(l) > 0:
+			orphan := newSibling(l, new(int64), false)
+			orphan.Parking.Exists, orphan.Waiting = false, new(s.heldBy(l))
+			siblings = append(siblings, orphan)
 		}
 	}
 	return siblings
 }
 
-// siblingWith returns the sibling that has a parking queue.
-func (o *Operator) siblingWith(parking management.Queue) (*ladder.Ladder, bool) {
-	if !o.format.sized || parking.Name == o.ladder.ParkingQueue() {
+// siblingWith returns the sibling that has a parking or holding queue.
+func (o *Operator) siblingWith(q management.Queue) (*ladder.Ladder, bool) {
+	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
+	if !o.format.sized || name == o.ladder.String() {
 		return nil, false
 	}
 	config := o.ladder.Config()
-	config.QueueType = cmp.Or(ladder.QueueType(parking.Type), config.QueueType)
-	shape, unit := strings.TrimSuffix(strings.TrimPrefix(parking.Name, config.Name+"."), ".parking"), ""
+	config.QueueType = cmp.Or(ladder.QueueType(q.Type), config.QueueType)
+	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
 	// The comparison of names below catches parse errors.
 	_, _ = fmt.Sscanf(shape, "%dx%s", &config.Levels, &unit)
 	config.Unit, _ = time.ParseDuration(unit)
 	l, err := ladder.New(config)
-	return l, err == nil && l.ParkingQueue() == parking.Name
+	return l, err == nil && l.String() == name
 }
 
 // count counts the messages by AMQP, whose numbers are current. It just stops at an error, because
-// the user may have permissions for one ladder only.
-func (s *Sibling) count(ctx context.Context, with *session.Session) {
+// the user may have permissions for one ladder only. held are the messages in the holding queues.
+func (s *Sibling) count(ctx context.Context, with *session.Session, held int64) {
+	if !s.Parking.Exists {
+		return
+	}
 	parked, err := depthOf(ctx, with, s.Parking.Queue)
 	if err != nil {
 		return
 	}
 	s.Parking.Ready = &parked
-	var waiting int64
+	waiting := held
 	for k := range s.Ladder.Config().Levels {
 		ready, err := depthOf(ctx, with, s.Ladder.Level(k))
 		if err != nil {
@@ -96,7 +106,7 @@ func (o *Operator) lookForEarlyDefault(ctx context.Context, with *session.Sessio
 	}
 	if ready, err := depthOf(ctx, with, l.ParkingQueue()); err == nil {
 		s.siblings = []Sibling{newSibling(l, &ready, config.QueueType == ladder.Quorum)}
-		s.siblings[0].count(ctx, with)
+		s.siblings[0].count(ctx, with, 0)
 	}
 }
 
@@ -117,6 +127,9 @@ func (o *Operator) sampleSiblings(ctx context.Context, s *snapshot) {
 // checkSiblings reports each sibling, with its parked messages.
 func (d *diagnosis) checkSiblings() {
 	for _, sibling := range d.snapshot.siblings {
+		if !sibling.Parking.Exists {
+			continue // HoldingOrphaned reports it
+		}
 		problem := "It has the same name as this ladder, but another unit or number of levels. Messages in it are not in this ladder."
 		if ready := sibling.Parking.Ready; ready != nil && *ready > 0 {
 			problem += " " + messages(*ready) + " in its parking queue."

@@ -36,7 +36,10 @@ func (o *Operator) look(ctx context.Context) (*snapshot, error) {
 
 // lookAMQP reads the depths of the queues. Without the management API, it also checks all objects.
 func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snapshot) error {
-	if err := o.lookAtDepths(ctx, with, s, queueNames(withParking(o.ladder))); err != nil || s.managed {
+	if err := o.lookAtDepths(ctx, with, s, queueNames(withParking(o.ladder))); err != nil {
+		return err
+	}
+	if err := s.lookForBlocked(ctx, with); err != nil || s.managed {
 		return err
 	}
 	var errs map[string]error
@@ -61,7 +64,8 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 	return nil
 }
 
-// lookAtDepths reads the number of ready messages of each queue, and of the siblings.
+// lookAtDepths reads the number of ready messages of each queue, of the holding queues and of the
+// siblings.
 func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *snapshot, names []string) error {
 	for _, name := range names {
 		ready, err := depthOf(ctx, with, name)
@@ -83,9 +87,9 @@ func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *s
 		}
 	}
 	for i := range s.siblings {
-		s.siblings[i].count(ctx, with)
+		s.siblings[i].count(ctx, with, s.heldBy(s.siblings[i].Ladder))
 	}
-	return nil
+	return o.lookAtHolding(ctx, with, s)
 }
 
 // depthOf returns the number of ready messages that a passive declaration reports.

@@ -21,7 +21,13 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 		return err
 	}
 	s.managed, s.version, s.cluster = true, overview.Version, overview.ClusterName
+	if err := o.listLadders(ctx, s); err != nil {
+		return err
+	}
 	if overview.StatisticsOff {
+		if len(s.holding) > 0 {
+			s.unseen = append(s.unseen, "how many messages wait in the holding queues: the broker collects no statistics")
+		}
 		s.unseen = append(s.unseen, "messages in dead-letter workers, and how old messages are: the broker collects no statistics (management_agent.disable_metrics_collector)")
 	}
 	if err := o.lookAtObjects(ctx, s); err != nil {
@@ -70,16 +76,37 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	if err := o.lookAtPolicies(ctx, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
 		return err
 	}
-	queues, err := o.parkingQueues(ctx)
-	if err != nil {
+	if err := o.listLadders(ctx, s); err != nil {
 		return err
 	}
-	s.siblings = o.siblingsAmong(s, queues)
+	for _, q := range s.listed {
+		if slices.Contains(s.holding, q.Name) {
+			s.queue[q.Name] = q
+		}
+	}
+	s.siblings = o.siblingsIn(s)
 	return o.lookAtFailed(ctx, s)
+}
+
+// listLadders lists the parking and holding queues of all ladders that have this library's format.
+func (o *Operator) listLadders(ctx context.Context, s *snapshot) (err error) {
+	if s.listed, err = o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.(parking|hold-[0-9]+)$`); err != nil {
+		return err
+	}
+	s.listedSeen = true
+	s.holding = slices.DeleteFunc(o.ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	return nil
+}
+
+func (s *snapshot) isListed(queue string) bool {
+	return slices.ContainsFunc(s.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
 func (o *Operator) lookAtObjects(ctx context.Context, s *snapshot) error {
 	t := withParking(o.ladder)
+	if len(s.holding) > 0 {
+		t = joined(t, holdingPart(o.ladder))
+	}
 	var mu sync.Mutex
 	var calls []func() error
 	for _, e := range t.Exchanges {
@@ -206,18 +233,14 @@ func boundQueues(bindings []management.Binding) map[string]bool {
 // lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
 func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
-	queues, err := o.parkingQueues(ctx)
-	if err != nil {
-		return err
-	}
-	s.siblings = o.siblingsAmong(s, queues)
+	s.siblings = o.siblingsIn(s)
 	ours := boundQueues(s.bindings[o.ladder.DeliveryExchange()])
 	s.shared = map[string][]string{}
-	for _, q := range queues {
-		if q.Name == o.ladder.ParkingQueue() {
+	for _, q := range s.listed {
+		other, parking := strings.CutSuffix(q.Name, ".parking")
+		if !parking || q.Name == o.ladder.ParkingQueue() {
 			continue
 		}
-		other := strings.TrimSuffix(q.Name, ".parking")
 		s.ladders = append(s.ladders, other)
 		theirs, err := o.management.BindingsFrom(ctx, o.vhost, other+".delivery")
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
@@ -297,21 +320,26 @@ func (o *Operator) lookAtPolicies(ctx context.Context, s *snapshot) error {
 // takes several samples. Messages are stuck if their number and size stay the same and the queue
 // does not become shorter. The snapshot keeps the last sample.
 func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
-	type count struct{ held, bytes, all int64 }
-	seen := map[string][]count{}
+	seen := map[string][]backlog{}
 	note := func(q management.Queue) {
 		if q.DeadLettering == nil || q.Messages == nil || *q.DeadLettering == 0 {
 			delete(seen, q.Name)
 			return
 		}
-		c := count{held: *q.DeadLettering, all: *q.Messages}
+		c := backlog{held: *q.DeadLettering, all: *q.Messages}
 		if q.DeadLetteringBytes != nil {
 			c.bytes = *q.DeadLetteringBytes
+		}
+		if q.NextDelayed != nil {
+			c.next = *q.NextDelayed
 		}
 		seen[q.Name] = append(seen[q.Name], c)
 	}
 	for k := range o.ladder.Config().Levels {
 		note(s.queue[o.ladder.Level(k)])
+	}
+	for _, name := range s.holding {
+		note(s.queue[name])
 	}
 	for range samples - 1 {
 		if len(seen) == 0 {
@@ -335,15 +363,30 @@ func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 		}
 	}
 	for name, counts := range seen {
-		stuck := true
-		for _, c := range counts[1:] {
-			stuck = stuck && c.held == counts[0].held && c.bytes == counts[0].bytes && c.all >= counts[0].all
-		}
-		if stuck {
-			s.stuck[name] = counts[0].held
-		}
+		s.judgeBacklog(name, counts)
 	}
 	return nil
+}
+
+// A backlog is a sample of a queue: the number and size of its dead letters, its length, and when
+// its next delayed message is due.
+type backlog struct{ held, bytes, all, next int64 }
+
+// judgeBacklog notes dead letters that are stuck, or may be. A busy holding queue can show the same
+// number by chance, and long delays keep it from becoming shorter.
+func (s *snapshot) judgeBacklog(queue string, counts []backlog) {
+	first, busy := counts[0], true
+	stuck, piling := true, first.held >= blocking && slices.Contains(s.holding, queue)
+	for i, c := range counts[1:] {
+		stuck = stuck && c.held == first.held && c.bytes == first.bytes && c.all >= first.all
+		busy = busy && c.next > counts[i].next
+		piling = piling && c.held >= counts[i].held && c.all >= counts[i].all
+	}
+	if stuck && !busy {
+		s.stuck[queue] = first.held
+	} else if stuck || piling {
+		s.maybeStuck[queue] = counts[len(counts)-1].held
+	}
 }
 
 const (

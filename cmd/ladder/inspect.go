@@ -122,8 +122,7 @@ func printReport(out io.Writer, r *ops.Report) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\n  waiting %d, parked %s\n", r.Waiting, count(r.Parking.Ready))
-	if err := printSamples(out, r); err != nil {
+	if err := errors.Join(printWaiting(out, r), printSamples(out, r)); err != nil {
 		return err
 	}
 	if len(r.Destinations) > 0 {
@@ -154,6 +153,27 @@ func printReport(out io.Writer, r *ops.Report) error {
 	}
 	printFindings(out, r)
 	return nil
+}
+
+// printWaiting prints the holding queues, if there are any, and the totals.
+func printWaiting(out io.Writer, r *ops.Report) error {
+	if len(r.Holding) > 0 {
+		fmt.Fprintln(out)
+		t := newTable(out, "  ")
+		t.row("holding queue", "messages", "delayed", "ready", "dead-lettering", "leader")
+		for _, q := range r.Holding {
+			t.row(strings.TrimPrefix(q.Queue, r.Ladder+"."), count(q.Messages), count(q.Delayed), count(q.Ready), count(q.DeadLettering), orUnknown(q.Leader))
+		}
+		if err := t.Flush(); err != nil {
+			return err
+		}
+	}
+	waiting := count(&r.Waiting)
+	if _, known := r.Held(); !known {
+		waiting = "at least " + waiting
+	}
+	_, err := fmt.Fprintf(out, "\n  waiting %s, parked %s\n", waiting, count(r.Parking.Ready))
+	return err
 }
 
 // printSamples prints some parked messages of the ladder, then the numbers and the sample of each

@@ -85,6 +85,12 @@ type Queue struct {
 	Messages       *int64 `json:"messages"`
 	Ready          *int64 `json:"messages_ready"`
 	Unacknowledged *int64 `json:"messages_unacknowledged"`
+	// Delayed is how many messages a quorum queue keeps until an instant. They count in Messages, but
+	// are neither ready nor [Queue.Held]. NextDelayed and LastDelayed are the first and the last such
+	// instant, in ms since 1970.
+	Delayed     *int64 `json:"messages_delayed"`
+	NextDelayed *int64 `json:"next_delayed_at"`
+	LastDelayed *int64 `json:"last_delayed_at"`
 	// DeadLettering is how many messages a quorum queue's dead-letter worker holds.
 	// DeadLetteringBytes is their size.
 	DeadLettering      *int64 `json:"messages_dlx"`
@@ -137,10 +143,11 @@ func (c *Client) Queue(ctx context.Context, vhost, name string) (Queue, error) {
 }
 
 // Queues lists the queues of a virtual host whose names match a regular expression. The results
-// only have the fields Name, Type, Arguments, Effective, Ready and DeadLettering.
+// only have the fields Name, Type, Arguments, Effective, Messages, Ready, Delayed, LastDelayed and
+// DeadLettering.
 func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, error) {
 	return pages[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), needsManagement, url.Values{
-		"name": {pattern}, "use_regex": {"true"}, "columns": {"name,type,arguments,effective_policy_definition,messages_ready,messages_dlx"},
+		"name": {pattern}, "use_regex": {"true"}, "columns": {"name,type,arguments,effective_policy_definition,messages,messages_ready,messages_delayed,last_delayed_at,messages_dlx"},
 	})
 }
 

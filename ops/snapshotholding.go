@@ -1,0 +1,105 @@
+package ops
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// holdingPart returns the holding queues with their exchanges and bindings. It omits the objects
+// for test messages: a fault in those only makes publishers use the levels.
+func holdingPart(l *ladder.Ladder) ladder.Topology {
+	t, names := l.Holding(), l.HoldingQueues()
+	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return !slices.Contains(names, e.Name) })
+	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return !slices.Contains(names, q.Name) })
+	t.Bindings = slices.DeleteFunc(t.Bindings, func(b ladder.Binding) bool { return !slices.Contains(names, b.Source) })
+	return t
+}
+
+// heldBy returns the number of messages that the management API listed for a ladder's holding queues.
+func (s *snapshot) heldBy(l *ladder.Ladder) (n int64) {
+	names := l.HoldingQueues()
+	for _, q := range s.listed {
+		if q.Messages != nil && slices.Contains(names, q.Name) {
+			n += *q.Messages
+		}
+	}
+	return n
+}
+
+// lookAtHolding reads the ready messages and the consumers of the holding queues. Without the
+// management API, it also finds out which of them exist.
+func (o *Operator) lookAtHolding(ctx context.Context, with *session.Session, s *snapshot) error {
+	if s.listedSeen {
+		_, err := s.readHolding(ctx, with, s.holding...)
+		return err
+	}
+	if !offersHolding(o.ladder, with) {
+		return nil
+	}
+	// The broker logs an error for each missing queue, so try the first and the last one first.
+	names := o.ladder.HoldingQueues()
+	found, err := s.readHolding(ctx, with, names[0], names[len(names)-1])
+	if len(found) == 0 {
+		return err
+	}
+	s.unseen = append(s.unseen, "the arguments of the holding queues, and how many messages wait in them: this needs the management API")
+	s.holding, err = s.readHolding(ctx, with, names...)
+	return err
+}
+
+// readHolding reads the current numbers of holding queues, and returns the queues that answered.
+func (s *snapshot) readHolding(ctx context.Context, with *session.Session, names ...string) (found []string, err error) {
+	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
+	used := seam.VersionHolds(with.Version()) || seam.VersionHolds(s.version)
+	for _, name := range names {
+		var state amqp.Queue
+		err := with.Do(ctx, func(ch *amqp.Channel) (err error) {
+			state, err = ch.QueueDeclarePassive(name, true, false, false, false, nil)
+			return err
+		})
+		switch refused, ok := refusal(err); {
+		case err == nil:
+			s.ready[name], s.consumed[name] = int64(state.Messages), used && state.Consumers > 0
+			found = append(found, name)
+		case !ok || ctx.Err() != nil:
+			return nil, during(ctx, "look into queue "+name, err)
+		case refused.Code != amqp.NotFound && s.listedSeen:
+			s.unseen = append(s.unseen, "the depth of queue "+name+": "+refused.Reason)
+		}
+	}
+	return found, nil
+}
+
+const (
+	// These make about five seconds.
+	readySamples = 50
+	readyPause   = 100 * time.Millisecond
+)
+
+// lookForBlocked finds holding queues whose ready messages do not leave. A busy queue always has
+// some, but their number soon falls.
+func (s *snapshot) lookForBlocked(ctx context.Context, with *session.Session) error {
+	s.blocked = slices.DeleteFunc(slices.Clone(s.holding), func(name string) bool { return s.ready[name] == 0 })
+	for i := 0; i < readySamples && len(s.blocked) > 0; i++ {
+		// With equal pauses, a publisher with the same rhythm would always show the same number.
+		if err := pause(ctx, rand.N(2*readyPause)); err != nil {
+			return err
+		}
+		before := maps.Clone(s.ready)
+		found, err := s.readHolding(ctx, with, s.blocked...)
+		if err != nil {
+			return err
+		}
+		s.blocked = slices.DeleteFunc(found, func(name string) bool { return s.ready[name] < before[name] })
+	}
+	return nil
+}
