@@ -193,6 +193,7 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 		Failed, Parked []queue
 		Waiting        waiting
 		Unmanaged      bool
+		Unreachable    bool // the management API is configured, but failed
 		Unseen         []string
 	}
 	err := h.alone(r, func() error {
@@ -204,6 +205,7 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 			return errNoLadder(report)
 		}
 		content.Waiting, content.Unmanaged, content.Unseen = newWaiting(report), report.FailedQueues == nil, report.Unseen
+		content.Unreachable = slices.ContainsFunc(report.Unseen, func(what string) bool { return strings.HasPrefix(what, "failed queues:") })
 		queues := h.queues(report)
 		h.look(r.Context(), queues)
 		for _, q := range queues {
@@ -228,6 +230,9 @@ func (h *handler) home(r *http.Request, _ func(string)) (any, error) {
 
 func errNoLadder(report *ops.Report) error {
 	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
+	if report.Waiting > 0 {
+		err = fmt.Errorf("ladder %s was removed, but its holding queues still have messages: see Findings", report.Ladder)
+	}
 	for _, sibling := range report.Siblings {
 		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, numberOr(sibling.Parking.Ready),
 			commandline.Complete("`ladder ui`", sibling.Ladder))

@@ -11,8 +11,16 @@ import (
 
 // waiting has the numbers that page.js refreshes.
 type waiting struct {
-	Sum    string
-	Levels []level // longest wait first
+	Sum     string
+	Levels  []level  // longest wait first
+	Holding *holding // nil without holding queues
+}
+
+// holding is the row for all holding queues together.
+type holding struct {
+	Messages string
+	Within   time.Duration // until the last one is due, or 0 if unknown
+	Width    int
 }
 
 type level struct {
@@ -25,16 +33,30 @@ type level struct {
 
 func newWaiting(report *ops.Report) waiting {
 	var w waiting
-	last := ""
+	var longest time.Duration // until the last message is due
 	for _, l := range slices.Backward(report.Levels) {
 		shown := level{K: l.K, Wait: l.Wait, Total: 2*l.Wait - report.Levels[0].Wait, Ready: numberOr(l.Ready)}
 		if l.Ready != nil {
-			shown.Width = min(100, 5*bits.Len64(uint64(*l.Ready)))
-			if last == "" && *l.Ready > 0 {
-				last = ", the last one until " + utc(report.Taken.Add(shown.Total)) + " UTC at most"
+			shown.Width = barWidth(*l.Ready)
+			if *l.Ready > 0 {
+				longest = max(longest, shown.Total)
 			}
 		}
 		w.Levels = append(w.Levels, shown)
+	}
+	held, counted := report.Held()
+	within, dated := heldFor(report)
+	total := numberOr(&report.Waiting) + " waiting"
+	if longest = max(longest, within); !counted {
+		total = "at least " + total
+	} else if dated && longest > 0 {
+		total += ", the last one until " + utc(report.Taken.Add(longest)) + " UTC at most"
+	}
+	if len(report.Holding) > 0 {
+		w.Holding = &holding{Messages: numberOr(nil), Within: within, Width: barWidth(held)}
+		if counted {
+			w.Holding.Messages = numberOr(&held)
+		}
 	}
 	var failed *int64
 	if report.FailedQueues != nil {
@@ -43,11 +65,25 @@ func newWaiting(report *ops.Report) waiting {
 			*failed += q.Ready
 		}
 	}
-	w.Sum = numberOr(failed) + " failed, " + numberOr(report.Parking.Ready) + " parked, " + numberOr(&report.Waiting) + " waiting" + last + "."
+	w.Sum = numberOr(failed) + " failed, " + numberOr(report.Parking.Ready) + " parked, " + total + "."
 	for _, sibling := range report.Siblings {
 		w.Sum += " In " + sibling.Name + ": " + numberOr(sibling.Parking.Ready) + " parked, " + numberOr(sibling.Waiting) + " waiting."
 	}
 	return w
+}
+
+func barWidth(messages int64) int { return min(100, 5*bits.Len64(uint64(messages))) }
+
+// heldFor returns the time until the last message in the holding queues is due, in whole seconds.
+func heldFor(report *ops.Report) (longest time.Duration, known bool) {
+	for _, q := range report.Holding {
+		if q.LastDue != nil {
+			longest = max(longest, (q.LastDue.Sub(report.Taken) + time.Second - 1).Truncate(time.Second))
+		} else if q.Messages == nil || *q.Messages > 0 {
+			return 0, false
+		}
+	}
+	return longest, true
 }
 
 // answerWaiting writes the part of the page that page.js refreshes.
