@@ -27,9 +27,9 @@
 // ladder's String, such as "ladder.25x1s"). The number of series is bounded: no attribute has a
 // destination, a routing key, a message id or a duration.
 //
-//	messaging.client.sent.messages      counter      outcomes of publishes; ladder.level, error.type
+//	messaging.client.sent.messages      counter      outcomes of publishes; ladder.level, ladder.held, error.type
 //	messaging.client.operation.duration histogram, s from the call of a publish to its outcome; error.type
-//	ladder.publish.hops                 histogram    level queues on the way of a confirmed message
+//	ladder.publish.hops                 histogram    queues on the way of a confirmed message
 //	ladder.publish.resent               counter      attempts beyond the first of each publish
 //	messaging.client.consumed.messages  counter      outcomes of received messages; queue, ladder.outcome
 //	messaging.process.duration          histogram, s duration of handlers; queue, error.type
@@ -45,11 +45,13 @@
 //
 // The attribute of the queue is messaging.destination.name. ladder.level is the first level of a
 // message: k for delays from 2^k up to 2^(k+1) units, and -1 for messages that have no delay or
-// were never sent. The error.type of a publish or a timer is "unknown" (the broker may have the
-// message), "invalid", "missing" (an exchange or queue), "refused" (access), "unroutable",
-// "nacked", "blocked", "not_connected", "closed", "timeout" or "other". The error.type of a handler
-// is "panic", "timeout" or "error". Successes have no error.type. Messages that a consumer sends
-// for another attempt or to the failed queue do not count as publishes.
+// were never sent. Messages for a holding queue have -1, too, and only they have ladder.held=true.
+//
+// The error.type of a publish or a timer is "unknown" (the broker may have the message), "invalid",
+// "missing" (an exchange or queue), "refused" (access), "unroutable", "nacked", "blocked",
+// "not_connected", "closed", "timeout" or "other". The error.type of a handler is "panic",
+// "timeout" or "error". Successes have no error.type. Messages that a consumer sends for another
+// attempt or to the failed queue do not count as publishes.
 //
 // # Traces
 //

@@ -54,14 +54,16 @@ type InspectionConfig struct {
 //	ladder.level.oldest.age     gauge, s time since the next message of a level was published; ladder.level
 //	ladder.level.wait           gauge, s how long a message waits in a level; ladder.level
 //	ladder.level.stuck          gauge    due messages that did not move during the inspection; ladder.level
-//	ladder.waiting              gauge    messages in all levels together
+//	ladder.holding.messages     gauge    messages in all holding queues
+//	ladder.waiting              gauge    messages in all levels and holding queues
 //	ladder.parked               gauge    messages in the parking queue
 //	ladder.findings             gauge    problems by ladder.severity ("error" or "warning") and ladder.code (an ops.Code)
 //	ladder.inspection.up        gauge    1 if the last inspection succeeded, 0 if it failed
 //
 // Unknown values are omitted, not exported as 0, and so are findings that do not occur. If
 // ladder.inspection.up is 0, it is the only metric. dead_lettering, stuck and oldest.age need the
-// management API. Quorum queues have no oldest.age.
+// management API. Quorum queues have no oldest.age. Without the API, ladder.waiting lacks the
+// delayed messages of holding queues.
 type Inspection struct {
 	inspector Inspector
 	config    InspectionConfig
@@ -72,8 +74,8 @@ type Inspection struct {
 	close        context.CancelFunc
 	inspecting   sync.WaitGroup
 
-	messages, deadLettering, waiting, stuck, parked, findings, up metric.Int64ObservableGauge
-	age, wait                                                     metric.Float64ObservableGauge
+	messages, deadLettering, holding, waiting, stuck, parked, findings, up metric.Int64ObservableGauge
+	age, wait                                                              metric.Float64ObservableGauge
 
 	mu      sync.Mutex
 	closed  bool
@@ -124,7 +126,8 @@ func (i *Inspection) register(meter metric.Meter) error {
 	i.deadLettering = m.gauge("ladder.level.dead_lettering", "{message}", "Due messages that the next queue has not confirmed yet.")
 	i.age = m.secondsGauge("ladder.level.oldest.age", "Time since the next message of a level was published.")
 	i.wait = m.secondsGauge("ladder.level.wait", "Time that a message waits in a level.")
-	i.waiting = m.gauge("ladder.waiting", "{message}", "Messages in all levels together.")
+	i.holding = m.gauge("ladder.holding.messages", "{message}", "Messages in all holding queues.")
+	i.waiting = m.gauge("ladder.waiting", "{message}", "Messages in all levels and holding queues.")
 	i.stuck = m.gauge("ladder.level.stuck", "{message}", "Due messages that did not move during the inspection.")
 	i.parked = m.gauge("ladder.parked", "{message}", "Messages in the parking queue.")
 	i.findings = m.gauge("ladder.findings", "{finding}", "Problems of the ladder.")
@@ -135,7 +138,7 @@ func (i *Inspection) register(meter metric.Meter) error {
 	}
 	var err error
 	i.registration, err = meter.RegisterCallback(i.collect,
-		i.messages, i.deadLettering, i.age, i.wait, i.waiting, i.stuck, i.parked, i.findings, i.up)
+		i.messages, i.deadLettering, i.age, i.wait, i.holding, i.waiting, i.stuck, i.parked, i.findings, i.up)
 	return err
 }
 
@@ -227,6 +230,9 @@ func (i *Inspection) observe(o metric.Observer, r *ops.Report) {
 	}
 	if known {
 		o.ObserveInt64(i.waiting, r.Waiting, i.with())
+	}
+	if held, counted := r.Held(); known && counted {
+		o.ObserveInt64(i.holding, held, i.with())
 	}
 	if r.Parking.Ready != nil {
 		o.ObserveInt64(i.parked, *r.Parking.Ready, i.with())

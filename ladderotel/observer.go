@@ -37,6 +37,7 @@ const (
 	keyOutcome           = attribute.Key("ladder.outcome")
 	keySeverity          = attribute.Key("ladder.severity")
 	keyCode              = attribute.Key("ladder.code")
+	keyHeld              = attribute.Key("ladder.held")
 	keyHops              = attribute.Key("ladder.hops")
 	keyAttempts          = attribute.Key("ladder.attempts")
 	keyAttempt           = attribute.Key("ladder.attempt")
@@ -117,7 +118,7 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 	m := &maker{meter: meterOf(config.MeterProvider)}
 	o.sent = m.counter("messaging.client.sent.messages", "{message}", "Published messages, confirmed or failed.")
 	o.operation = m.histogram("messaging.client.operation.duration", "Time from the call of a publish to its outcome.", operationBounds)
-	o.hops = m.intHistogram("ladder.publish.hops", "{hop}", "Level queues on the way of a confirmed message.", hopBounds)
+	o.hops = m.intHistogram("ladder.publish.hops", "{hop}", "Queues on the way of a confirmed message.", hopBounds)
 	o.resent = m.counter("ladder.publish.resent", "{message}", "Attempts to publish beyond the first.")
 	o.consumed = m.counter("messaging.client.consumed.messages", "{message}", "Received messages by outcome.")
 	o.process = m.histogram("messaging.process.duration", "Duration of handlers.", processBounds)
@@ -247,6 +248,10 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 		span.SetStatus(codes.Error, e.Err.Error())
 	}
 	o.operation.Record(ctx, e.Duration.Seconds(), o.with(operation...))
+	if e.Held { // other publishes keep their series
+		operation = append(operation, keyHeld.Bool(true))
+		span.SetAttributes(keyHeld.Bool(true))
+	}
 	o.sent.Add(ctx, 1, o.with(append(operation, keyLevel.Int(e.Level))...))
 	if e.Err == nil {
 		o.hops.Record(ctx, int64(e.Hops), o.with())

@@ -28,10 +28,11 @@ rule_files in Prometheus's configuration. For the virtual host /, Prometheus mus
 minutes:
 
   /metrics
-  /metrics/detailed?vhost=%2F&family=queue_coarse_metrics&family=queue_exchange_metrics&family=channel_queue_exchange_metrics
+  /metrics/detailed?vhost=%2F&family=queue_coarse_metrics&family=queue_exchange_metrics&family=channel_queue_exchange_metrics&family=queue_metrics
 
-RabbitMQ 4 needs only the first two families. RabbitMQ 3.10 has the third one instead of the second, because it counts published
-messages only by channel. With --endpoint per-object, /metrics/per-object is enough.
+RabbitMQ 4 does not need the third family. RabbitMQ 3.10 has it instead of the second, because it counts published messages only by
+channel. The last family is for the holding queues of RabbitMQ 4.4. There, scrape every virtual host that has a ladder: otherwise
+the test messages of its publishers cause LadderAtMostOnce. With --endpoint per-object, /metrics/per-object is enough.
 
 Some rules use the metrics of package ladderotel from your programs. They do nothing without these metrics.
 
@@ -97,6 +98,9 @@ func (r *alertRules) file() ruleFile {
 	rules = append(rules, r.queueMissing(), r.parked(), r.failed())
 	if r.ladder.Config().QueueType == ladder.Quorum {
 		rules = append(rules, r.blocked(), r.stuck(), r.atMostOnce())
+	}
+	if r.canHold() {
+		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
 	}
 	rules = append(rules, r.publishFails(), r.messagesFail(), r.isLate(), r.finding(), r.inspectionFails(), r.timersOverdue())
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
@@ -196,12 +200,43 @@ func (r *alertRules) stuck() alertRule {
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
 }
 
+// neverFalls selects the queues for which an expression is positive and did not fall in the window.
+func neverFalls(expr string) string {
+	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(window))
+}
+
+// holdingBlocked finds ready messages that stay in a holding queue. A busy queue always has some,
+// but their number falls now and then.
+func (r *alertRules) holdingBlocked() alertRule {
+	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", last(r.ready(r.holding()))))
+	return r.rule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
+		"{{ $value }} messages of {{ $labels.queue }} wait for the first one to expire. A clock is wrong, or a publish stalled. Run `ladder realign`.")
+}
+
+// holdingStuck finds due messages of a holding queue that their destination does not confirm.
+func (r *alertRules) holdingStuck() alertRule {
+	return r.rule("LadderHoldingStuck", "critical", "5m", neverFalls(r.dueBytes(last)), "Messages of {{ $labels.queue }} are due and do not leave",
+		"{{ $value }} bytes of messages are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
+}
+
+// holdingMissing is queueMissing for the holding queues. A healthy ladder has all of them, or none.
+func (r *alertRules) holdingMissing() alertRule {
+	want := len(r.ladder.HoldingQueues())
+	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d", last(r.ready(r.holding())), want)
+	return r.rule("LadderHoldingMissing", "critical", "5m", expr, literal(r.ladder.String())+" lacks holding queues",
+		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d holding queues. The others have no majority, or were deleted with their messages. Run `ladder inspect`.", want))
+}
+
 // atMostOnce covers all quorum queues of the broker, because RabbitMQ does not count dead letters
-// by queue.
+// by queue. The test messages of all publishers expire at most once, too. Their counter is scraped
+// at other times, so the rule allows twice their number in a longer time, and waits for a scrape.
 func (r *alertRules) atMostOnce() alertRule {
 	expired := r.series("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
-	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
-	return r.rule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
+	tests := r.series(r.prefix+"queue_exchange_messages_published_total", `queue=~".+[.]hold-echo"`)
+	// A new counter has counted something, which increase would miss.
+	tested := fmt.Sprintf("%s unless last_over_time(%s[5m] offset 15m)\n  or increase(%s[20m])", lastKnown(tests, "15m"), tests, tests)
+	expr := fmt.Sprintf("sum(increase(%s[10m])) > 2 * (sum(\n  %s\n) or vector(0))", expired, tested)
+	return r.rule("LadderAtMostOnce", "warning", "3m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy or a missing exchange has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 

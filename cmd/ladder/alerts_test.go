@@ -534,6 +534,7 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 			require.NoError(t, ch.PublishWithContext(t.Context(), exchange, key, false, false, amqp.Publishing{}))
 		}
 	}
+	holding := troubleHoldingQueues(t, ch)
 	for endpoint, prefix := range map[string]string{"detailed": "rabbitmq_detailed_", "per-object": "rabbitmq_"} {
 		s := scenario{interval: "15s", at: "29m"}
 		eventually(t, func() bool {
@@ -541,10 +542,15 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 			of := func(metric, queue string) int { return most(s.series, prefix+metric, "ladder.3x1s."+queue) }
 			// Queues report their numbers every five seconds.
 			return of("queue_messages", "level-00") == 40 && of("queue_messages_ready", "level-00") == 0 && of("queue_messages_ready", "parking") == 2 &&
-				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1
+				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1 &&
+				of("queue_messages_ready", "hold-0") == 1 && of("queue_messages_bytes", "hold-1") > 0 && of("queue_messages_ready_bytes", "hold-1") == 0 &&
+				of("queue_messages_published_total", "hold-echo") == 1 &&
+				!slices.ContainsFunc(holding, func(queue string) bool { return most(s.series, prefix+"queue_messages", queue) < 0 })
 		})
 		s.arguments = []string{"--levels", "3", "--unit", "1s", "--endpoint", endpoint}
 		s.alerts = []firing{{"LadderDeadLettersStuck", "level-00", "40"}, {"LadderLevelBlocked", "level-00", "40"}, {"LadderParkingNotEmpty", "parking", "2"}}
+		s.alerts = append(s.alerts, firing{"LadderHoldingBlocked", "hold-0", "1"},
+			firing{"LadderHoldingStuck", "hold-1", strconv.Itoa(most(s.series, prefix+"queue_messages_bytes", holding[1]))})
 		for _, expression := range expressionsOf(t, s.arguments...) {
 			for _, selector := range regexp.MustCompile(`rabbitmq_\w+\{[^}]*\}`).FindAllString(expression, -1) {
 				if strings.HasPrefix(nodes[0].Version(), "3.") && strings.Contains(selector, "queue_exchange_messages") {

@@ -226,6 +226,17 @@ func (q *queries) quantiles(histogram string, labels ...string) []target {
 	return targets
 }
 
+func (q *queries) holdingPanels() []panel {
+	return []panel{
+		stacked(lines("Holding queues", "short", "Messages that wait in one queue for their whole delay. This row is empty before RabbitMQ 4.4.",
+			ask("{{queue}}", "max by (queue) (%s)", q.messages(q.holding())))),
+		lines("Ready in holding queues", "short", "A busy queue always has some. If their number never falls, run `ladder realign`.",
+			ask("{{queue}}", "max by (queue) (%s)", q.ready(q.holding()))),
+		lines("Due in holding queues", "bytes", "Messages that the next queue has not confirmed. If their size never falls, run `ladder inspect`.",
+			ask("{{queue}}", "%s", q.dueBytes(func(series string) string { return series }))),
+	}
+}
+
 func (q *queries) dashboard() dashboard {
 	const perSecond, seconds, count = "cps", "s", "short"
 	const sent, failed = "messaging_client_sent_messages_total", `error_type!=""`
@@ -258,8 +269,8 @@ func (q *queries) dashboard() dashboard {
 	}
 
 	row(4,
-		number("Waiting", count, 0, "Messages in all levels.",
-			ask("", "sum(max by (queue) (%s))", q.messages(q.levels(0)))),
+		number("Waiting", count, 0, "Messages in all levels and holding queues.",
+			ask("", "sum(max by (queue) (%s))", q.messages(q.waiting()))),
 		number("Parked", count, 1, "Messages that no binding matched. `ladder parking list` shows them.",
 			ask("", "max(%s)", q.ready(anyOf(q.ladder.ParkingQueue())))),
 		number("Failed publishes", count, 1, "In the selected time range. The programs got an error for each.",
@@ -281,8 +292,9 @@ func (q *queries) dashboard() dashboard {
 			ask("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.ours(sent, failed))),
 		lines("Time to confirm", seconds, "From the call until the broker has confirmed the message, including retries.",
 			q.quantiles("messaging_client_operation_duration_seconds", `error_type=""`)...),
-		q.levelNames(stacked(lines("Delays", perSecond, "Confirmed messages by delay. Each band is for delays from its value to twice that value.",
-			byLevel("sum", "ladder_level", fmt.Sprintf("rate(%s[$__rate_interval])", q.ours(sent, `error_type=""`, `ladder_level!="-1"`)))))),
+		q.levelNames(stacked(lines("Delays", perSecond, "Confirmed messages by delay. Each band is for delays from its value to twice that value. Holding queues have one band for all delays.",
+			byLevel("sum", "ladder_level", fmt.Sprintf("rate(%s[$__rate_interval])", q.ours(sent, `error_type=""`, `ladder_level!="-1"`))),
+			ask("held", "sum(rate(%s[$__rate_interval]))", q.ours(sent, `error_type=""`, `ladder_held="true"`))))),
 	)
 	row(8,
 		lines("Lateness", seconds, "From when a message is due until its first attempt. This includes the time that it waits for a consumer.",
@@ -313,6 +325,9 @@ func (q *queries) dashboard() dashboard {
 				ask("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),
 				ask("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `=~"at_most_once|disabled"`))),
 		)
+	}
+	if q.canHold() {
+		row(8, q.holdingPanels()...)
 	}
 	row(8,
 		lines("Timers", perSecond, "Timers that relays have sent, and failed attempts by kind of error. This row is empty if no program uses timers.",

@@ -128,6 +128,7 @@ func programs(t *testing.T, l *ladder.Ladder) scraped {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, inspection.Close()) }()
 	telemetry.ConnectionUp(ladder.ConnectionEvent{}) // there is no connection
+	telemetry.Published(t.Context(), ladder.PublishEvent{Level: -1, Hops: 1, Held: true, Attempts: 1})
 	telemetry.TimerSent("mail", time.Second)
 	telemetry.TimerFailed("mail", ladder.ErrNacked)
 	telemetry.TimersWaiting(1, 2*time.Minute)

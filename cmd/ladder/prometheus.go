@@ -88,7 +88,7 @@ func lastKnown(series, within string) string {
 //   - Scrapes failed when the time began. The series continues from its value in the hour before.
 //     In this case ladder_connections of the same program was missing, too.
 func (q *queries) counted(counter, within string) string {
-	const own = "error_type, ladder_level, ladder_outcome, le, messaging_destination_name, messaging_operation_name"
+	const own = "error_type, ladder_held, ladder_level, ladder_outcome, le, messaging_destination_name, messaging_operation_name"
 	now := lastKnown(counter, within)
 	return fmt.Sprintf("  %s - (\n    (last_over_time(%s[1h] offset %s) unless ignoring (%s) %s offset %s) <= %s\n    or 0 * %s\n  ) unless %s offset %s\n  or increase(%s[%s])\n",
 		now, counter, within, own, q.ours("ladder_connections"), within, now, now, counter, within, counter, within)
@@ -117,6 +117,28 @@ func (q *queries) ready(queues string) string {
 func (q *queries) held(value func(series string) string) string {
 	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)",
 		value(q.messages(q.levels(0))), value(q.ready(q.levels(0))), value(q.metric("queue_messages_unacked", "vhost", q.levels(0))))
+}
+
+// dueBytes is the size of the messages of a holding queue that are due but not confirmed by their
+// destination. RabbitMQ exports no number that tells them from delayed messages, but it counts the
+// size of delayed messages as ready. value is applied to each series.
+func (q *queries) dueBytes(value func(series string) string) string {
+	of := func(metric string) string { return value(q.metric(metric, "vhost", q.holding())) }
+	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)", of("queue_messages_bytes"), of("queue_messages_ready_bytes"), of("queue_messages_unacked_bytes"))
+}
+
+// canHold tells whether the ladder can have holding queues.
+func (q *queries) canHold() bool { return len(q.ladder.HoldingQueues()) > 0 }
+
+// holding matches the holding queues. It requires canHold.
+func (q *queries) holding() string { return anyOf(q.ladder.HoldingQueues()...) }
+
+// waiting matches all queues in which messages wait.
+func (q *queries) waiting() string {
+	if q.canHold() {
+		return q.levels(0) + "|" + q.holding()
+	}
+	return q.levels(0)
 }
 
 // levels matches the queues of a level and of all higher ones.
