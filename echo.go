@@ -66,6 +66,10 @@ func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel, queue string) e
 		})
 	}
 	err := runToEnd(ctx, []step{
+		{"purge queue " + l.lostEchoQueue(), func() error {
+			_, err := ch.QueuePurge(l.lostEchoQueue(), false)
+			return err
+		}},
 		{"declare queue " + queue, func() error {
 			_, err := ch.QueueDeclare(queue, false, true, true, false, amqp.Table{"x-queue-type": string(Classic)})
 			return err

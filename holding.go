@@ -60,23 +60,25 @@ func (l *Ladder) holdingObjects() Topology {
 }
 
 // echoObjects returns a queue that holds a publisher's test messages, and an exchange that returns
-// them. The queue dead-letters at most once, or messages for closed connections would block it.
+// them. A second queue takes those of closed connections, which would block the first.
 func (l *Ladder) echoObjects() Topology {
-	queue, back := l.echoQueue(), l.echoExchange()
+	queue, back, lost := l.echoQueue(), l.echoExchange(), l.lostEchoQueue()
+	arguments := ownArguments(Quorum)
+	arguments["x-dead-letter-exchange"] = back
+	// A queue holds messages only when all its members can. With a member on every node, this one
+	// shows that the whole cluster is upgraded.
+	arguments["x-quorum-initial-group-size"] = int64(99)
 	return Topology{
-		Exchanges: []Exchange{{Name: back, Kind: "direct"}, {Name: queue, Kind: "fanout"}},
-		Queues: []Queue{{Name: queue, Arguments: map[string]any{
-			"x-queue-type":           string(Quorum),
-			"x-dead-letter-exchange": back,
-			// A queue holds messages only when all its members can. With a member on every node, this
-			// one shows that the whole cluster is upgraded.
-			"x-quorum-initial-group-size": int64(99),
-			// A policy can limit the length, and drop-head cannot drop a message that is held.
-			"x-overflow": "reject-publish",
-		}}},
-		Bindings: []Binding{{Source: queue, Destination: queue, Target: ToQueue}},
+		Exchanges: []Exchange{
+			{Name: lost, Kind: "fanout"},
+			{Name: back, Kind: "direct", Arguments: map[string]any{"alternate-exchange": lost}},
+			{Name: queue, Kind: "fanout"},
+		},
+		Queues:   []Queue{{Name: lost, Arguments: parkingArguments(Quorum)}, {Name: queue, Arguments: arguments}},
+		Bindings: []Binding{{Source: lost, Destination: lost, Target: ToQueue}, {Source: queue, Destination: queue, Target: ToQueue}},
 	}
 }
 
-func (l *Ladder) echoQueue() string    { return l.geometry + ".hold-echo" }
-func (l *Ladder) echoExchange() string { return l.geometry + ".echo" }
+func (l *Ladder) echoQueue() string     { return l.geometry + ".hold-echo" }
+func (l *Ladder) echoExchange() string  { return l.geometry + ".echo" }
+func (l *Ladder) lostEchoQueue() string { return l.geometry + ".echo-lost" }

@@ -31,8 +31,7 @@ minutes:
   /metrics/detailed?vhost=%2F&family=queue_coarse_metrics&family=queue_exchange_metrics&family=channel_queue_exchange_metrics&family=queue_metrics
 
 RabbitMQ 4 does not need the third family. RabbitMQ 3.10 has it instead of the second, because it counts published messages only by
-channel. The last family is for the holding queues of RabbitMQ 4.4. There, scrape every virtual host that has a ladder: otherwise
-the test messages of its publishers cause LadderAtMostOnce. With --endpoint per-object, /metrics/per-object is enough.
+channel. The last family is for the holding queues of RabbitMQ 4.4. With --endpoint per-object, /metrics/per-object is enough.
 
 Some rules use the metrics of package ladderotel from your programs. They do nothing without these metrics.
 
@@ -228,15 +227,11 @@ func (r *alertRules) holdingMissing() alertRule {
 }
 
 // atMostOnce covers all quorum queues of the broker, because RabbitMQ does not count dead letters
-// by queue. The test messages of all publishers expire at most once, too. Their counter is scraped
-// at other times, so the rule allows twice their number in a longer time, and waits for a scrape.
+// by queue.
 func (r *alertRules) atMostOnce() alertRule {
 	expired := r.series("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
-	tests := r.series(r.prefix+"queue_exchange_messages_published_total", `queue=~".+[.]hold-echo"`)
-	// A new counter has counted something, which increase would miss.
-	tested := fmt.Sprintf("%s unless last_over_time(%s[5m] offset 15m)\n  or increase(%s[20m])", lastKnown(tests, "15m"), tests, tests)
-	expr := fmt.Sprintf("sum(increase(%s[10m])) > 2 * (sum(\n  %s\n) or vector(0))", expired, tested)
-	return r.rule("LadderAtMostOnce", "warning", "3m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
+	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
+	return r.rule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy or a missing exchange has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 

@@ -33,22 +33,16 @@ func TestFaultAlertsOfHoldingQueues(t *testing.T) {
 	of := func(metric string) string {
 		return `rabbitmq_detailed_queue_messages_` + metric + `{job="rabbit",instance="a",vhost="/",queue="ladder.3x1s.hold-1"}`
 	}
-	expired, tests := letters("expired", "quorum", "at_most_once"), published("hold-echo")
 	for name, c := range map[string]struct {
 		changes scraped
 		scenario
 	}{
-		"delayed messages":            {},
-		"busy":                        {scraped{of("ready"): strings.Repeat("3 1 4 ", 40), of("bytes"): strings.Repeat("1300 1100 1400 ", 40)}, scenario{}},
-		"blocked":                     {scraped{of("ready"): "1+1x59 60x100"}, scenario{alerts: []firing{{"LadderHoldingBlocked", "hold-1", "60"}}}},
-		"blocked, since now":          {scraped{of("ready"): "0x60 1x100"}, scenario{}},
-		"stuck":                       {scraped{of("bytes"): "1001+1x59 1060x100"}, scenario{alerts: []firing{{"LadderHoldingStuck", "hold-1", "60"}}}},
-		"no leader":                   {scraped{of("ready"): "0x10 stale"}, scenario{alerts: []firing{{"LadderHoldingMissing", "", "7"}}}},
-		"test messages":               {scraped{expired: "0+2x200", tests: "0+2x200"}, scenario{at: "30m"}},
-		"first test messages":         {scraped{expired: "0x40 200x100", tests: "_x48 200x100"}, scenario{}},
-		"test messages, scraped late": {scraped{expired: "0x59 200x100", tests: "_x69 200x100"}, scenario{}},
-		"test messages of others":     {scraped{expired: "0+2x200", strings.NewReplacer("3x1s", "9x1m", `"/"`, `"shop"`).Replace(tests): "0+2x200"}, scenario{}},
-		"more than test messages":     {scraped{expired: "0+20x200", tests: "9000+2x200"}, scenario{alerts: []firing{{"LadderAtMostOnce", "", ""}}, at: "30m"}},
+		"delayed messages":   {},
+		"busy":               {scraped{of("ready"): strings.Repeat("3 1 4 ", 40), of("bytes"): strings.Repeat("1300 1100 1400 ", 40)}, scenario{}},
+		"blocked":            {scraped{of("ready"): "1+1x59 60x100"}, scenario{alerts: []firing{{"LadderHoldingBlocked", "hold-1", "60"}}}},
+		"blocked, since now": {scraped{of("ready"): "0x60 1x100"}, scenario{}},
+		"stuck":              {scraped{of("bytes"): "1001+1x59 1060x100"}, scenario{alerts: []firing{{"LadderHoldingStuck", "hold-1", "60"}}}},
+		"no leader":          {scraped{of("ready"): "0x10 stale"}, scenario{alerts: []firing{{"LadderHoldingMissing", "", "7"}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

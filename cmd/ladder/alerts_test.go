@@ -544,7 +544,6 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 			return of("queue_messages", "level-00") == 40 && of("queue_messages_ready", "level-00") == 0 && of("queue_messages_ready", "parking") == 2 &&
 				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1 &&
 				of("queue_messages_ready", "hold-0") == 1 && of("queue_messages_bytes", "hold-1") > 0 && of("queue_messages_ready_bytes", "hold-1") == 0 &&
-				of("queue_messages_published_total", "hold-echo") == 1 &&
 				!slices.ContainsFunc(holding, func(queue string) bool { return most(s.series, prefix+"queue_messages", queue) < 0 })
 		})
 		s.arguments = []string{"--levels", "3", "--unit", "1s", "--endpoint", endpoint}

@@ -223,6 +223,20 @@ func TestRefusedMessagesTakeTheLevels(t *testing.T) {
 	}
 }
 
+// The dead-letter worker of a queue stops at 32 messages that have no route.
+func TestEchoesOfClosedConnectionsBlockNoOthers(t *testing.T) {
+	t.Parallel()
+	l, url := mustLadder(t, brisk), brokertest.VHost(t)
+	brokertest.UseHolding(t, url)
+	ch := declaring(t, url, func(ch *amqp.Channel) error { return l.DeclareHolding(unhurried(t), ch) })
+	for range 40 {
+		require.NoError(t, ch.Publish("ladder.3x1s.hold-echo", "gone", false, false, amqp.Publishing{Expiration: "0"}))
+	}
+	waitForCount(t, url, "ladder.3x1s.echo-lost", 40)
+	holdingPublisher(t, l, ladder.PublisherConfig{Connection: patient(url)})
+	assert.Less(t, messageCount(t, url, "ladder.3x1s.echo-lost"), 40, "an echo purges them")
+}
+
 func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
 	t.Parallel()
 	l, url := mustLadder(t, brisk), brokertest.VHost(t)
