@@ -66,6 +66,7 @@ type Broker struct {
 	version    string
 	source     string
 	server     *testserver.Server // nil for the broker of LADDER_AMQP_URL
+	cluster    []*Broker          // the nodes that were started together, with this one
 }
 
 // AMQPURL returns the URL of the broker's default virtual host. Its user is an administrator.
@@ -118,6 +119,7 @@ func (b *Broker) CanControl() bool { return b.server != nil }
 // Close ends a broker that this package has started, and removes its data. It does nothing to the
 // broker of LADDER_AMQP_URL.
 func (b *Broker) Close() error {
+	b.removeSites()
 	if b.server == nil {
 		return nil
 	}

@@ -24,6 +24,7 @@ func startNodes(ctx context.Context, n int) ([]*Broker, error) {
 	brokers := make([]*Broker, n)
 	for i, server := range servers {
 		brokers[i] = started(server)
+		brokers[i].cluster = brokers
 	}
 	errs := make([]error, n)
 	errs[0] = brokers[0].Start(ctx)

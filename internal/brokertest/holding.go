@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"context"
+	"maps"
 	"os"
 	"sync"
 	"testing"
@@ -11,11 +12,13 @@ import (
 	"github.com/rabbitladder/ladder/internal/seam"
 )
 
+const holdingVariable = "LADDER_HOLDING"
+
 // A holdingSite says whether the ladders of a virtual host use holding queues. Only publishers in
 // this process follow it.
 type holdingSite struct {
-	url      string // of an administrator
-	native   bool   // the broker holds messages itself
+	broker   *Broker
+	native   bool // the broker holds messages itself
 	on       bool
 	standIns map[string]func() // stops the stand-in of each ladder
 }
@@ -42,35 +45,43 @@ func UseLevels(tb testing.TB, url string) {
 	withSite(tb, url, func(s *holdingSite) { s.on = false })
 }
 
-// UsesHolding reports whether the virtual host of a URL uses holding queues.
-func UsesHolding(tb testing.TB, url string) (on bool) {
+// UsesHolding reports whether the virtual host of a URL is from CreateVHost and uses holding queues.
+func UsesHolding(tb testing.TB, url string) bool {
 	tb.Helper()
-	withSite(tb, url, func(s *holdingSite) { on = s.on })
-	return on
+	vhost := vhostOf(tb, url)
+	holdingSites.Lock()
+	defer holdingSites.Unlock()
+	s := holdingSites.all[vhost]
+	return s != nil && s.on
 }
 
-func withSite(tb testing.TB, url string, f func(*holdingSite)) {
+func vhostOf(tb testing.TB, url string) string {
 	tb.Helper()
 	uri, err := amqp.ParseURI(url)
 	if err != nil {
 		tb.Fatal("brokertest: not an AMQP URL") // the parser's error would show the password
 	}
+	return uri.Vhost
+}
+
+func withSite(tb testing.TB, url string, f func(*holdingSite)) {
+	tb.Helper()
+	vhost := vhostOf(tb, url)
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
-	s := holdingSites.all[uri.Vhost]
+	s := holdingSites.all[vhost]
 	if s == nil {
-		tb.Fatalf("brokertest: virtual host %s is not from CreateVHost", uri.Vhost)
+		tb.Fatalf("brokertest: virtual host %s is not from CreateVHost", vhost)
 	}
 	f(s)
 }
 
 func (b *Broker) addSite(vhost string) {
-	wish := os.Getenv("LADDER_HOLDING")
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
 	if holdingSites.all[vhost] == nil {
 		holdingSites.all[vhost] = &holdingSite{
-			url: b.URL(vhost), native: b.Holds(), on: wish == "on" || wish != "off" && b.Holds(), standIns: map[string]func(){},
+			broker: b, native: b.Holds(), on: os.Getenv(holdingVariable) == "on" || holdsByDefault(b.version), standIns: map[string]func(){},
 		}
 	}
 }
@@ -87,18 +98,45 @@ func removeSite(vhost string) {
 	}
 }
 
+// removeSites removes the sites of a broker that is about to end.
+func (b *Broker) removeSites() {
+	holdingSites.Lock()
+	all := maps.Clone(holdingSites.all)
+	holdingSites.Unlock()
+	for vhost, s := range all {
+		if s.broker == b {
+			removeSite(vhost)
+		}
+	}
+}
+
+// clusterURLs returns the URLs of a virtual host on all nodes, beginning with this one.
+func (b *Broker) clusterURLs(vhost string) []string {
+	urls := []string{b.URL(vhost)}
+	for _, node := range b.cluster {
+		if node != b {
+			urls = append(urls, node.URL(vhost))
+		}
+	}
+	return urls
+}
+
+func holdsByDefault(version string) bool {
+	return os.Getenv(holdingVariable) != "off" && seam.VersionHolds(version)
+}
+
 // brokerHolds replaces seam.BrokerHolds. It starts the ladder's stand-in if one is needed.
 func brokerHolds(version, vhost, ladder string) bool {
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
 	s := holdingSites.all[vhost]
 	if s == nil {
-		return seam.VersionHolds(version)
+		return holdsByDefault(version)
 	}
 	if s.on && !s.native && s.standIns[ladder] == nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
-		running.Go(func() { standIn(ctx, s.url, ladder) })
+		running.Go(func() { standIn(ctx, s.broker.clusterURLs(vhost), ladder) })
 		s.standIns[ladder] = func() {
 			cancel()
 			running.Wait()

@@ -119,12 +119,7 @@ func VHost(tb testing.TB) string {
 // after the test.
 func (b *Broker) VHost(tb testing.TB) string {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), vhostTimeout)
-	defer cancel()
-	name := uniqueName(tb.Name())
-	if err := b.CreateVHost(ctx, name); err != nil {
-		tb.Fatal(err)
-	}
+	name := b.LastingVHost(tb)
 	tb.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), vhostTimeout)
 		defer cancel()
@@ -133,6 +128,19 @@ func (b *Broker) VHost(tb testing.TB) string {
 		}
 	})
 	return b.URL(name)
+}
+
+// LastingVHost creates a virtual host that ends with the broker, and returns its name. Use it on a
+// broker from [Private] or [Cluster]: the default virtual host has no stand-in for holding queues.
+func (b *Broker) LastingVHost(tb testing.TB) string {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), vhostTimeout)
+	defer cancel()
+	name := uniqueName(tb.Name())
+	if err := b.CreateVHost(ctx, name); err != nil {
+		tb.Fatal(err)
+	}
+	return name
 }
 
 func sharedFor(tb testing.TB) *Broker {

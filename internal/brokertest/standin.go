@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -16,52 +17,62 @@ const StandInTag = "stand-in"
 // standIn plays the part of RabbitMQ 4.4 for a ladder until ctx ends. It consumes the holding queues,
 // and rejects each message when RabbitMQ 4.4 would dead-letter it. AMQP can neither count nor read
 // such a message meanwhile. The management API counts it as unacknowledged, not as delayed.
-func standIn(ctx context.Context, url, ladder string) {
+// It connects to any of the URLs, and again after a failure.
+func standIn(ctx context.Context, urls []string, ladder string) {
 	queues := []string{ladder + ".hold-echo"}
 	for i := range 8 {
 		queues = append(queues, ladder+".hold-"+strconv.Itoa(i))
 	}
-	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
-		if conn, err := amqp.Dial(url); err == nil {
+	for i := 0; ctx.Err() == nil; i++ {
+		if conn, err := amqp.DialConfig(urls[i%len(urls)], amqp.Config{Dial: amqp.DefaultDial(dialTimeout)}); err == nil {
 			holdAll(ctx, conn, queues)
 		}
+		sleep(ctx, pollInterval)
 	}
 }
 
-// holdAll holds the messages of the queues until ctx or the connection ends. It waits for missing
-// queues one at a time, because the broker logs each attempt.
+// holdAll holds the messages of the queues until ctx or the connection ends. Missing queues take
+// turns, because the broker logs each attempt. The first queue gets every other turn: an echo that
+// the stand-in misses is early.
 func holdAll(ctx context.Context, conn *amqp.Connection, queues []string) {
 	var holding sync.WaitGroup
 	defer holding.Wait()
 	defer context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(dialTimeout)) })()
-	missing := make(chan string, len(queues))
-	for _, queue := range queues {
-		missing <- queue
-	}
-	for queue := range missing {
-		deliveries, err := subscribe(conn, queue)
-		for ; err != nil; deliveries, err = subscribe(conn, queue) {
-			if conn.IsClosed() {
-				return
-			}
-			time.Sleep(pollInterval)
+	consumed := make([]atomic.Bool, len(queues))
+	consume := func(i int) {
+		if consumed[i].Load() {
+			return
 		}
+		ch, deliveries, err := subscribe(conn, queues[i])
+		if err != nil {
+			sleep(ctx, pollInterval)
+			return
+		}
+		consumed[i].Store(true)
 		holding.Go(func() {
 			hold(ctx, deliveries)
-			missing <- queue
+			_ = ch.Close() // it stays open when its queue is deleted
+			consumed[i].Store(false)
 		})
+	}
+	for ; !conn.IsClosed(); time.Sleep(pollInterval / 10) {
+		for i := 1; i < len(queues) && !conn.IsClosed(); i++ {
+			consume(0)
+			consume(i)
+		}
 	}
 }
 
-func subscribe(conn *amqp.Connection, queue string) (<-chan amqp.Delivery, error) {
+func subscribe(conn *amqp.Connection, queue string) (*amqp.Channel, <-chan amqp.Delivery, error) {
 	ch, err := conn.Channel()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := ch.Qos(math.MaxUint16, 0, false); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return ch.Consume(queue, StandInTag, false, false, false, false, nil)
+	deliveries, err := ch.Consume(queue, StandInTag, false, false, false, false, nil)
+	return ch, deliveries, err
 }
 
 // hold keeps each message until the instant in its header. The message then waits in line until it
