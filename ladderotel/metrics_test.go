@@ -131,6 +131,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	const top, long = 13, 1500 * time.Second
 	l := newLadder(t, ladder.Config{Name: "counted", Unit: 100 * time.Millisecond, Levels: top + 1})
 	target := broker.VHost(t)
+	brokertest.UseLevels(t, target)
 	uri, err := amqp.ParseURI(target)
 	require.NoError(t, err)
 	o, b := newTelemetry(t, l), newBooks()

@@ -20,9 +20,9 @@ import (
 func TestFaultCluster(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
-	urls := make([]string, len(nodes))
+	urls, vhost := make([]string, len(nodes)), nodes[2].LastingVHost(t)
 	for i, node := range nodes {
-		urls[i] = node.AMQPURL()
+		urls[i] = node.URL(vhost)
 	}
 	logQueuesOnFailure(t, nodes[2])
 	l := faultLadder(t)
@@ -31,8 +31,7 @@ func TestFaultCluster(t *testing.T) {
 	var c tally
 	stop := start(t, l, ladder.ConsumerConfig{Connection: impatient(nil, urls[2:]...), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
 	o := newLoad()
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: impatient(o, urls...), Timeout: 2 * patience.Limit})
-	require.NoError(t, err)
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: impatient(o, urls...), Timeout: 2 * patience.Limit})
 
 	under := func(what string, fault func()) {
 		t.Helper()

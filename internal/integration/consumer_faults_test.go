@@ -247,7 +247,7 @@ func TestFaultConsumer(t *testing.T) {
 	broker := brokertest.Private(t)
 	logQueuesOnFailure(t, broker)
 	const messages = 3200
-	l, direct := faultLadder(t), broker.AMQPURL()
+	l, direct := faultLadder(t), broker.URL(broker.LastingVHost(t))
 	proxy, through := brokertest.Proxied(t, direct)
 	b := newBooks()
 	progress := func() int {

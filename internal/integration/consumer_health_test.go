@@ -62,7 +62,9 @@ func TestFaultConsumerInAMemoryAlarm(t *testing.T) {
 	assert.Less(t, len(o.list()), 8, "nothing is settled that is not stored; what came before the broker noticed is")
 	// A consumer that starts during the alarm must consume, because that is what ends such an
 	// alarm.
-	start(t, faultLadder(t), ladder.ConsumerConfig{Connection: config.Connection, Queue: "another"}, fail)
+	another, err := ladder.NewConsumer(faultLadder(t), ladder.ConsumerConfig{Connection: config.Connection, Queue: "another"})
+	require.NoError(t, err)
+	startConsumer(t, another, fail)
 	end()
 	waitForCount(t, url, "work.failed", messages)
 	require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, 5*time.Millisecond)

@@ -51,7 +51,9 @@ func TestFullFailedQueue(t *testing.T) {
 	ch := openChannel(t, url)
 	_, err := ch.QueueDeclare("work.failed", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(room), "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1})
+	config := ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1}
+	defer routeRetries(t, l, config)()
+	c, err := ladder.NewConsumer(l, config)
 	require.NoError(t, err)
 	var seen tallied
 	startConsumer(t, c, seen.handle)

@@ -45,11 +45,13 @@ func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 		Connection: &ladder.Connection{URLs: []string{url}, Observer: b}, Queue: "work", Destinations: []string{"work"}, Concurrency: 50, Prefetch: 200, ShutdownTimeout: timeout,
 		Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond, Max: 100 * time.Millisecond, MaxAttempts: faultyAttempts},
 	}
+	if !brokertest.For(t).Broker.Holds() {
+		brokertest.UseLevels(t, url) // the goroutines of a stand-in would look like leaks
+	}
 	before := goleak.IgnoreCurrent()
 	for round := range rounds {
 		stop := start(t, l, config, handler)
-		p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connectionTo(url)})
-		require.NoError(t, err)
+		p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 		batch := make([]ladder.Message, messages/rounds)
 		for i := range batch {
 			batch[i] = ladder.Message{Destination: "work", Delay: rand.N(300 * time.Millisecond), Publishing: amqp.Publishing{MessageId: fmt.Sprint(round*len(batch) + i)}}

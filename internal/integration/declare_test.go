@@ -261,7 +261,8 @@ func TestRemove(t *testing.T) {
 func TestFaultRemoveWhileMessagesMove(t *testing.T) {
 	t.Parallel()
 	const rounds, messages = 8, 5000
-	url := brokertest.Private(t).AMQPURL()
+	broker := brokertest.Private(t)
+	url := broker.URL(broker.LastingVHost(t))
 	ch := openChannel(t, url)
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
@@ -289,6 +290,7 @@ func TestFaultRemoveWhileMessagesMove(t *testing.T) {
 func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	t.Parallel()
 	l, url := mustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
 	ch := openChannel(t, url)

@@ -27,8 +27,7 @@ func TestFaultNetwork(t *testing.T) {
 	stop := start(t, l, ladder.ConsumerConfig{Connection: connectionTo(direct), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
 
 	o := newLoad()
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: impatient(o, through), Timeout: 2 * patience.Limit})
-	require.NoError(t, err)
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: impatient(o, through), Timeout: 2 * patience.Limit})
 	fired, loaded := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(loaded)
@@ -91,7 +90,7 @@ func TestFaultBrokerKilled(t *testing.T) {
 	broker := brokertest.Private(t)
 	logQueuesOnFailure(t, broker)
 	const messages, goroutines, prefetch = 6000, 64, 250
-	l, target := faultLadder(t), broker.AMQPURL()
+	l, target := faultLadder(t), broker.URL(broker.LastingVHost(t))
 	var c tally
 	stop := start(t, l, ladder.ConsumerConfig{Connection: impatient(nil, target), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: prefetch}, c.count)
 
@@ -99,15 +98,13 @@ func TestFaultBrokerKilled(t *testing.T) {
 
 	// These are due while the broker is down, or long after it is back.
 	waiting := newLoad()
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: impatient(waiting, target), Timeout: 2 * patience.Limit})
-	require.NoError(t, err)
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: impatient(waiting, target), Timeout: 2 * patience.Limit})
 	waiting.run(t.Context(), p, 500, 16, l.Horizon())
 	require.Empty(t, waiting.failed)
 	closePublisher(t, p)
 
 	o := newLoad()
-	p, err = ladder.NewPublisher(l, ladder.PublisherConfig{Connection: impatient(o, target), Timeout: 2 * patience.Limit})
-	require.NoError(t, err)
+	p = newPublisher(t, l, ladder.PublisherConfig{Connection: impatient(o, target), Timeout: 2 * patience.Limit})
 	loaded := make(chan struct{})
 	go func() {
 		defer close(loaded)
@@ -140,9 +137,7 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	l, target := mustLadder(t, slow()), broker.VHost(t)
 	o := &outcomes{}
 	open := func() *ladder.Publisher {
-		p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{target}, Observer: o}})
-		require.NoError(t, err)
-		return p
+		return newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{target}, Observer: o}})
 	}
 	p, other := open(), open()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -173,7 +168,9 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	defer cancelPatient()
 	require.ErrorIs(t, p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{}), ladder.ErrBlocked)
 	_, names := o.seen()
-	assert.NotContains(t, names, "lost")
+	if !brokertest.UsesHolding(t, target) { // a blocked message for a holding queue ends its connection
+		assert.NotContains(t, names, "lost")
+	}
 
 	// A blocked publisher closes at once, even with messages in flight. The broker blocks a
 	// connection when it first publishes.

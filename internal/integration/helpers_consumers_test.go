@@ -21,6 +21,7 @@ func start(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig, handler
 	t.Helper()
 	c, err := ladder.NewConsumer(l, config)
 	require.NoError(t, err)
+	defer routeRetries(t, l, config)()
 	return startConsumer(t, c, handler)
 }
 

@@ -76,8 +76,11 @@ func logQueuesOnFailure(t *testing.T, broker *brokertest.Broker) {
 		if t.Failed() {
 			ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
 			defer cancel()
-			queues, err := broker.Ctl(ctx, "list_queues", "name", "messages", "messages_ready", "messages_unacknowledged", "leader", "online")
-			t.Log(queues, err)
+			vhosts, err := broker.Ctl(ctx, "list_vhosts", "--silent")
+			require.NoError(t, err)
+			for vhost := range strings.FieldsSeq(vhosts) {
+				t.Log(broker.Ctl(ctx, "list_queues", "-p", vhost, "name", "messages", "messages_ready", "messages_unacknowledged", "leader", "online"))
+			}
 		}
 	})
 }

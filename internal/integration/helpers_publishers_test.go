@@ -16,11 +16,13 @@ import (
 	"github.com/rabbitladder/ladder/internal/patience"
 )
 
-// newPublisher returns a connected publisher that is closed with the test.
+// newPublisher returns a connected publisher that is closed with the test. It uses holding queues
+// where it can.
 func newPublisher(tb testing.TB, l *ladder.Ladder, config ladder.PublisherConfig) *ladder.Publisher {
 	tb.Helper()
 	p := connecting(tb, l, config)
 	require.NoError(tb, p.Ping(unhurried(tb)))
+	awaitRoute(tb, p, l, config)
 	return p
 }
 

@@ -70,7 +70,9 @@ func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
 	vhost := vhostOf(t, target)
 	declare(t, l, target)
 	restricted := asUser(t, target, ".*", ".*", ".*")
-	require.NoError(t, brokertest.For(t).Broker.PermitTopics(patience.Context(t), "user-"+vhost, vhost, l.Level(0), `\.work$`, ".*"))
+	for _, exchange := range append(holdingExchanges(t, l, target), l.Level(0)) {
+		require.NoError(t, brokertest.For(t).Broker.PermitTopics(patience.Context(t), "user-"+vhost, vhost, exchange, `\.work$`, ".*"))
+	}
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(restricted)})
 	others := gather(t, p, 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
 	undisturbed := gather(t, newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(target)}), 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
@@ -93,6 +95,7 @@ func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
 func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 	t.Parallel()
 	l, url := isolated(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
 	proxy, through := brokertest.Proxied(t, url)
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(through)})
 	callers := gather(t, p, 300, 10*time.Millisecond, time.Hour, 2*time.Hour, 4*time.Hour)
@@ -121,6 +124,7 @@ func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 func TestMissingLevelExchangeParksNothing(t *testing.T) {
 	t.Parallel()
 	l, url := isolated(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	ctx, ch := patience.Context(t), openChannel(t, url)
 	for range 10 {

@@ -372,6 +372,7 @@ func TestFaultInspectAfterARestart(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t) // it has just started
 	s := newSite(t, broker, ladder.Config{Levels: 16})
+	brokertest.UseLevels(t, s.url)
 	// According to its key, this message has waited for six minutes.
 	p := newPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connectionTo(s.url)})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), boundDestination, 3700*time.Second, amqp.Publishing{}, ladder.WithSlack(400*time.Second)))

@@ -17,7 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// fill publishes messages with random delays, and returns the due time of each by its ID.
+// fill puts messages with random delays into the levels, and returns the due time of each by its ID.
 func (s *site) fill(n int, least, most time.Duration) map[string]time.Time {
 	s.Helper()
 	return s.fillFrom(0, n, least, most)
@@ -26,7 +26,7 @@ func (s *site) fill(n int, least, most time.Duration) map[string]time.Time {
 // fillFrom is like fill, with IDs that begin at a number.
 func (s *site) fillFrom(first, n int, least, most time.Duration) map[string]time.Time {
 	s.Helper()
-	p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: connectionTo(s.url)})
+	p, err := openLevelPublisher(s.ladder, ladder.PublisherConfig{Connection: connectionTo(s.url)})
 	require.NoError(s, err)
 	due := make(map[string]time.Time, n)
 	for start := 0; start < n; start += 5000 {

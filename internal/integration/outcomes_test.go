@@ -37,8 +37,13 @@ func TestObserverIsToldOutcomes(t *testing.T) {
 	for i := range events {
 		assert.Positive(t, events[i].Duration)
 	}
-	assert.Equal(t, []int{-1, 3, -1}, []int{events[0].Level, events[1].Level, events[2].Level})
-	assert.Equal(t, []int{0, 3, 0}, []int{events[0].Hops, events[1].Hops, events[2].Hops})
+	level, hops, held := 3, 3, brokertest.UsesHolding(t, url)
+	if held {
+		level, hops = -1, 1
+	}
+	assert.Equal(t, []bool{false, held, false}, []bool{events[0].Held, events[1].Held, events[2].Held})
+	assert.Equal(t, []int{-1, level, -1}, []int{events[0].Level, events[1].Level, events[2].Level})
+	assert.Equal(t, []int{0, hops, 0}, []int{events[0].Hops, events[1].Hops, events[2].Hops})
 	assert.Equal(t, []int{1, 1, 0}, []int{events[0].Attempts, events[1].Attempts, events[2].Attempts})
 	require.NoError(t, errors.Join(events[0].Err, events[1].Err))
 	require.ErrorIs(t, events[2].Err, ladder.ErrDelayTooLong)
@@ -121,6 +126,7 @@ func TestPublishReturned(t *testing.T) {
 	t.Parallel()
 	// Seconds, so that a message that waits to be written keeps its level.
 	l, url := mustLadder(t, ladder.Config{Name: "unbound", Levels: 5}), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
 	ch := declare(t, l, url)
 	declareBound(t, ch, l, "work", "work")
 	got := collect(t, openChannel(t, url), l, "work")
@@ -163,7 +169,10 @@ func TestPublishNacked(t *testing.T) {
 	t.Parallel()
 	l, url := mustLadder(t, ladder.Config{Name: "full", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
 	broker := brokertest.For(t).Broker
-	require.NoError(t, broker.SetPolicy(patience.Context(t), vhostOf(t, url), "limit", brokertest.Policy{Pattern: `level-01$`, ApplyTo: "queues", Definition: map[string]any{"max-length": 1}}))
+	if !broker.Holds() {
+		brokertest.UseLevels(t, url) // the messages of a stand-in do not count towards a limit
+	}
+	require.NoError(t, broker.SetPolicy(patience.Context(t), vhostOf(t, url), "limit", brokertest.Policy{Pattern: `(level-01|hold-\d)$`, ApplyTo: "queues", Definition: map[string]any{"max-length": 1}}))
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	// A queue rejects messages only after it has noticed that it is over its limit.
 	deadline := time.Second

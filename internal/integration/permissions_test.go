@@ -142,8 +142,12 @@ func TestForbiddenDestinationAmongOthers(t *testing.T) {
 	l, url, got := declared(t)
 	b := newBadge(t, url)
 	broker := brokertest.For(t).Broker
+	exchanges := holdingExchanges(t, l, url)
 	for _, x := range l.Topology().Exchanges {
-		require.NoError(t, broker.PermitTopics(patience.Context(t), b.user(1), vhostOf(t, url), x.Name, `\.work$`, ".*"))
+		exchanges = append(exchanges, x.Name)
+	}
+	for _, exchange := range exchanges {
+		require.NoError(t, broker.PermitTopics(patience.Context(t), b.user(1), vhostOf(t, url), exchange, `\.work$`, ".*"))
 	}
 	o := &outcomes{}
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(o)})

@@ -20,6 +20,7 @@ import (
 func TestHealthyNamesTheConnectionLimit(t *testing.T) {
 	t.Parallel()
 	l, direct := small(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, direct) // a stand-in would take the one connection
 	proxy, through := brokertest.Proxied(t, direct)
 	o := &outcomes{}
 	count := func(event string) (n int) {

@@ -21,6 +21,7 @@ func TestPublishWithSlack(t *testing.T) {
 	t.Parallel()
 	const delay = 1023 * time.Minute
 	url := brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
 	publisher := func(slack float64) (*ladder.Publisher, *outcomes) {
 		o := &outcomes{}
 		l := mustLadder(t, ladder.Config{Name: "slack", Unit: time.Minute, Levels: 12, Slack: slack})

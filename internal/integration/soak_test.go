@@ -45,8 +45,7 @@ func TestFaultSoak(t *testing.T) {
 			}
 			return nil
 		})
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: impatient(nil, through), Timeout: 2 * patience.Limit})
-	require.NoError(t, err)
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: impatient(nil, through), Timeout: 2 * patience.Limit})
 
 	var published, cuts atomic.Int64
 	work := make(chan int)
