@@ -57,6 +57,13 @@ test: ## run the tests on a real broker that it finds or installs, in three to f
 	@$(if $(RACE),,echo 'make test: without the race detector, since no C compiler was found' >&2)
 	@$(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 16 $(TESTFLAGS)
 
+# Before RabbitMQ 4.4 a stand-in holds the messages.
+.PHONY: test-holding
+test-holding: PACKAGES = ./internal/integration
+test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
+	@scripts/ensure-broker
+	@LADDER_HOLDING=on $(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 16 $(TESTFLAGS)
+
 .PHONY: test-modules
 test-modules: PACKAGES = $(MODULES)
 test-modules: ## run the tests of the modules that need PostgreSQL or a browser, which it finds or installs
