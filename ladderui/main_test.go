@@ -44,6 +44,7 @@ type site struct {
 func newSite(t *testing.T, change func(*ladderui.Config)) *site {
 	t.Helper()
 	s := &site{TB: t, url: brokertest.VHost(t), arrived: make(chan string, 10_000)}
+	brokertest.UseLevels(t, s.url)
 	s.failure.Store(new(error))
 	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 3})
 	require.NoError(t, err)

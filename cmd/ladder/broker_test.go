@@ -356,6 +356,7 @@ func (r *reports) Write(text []byte) (int, error) {
 func TestMoveOnTheCommandLine(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
+	brokertest.UseLevels(t, address)
 	flags = append(flags, "--levels", "8") // time enough on a busy machine
 	require.Equal(t, 0, command(t, append(flags, "declare")...).code)
 	require.Equal(t, 0, command(t, append(flags, "--levels", "9", "declare")...).code)

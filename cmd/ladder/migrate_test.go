@@ -46,6 +46,7 @@ func migrating(t *testing.T) (address string, in func(name string, arguments ...
 func TestMigrate(t *testing.T) {
 	t.Parallel()
 	address, in, migrate := migrating(t)
+	brokertest.UseLevels(t, address)
 	r := migrate("--switched", "--yes")
 	require.Equal(t, 1, r.code, r.out+r.err)
 	assert.Contains(t, r.err, "ladder-missing: ladder new.13x100ms")

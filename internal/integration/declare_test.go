@@ -233,6 +233,7 @@ func TestBind(t *testing.T) {
 func TestRemove(t *testing.T) {
 	t.Parallel()
 	l, url := small(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url) // AMQP cannot count held messages
 	ch := openChannel(t, url)
 	require.NoError(t, l.Remove(patience.Context(t), ch), "a ladder that is not there")
 
