@@ -37,7 +37,8 @@ func standIn(ctx context.Context, urls []string, ladder string) {
 func holdAll(ctx context.Context, conn *amqp.Connection, queues []string) {
 	var holding sync.WaitGroup
 	defer holding.Wait()
-	defer context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(dialTimeout)) })()
+	stop := context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(dialTimeout)) })
+	defer stop()
 	consumed := make([]atomic.Bool, len(queues))
 	consume := func(i int) {
 		if consumed[i].Load() {

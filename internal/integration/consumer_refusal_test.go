@@ -52,7 +52,8 @@ func TestFullFailedQueue(t *testing.T) {
 	_, err := ch.QueueDeclare("work.failed", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(room), "x-overflow": "reject-publish"})
 	require.NoError(t, err)
 	config := ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1}
-	defer routeRetries(t, l, config)()
+	started := routeRetries(t, l, config)
+	defer started()
 	c, err := ladder.NewConsumer(l, config)
 	require.NoError(t, err)
 	var seen tallied

@@ -21,7 +21,8 @@ func start(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig, handler
 	t.Helper()
 	c, err := ladder.NewConsumer(l, config)
 	require.NoError(t, err)
-	defer routeRetries(t, l, config)()
+	started := routeRetries(t, l, config)
+	defer started()
 	return startConsumer(t, c, handler)
 }
 
