@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	neturl "net/url"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,7 +40,7 @@ func countObjects(ctx context.Context, l *ladder.Ladder, url, managementURL stri
 	counted := objects{counted: true, source: "in the virtual host, by the management API"}
 	for kind, n := range map[string]*int{"queues": &counted.queues, "exchanges": &counted.exchanges, "bindings": &counted.bindings} {
 		var err error
-		if *n, err = count(ctx, kind, url, managementURL); err != nil {
+		if *n, err = count(ctx, l, kind, url, managementURL); err != nil {
 			declared.source += fmt.Sprintf("; the management API failed: %v", err)
 			return declared
 		}
@@ -48,7 +50,7 @@ func countObjects(ctx context.Context, l *ladder.Ladder, url, managementURL stri
 
 // count returns the number of queues, exchanges or bindings in the virtual host of the AMQP URL. It
 // uses the credentials in managementURL, or else those in the AMQP URL.
-func count(ctx context.Context, kind, url, managementURL string) (int, error) {
+func count(ctx context.Context, l *ladder.Ladder, kind, url, managementURL string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	uri, err := amqp.ParseURI(url)
@@ -84,5 +86,7 @@ func count(ctx context.Context, kind, url, managementURL string) (int, error) {
 	if err := json.NewDecoder(response.Body).Decode(&list); err != nil {
 		return 0, fmt.Errorf("%s: %w", target, err)
 	}
-	return len(list), nil
+	// On RabbitMQ 4.4 the publisher adds these objects in the background.
+	holding := regexp.MustCompile(regexp.QuoteMeta(l.String()) + `\.(hold-|echo)`)
+	return len(slices.DeleteFunc(list, func(object json.RawMessage) bool { return holding.Match(object) })), nil
 }
