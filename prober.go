@@ -23,6 +23,7 @@ type prober struct {
 	client *confirm.Client
 	setup  ladderSetup
 	logger *slog.Logger
+	ctx    context.Context // ends with stop
 	stop   context.CancelFunc
 	users  int // guarded by probers.mu
 
@@ -76,9 +77,9 @@ func (ps *probers) join(client *confirm.Client, setup ladderSetup, logger *slog.
 	key := proberKey{setup.ladder.geometry, setup.passive}
 	p := ps.all[key]
 	if p == nil {
-		ctx, stop := context.WithCancel(context.Background())
-		p = &prober{client: client, setup: setup, logger: logger, stop: stop, changed: make(chan struct{})}
-		go p.run(ctx)
+		p = &prober{client: client, setup: setup, logger: logger, changed: make(chan struct{})}
+		p.ctx, p.stop = context.WithCancel(context.Background())
+		go p.run()
 		if ps.all == nil {
 			ps.all = map[proberKey]*prober{}
 		}
@@ -88,20 +89,21 @@ func (ps *probers) join(client *confirm.Client, setup ladderSetup, logger *slog.
 	return p, func() {
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		if p.users--; p.users == 0 {
+		p.users--
+		if p.users == 0 {
 			p.stop()
 			delete(ps.all, key)
 		}
 	}
 }
 
-func (p *prober) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		s, err := p.client.Session(ctx)
+func (p *prober) run() {
+	for p.ctx.Err() == nil {
+		s, err := p.client.Session(p.ctx)
 		if err != nil {
 			return
 		}
-		p.follow(ctx, s)
+		p.follow(p.ctx, s)
 	}
 }
 
@@ -161,7 +163,7 @@ func (p *prober) probe(ctx context.Context, s *session.Session, queue string) er
 		return err
 	}
 	// Earlier versions remove a ladder without its holding queues, which then still take messages.
-	err := session.Explain(s.DoAside(func(ch *amqp.Channel) error {
+	err := session.Explain(s.DoAside(ctx, func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclarePassive(l.delivery, "topic", true, false, false, false, nil)
 	}))
 	if errors.Is(err, ErrTopologyMissing) {
@@ -171,7 +173,7 @@ func (p *prober) probe(ctx context.Context, s *session.Session, queue string) er
 	if p.needed.Load() && !p.setup.passive {
 		before, after = l.echoObjects(), l.holdingObjects()
 	}
-	return s.DoAside(func(ch *amqp.Channel) error {
+	return s.DoAside(ctx, func(ch *amqp.Channel) error {
 		if err := runToEnd(ctx, declareSteps(ch, before)); err != nil {
 			return err
 		}

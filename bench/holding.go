@@ -110,7 +110,8 @@ func holdingLateness(ctx context.Context, l *lab, s *section, held ...*system) e
 		if err != nil {
 			return fmt.Errorf("%s: %w", of.name, err)
 		}
-		if slices.Sort(late); of.ours && late[0] < 0 {
+		slices.Sort(late)
+		if of.ours && late[0] < 0 {
 			return fmt.Errorf("%s: a message was %v early", of.name, -late[0])
 		}
 		p99 := milliseconds(percentile(late, 0.99))

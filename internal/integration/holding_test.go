@@ -74,7 +74,8 @@ func TestHeldMessagesAreNotRounded(t *testing.T) {
 	for i := range batch {
 		batch[i] = ladder.Message{Destination: "work", Delay: 2*time.Second - time.Duration(i)*37*time.Millisecond}
 	}
-	require.NoError(t, p.PublishBatch(unhurried(t), append(batch, ladder.Message{Destination: "unbound", Delay: time.Second})))
+	require.NoError(t, p.PublishBatch(unhurried(t), batch))
+	require.NoError(t, p.PublishDelayed(unhurried(t), "unbound", time.Second, amqp.Publishing{}))
 	got := s.got.waitFor(t, len(batch))
 	requireOnTime(t, got)
 	for _, a := range got {

@@ -185,7 +185,12 @@ func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
 }
 
 // DoAside is like Do for optional work. It never ends the session and makes no new login.
-func (s *Session) DoAside(f func(*amqp.Channel) error) error { return s.do(context.Background(), f) }
+func (s *Session) DoAside(ctx context.Context, f func(*amqp.Channel) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.do(context.WithoutCancel(ctx), f)
+}
 
 func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 	select {
