@@ -81,4 +81,4 @@ func (l *Ladder) echoObjects() Topology {
 
 func (l *Ladder) echoQueue() string     { return l.geometry + ".hold-echo" }
 func (l *Ladder) echoExchange() string  { return l.geometry + ".echo" }
-func (l *Ladder) lostEchoQueue() string { return l.geometry + ".echo-lost" }
+func (l *Ladder) lostEchoQueue() string { return l.geometry + ".echo.lost" }

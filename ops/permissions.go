@@ -55,7 +55,7 @@ func passivePermissions(l *ladder.Ladder, write, read []string) Permissions {
 	configure := nothing
 	if len(l.HoldingQueues()) > 0 {
 		configure = "^" + objects(l) + "echo-"
-		read = append([]string{objects(l) + "echo(-|$)"}, read...)
+		read = append([]string{objects(l) + "echo"}, read...)
 	}
 	return Permissions{Configure: configure, Write: anyOf(append([]string{entries(l)}, write...)...), Read: anyOf(read...)}
 }

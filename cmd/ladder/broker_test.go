@@ -217,7 +217,7 @@ func TestDefinitionsAndPermissions(t *testing.T) {
 
 	r = command(t, "permissions", "publisher", "--passive", "--user", "shop's", "--vhost", "a b")
 	require.Equal(t, 0, r.code, r.err)
-	assert.Equal(t, `rabbitmqctl set_permissions -p 'a b' 'shop'\''s' '^ladder\.25x1s\.echo-' '^ladder\.25x1s\.(level-|hold-|echo-|delivery$)' '^ladder\.25x1s\.echo(-|$)'`+"\n", r.out)
+	assert.Equal(t, `rabbitmqctl set_permissions -p 'a b' 'shop'\''s' '^ladder\.25x1s\.echo-' '^ladder\.25x1s\.(level-|hold-|echo-|delivery$)' '^ladder\.25x1s\.echo'`+"\n", r.out)
 	r = command(t, "permissions", "consumer", "--queue", "mailer")
 	require.Equal(t, 0, r.code, r.err)
 	assert.Contains(t, r.out, "mailer\\.failed$")

@@ -233,9 +233,9 @@ func TestEchoesOfClosedConnectionsBlockNoOthers(t *testing.T) {
 	for range 40 {
 		require.NoError(t, ch.Publish("ladder.3x1s.hold-echo", "gone", false, false, amqp.Publishing{Expiration: "0"}))
 	}
-	waitForCount(t, url, "ladder.3x1s.echo-lost", 40)
+	waitForCount(t, url, "ladder.3x1s.echo.lost", 40)
 	holdingPublisher(t, l, ladder.PublisherConfig{Connection: patient(url)})
-	assert.Less(t, messageCount(t, url, "ladder.3x1s.echo-lost"), 40, "an echo purges them")
+	assert.Less(t, messageCount(t, url, "ladder.3x1s.echo.lost"), 40, "an echo purges them")
 }
 
 func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -133,7 +134,7 @@ func TestPassiveUsersUseImportedHoldingQueues(t *testing.T) {
 		p := holdingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: patient(s.user(permissions)), Passive: true})
 		require.NoError(t, p.PublishDelayed(ctx, boundDestination, time.Second, amqp.Publishing{}))
 		for _, q := range s.ladder.Holding().Queues {
-			assert.NotRegexp(t, permissions.Read, q.Name)
+			assert.Equal(t, q.Name == "a+b.4x10m.echo.lost", regexp.MustCompile(permissions.Read).MatchString(q.Name), "each echo purges one queue")
 			assert.NotRegexp(t, permissions.Configure, q.Name)
 		}
 	}
