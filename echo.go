@@ -38,16 +38,19 @@ const (
 	echoTolerance = 400 * time.Millisecond
 )
 
-// errSlowEcho is the result of an echo that proves nothing.
-var errSlowEcho = errors.New("a test message was late: the broker is busy, or this machine's clock is ahead")
+var (
+	// errSlowEcho is the result of an echo that proves nothing.
+	errSlowEcho    = errors.New("a test message was late: the broker is busy")
+	errHeldTooLong = errors.New("a test message was held too long: this machine's clock is ahead")
+)
 
 // judge returns nil if the echo proves that the broker holds messages.
 func (e echo) judge() error {
 	switch {
 	case e.held > 0 && e.held < echoDelay-clockTolerance:
 		return errors.New("a test message was early: the broker does not hold messages yet, or this machine's clock is behind")
-	case e.held == 0 && e.plain > 0 && e.plain <= echoExpiry+echoTolerance:
-		return errors.New("a test message was held too long: this machine's clock is ahead")
+	case e.plain > 0 && e.plain <= echoExpiry+echoTolerance && cmp.Or(e.held, echoTimeout)-e.plain > echoDelay-echoExpiry+echoTolerance:
+		return errHeldTooLong
 	case e.held == 0 || e.held > echoDelay+echoTolerance || e.plain == 0:
 		return errSlowEcho
 	}
@@ -56,9 +59,10 @@ func (e echo) judge() error {
 
 // sendEcho sends an echo and judges it. It receives the messages in an exclusive queue, which the
 // broker deletes when ch is closed.
-func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel, queue string) error {
+func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel) error {
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	key := rand.Text()
+	queue := cut(l.echoExchange()+"-"+key, maxShortString)
 	var back <-chan amqp.Delivery
 	publish := func(kind string, headers amqp.Table) error {
 		return ch.Publish(l.echoQueue(), key, false, false, amqp.Publishing{
@@ -71,7 +75,7 @@ func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel, queue string) e
 			return err
 		}},
 		{"declare queue " + queue, func() error {
-			_, err := ch.QueueDeclare(queue, false, true, true, false, amqp.Table{"x-queue-type": string(Classic)})
+			_, err := ch.QueueDeclare(queue, false, true, true, false, amqp.Table{"x-queue-type": string(Classic), "x-expires": time.Minute.Milliseconds()})
 			return err
 		}},
 		{"consume queue " + queue, func() (err error) {
@@ -95,7 +99,6 @@ func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel, queue string) e
 			switch {
 			case !open:
 				back = nil
-			case d.RoutingKey != key: // of an earlier echo
 			case d.Type == "plain":
 				e.plain = time.Since(sent)
 			default:

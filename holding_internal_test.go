@@ -21,7 +21,7 @@ func provenPacker(t *testing.T, config Config) (*packer, *strings.Builder) {
 	l, err := New(config)
 	require.NoError(t, err)
 	log := new(strings.Builder)
-	p := &prober{setup: ladderSetup{ladder: l}, logger: slog.New(slog.NewTextHandler(log, nil)), changed: make(chan struct{})}
+	p := &prober{decision: newDecision(slog.New(slog.NewTextHandler(log, nil)))}
 	p.note(1, nil)
 	return &packer{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}, log
 }
@@ -100,7 +100,8 @@ func TestEchoIsJudged(t *testing.T) {
 		"a clock 100 ms behind":            {902, 502, "early"},
 		"the header is ignored":            {502, 0, "early"},
 		"a slow broker ignores the header": {1002, 0, "late"},
-		"the expiry starts after the hold": {1500, 500, "late"},
+		"the expiry starts after the hold": {1500, 500, "held too long"},
+		"a clock a second ahead":           {2002, 502, "held too long"},
 		"a clock a minute ahead":           {0, 502, "held too long"},
 		"a slow broker":                    {0, 2900, "late"},
 		"no answer":                        {0, 0, "late"},
@@ -126,15 +127,38 @@ func TestProberLogsEachChangeOnce(t *testing.T) {
 		}{
 			{2, nil, true, 1},
 			{2, errSlowEcho, true, 1},
-			{1, ErrNacked, true, 1},
-			{2, ErrNacked, false, 2},
+			{1, errClockSet, true, 1},
+			{2, errHeldTooLong, false, 2},
 			{2, errSlowEcho, false, 2},
 			{2, nil, true, 3},
 			{3, errOldBroker, false, 4},
 		} {
 			packer.prober.note(step.generation, step.err)
-			assert.Equal(t, step.holding, packer.prober.allows(2), "step %d", i)
+			assert.Equal(t, step.holding, packer.prober.allows(2, "hold-0"), "step %d", i)
 			assert.Equal(t, step.lines, strings.Count(log.String(), "\n"), "step %d", i)
 		}
+	})
+}
+
+func TestDetoursOutlastConnectionsAndGrow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		packer, log := provenPacker(t, Config{})
+		d, generation := packer.prober.decision, uint64(1)
+		for _, seconds := range []int{2, 8, 32, 128, 180, 180} {
+			d.failed("hold-0", ErrNacked)
+			d.failed("hold-0", ErrNacked)
+			d.confirmed("hold-0") // it was in flight before
+			generation++
+			d.note(generation, nil)
+			time.Sleep(time.Duration(seconds)*time.Second - 1)
+			assert.False(t, d.allows(generation, "hold-0"))
+			assert.True(t, d.allows(generation, "hold-1"))
+			time.Sleep(1)
+			assert.True(t, d.allows(generation, "hold-0"))
+		}
+		assert.Equal(t, 2, strings.Count(log.String(), "\n"))
+		d.confirmed("hold-0")
+		assert.Equal(t, 2, strings.Count(log.String(), "use holding queues"))
 	})
 }

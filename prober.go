@@ -2,7 +2,6 @@ package ladder
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,40 +16,28 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A prober decides whether messages wait in holding queues or in the levels. It tests each
-// connection with an echo, in the background. The publishers of a ladder on one Connection share it.
+// A prober tests each connection with an echo, in the background. The publishers of a ladder on one
+// Connection share it.
 type prober struct {
+	*decision
 	client *confirm.Client
 	setup  ladderSetup
-	logger *slog.Logger
 	ctx    context.Context // ends with stop
 	stop   context.CancelFunc
 	users  int // guarded by probers.mu
 
-	// needed makes the next probe declare. Only a message or a new connection sets it, so that an
-	// idle program does not restore objects that were removed on purpose.
+	// needed makes the next probe declare. Only a new connection or a missing object sets it, so an
+	// idle program does not bind holding queues that an operator is removing.
 	needed atomic.Bool
-
-	mu      sync.Mutex
-	last    probeResult
-	changed chan struct{} // closed and replaced when last changes
-	logged  string        // the last line in the log
+	wake   chan struct{} // starts the next probe early
 }
 
-// A probeResult says whether a connection can use the holding queues.
-type probeResult struct {
-	generation uint64    // of the session, or 0 before the first result
-	err        error     // why it cannot
-	at         time.Time // has a reading of the monotonic clock
-	wall       time.Time // the same instant without one
-}
-
-// probeInterval is the time between two probes. After a failure it starts at a second, and doubles.
-const probeInterval = 3 * time.Minute
-
-var (
-	errOldBroker = errors.New("the broker is older than RabbitMQ 4.4")
-	errClockSet  = errors.New("this machine's clock was set")
+const (
+	// probeInterval is the time between two probes. After a failure it starts at a second, and
+	// doubles.
+	probeInterval = 3 * time.Minute
+	// slowInterval limits that time after a slow echo. A busy broker needs holding queues most.
+	slowInterval = 8 * time.Second
 )
 
 // offersHolding reports whether the ladder and the broker's version allow holding queues.
@@ -77,7 +64,7 @@ func (ps *probers) join(client *confirm.Client, setup ladderSetup, logger *slog.
 	key := proberKey{setup.ladder.geometry, setup.passive}
 	p := ps.all[key]
 	if p == nil {
-		p = &prober{client: client, setup: setup, logger: logger, changed: make(chan struct{})}
+		p = &prober{client: client, setup: setup, decision: newDecision(logger.With("ladder", key.ladder)), wake: make(chan struct{}, 1)}
 		p.ctx, p.stop = context.WithCancel(context.Background())
 		go p.run()
 		if ps.all == nil {
@@ -124,40 +111,52 @@ func (p *prober) follow(ctx context.Context, s *session.Session) {
 		return
 	}
 	p.needed.Store(true)
-	queue := cut(p.setup.ladder.echoExchange()+"-"+rand.Text(), maxShortString)
-	for pause := time.Second; ctx.Err() == nil; {
-		err := p.probe(ctx, s, queue)
-		if ctx.Err() != nil || s.Closed() {
-			break
+	for pause := time.Second; ctx.Err() == nil; pause = min(2*pause, probeInterval) {
+		err := p.probe(ctx, s)
+		if errors.Is(err, errHeldTooLong) {
+			err = p.probe(ctx, s) // a pause of the broker looks the same, once
+		}
+		switch {
+		case session.Harmful(err): // it would end the next connection, too
+			p.note(s.Generation, err)
+			elapses(p.ctx, probeInterval) //nolint:contextcheck // it outlasts the session
+			return
+		case ctx.Err() != nil || s.Closed():
+			<-ctx.Done()
+			return
+		case errors.Is(err, ErrAccessRefused):
+			pause = probeInterval // the broker logs each refusal
+		case errors.Is(err, errSlowEcho):
+			pause = min(pause, slowInterval)
 		}
 		p.note(s.Generation, err)
-		if last, changed := p.result(); last.err == nil && elapses(ctx, probeInterval, changed) {
-			pause = time.Second
-			continue
+		last, changed := p.result()
+		wait := pause
+		if last.err == nil {
+			wait, pause = probeInterval, time.Second/2
 		}
-		if last, _ := p.result(); errors.Is(last.err, ErrAccessRefused) {
-			pause = probeInterval // the broker logs each refusal
+		select {
+		case <-time.After(wait):
+		case <-changed:
+		case <-p.wake:
+		case <-ctx.Done():
 		}
-		elapses(ctx, pause, nil)
-		pause = min(2*pause, probeInterval)
 	}
-	<-ctx.Done()
 }
 
-// elapses waits for d. It returns false if ctx ends or interrupt is closed before.
-func elapses(ctx context.Context, d time.Duration, interrupt <-chan struct{}) bool {
+// elapses waits for d. It returns false if ctx ends first.
+func elapses(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
-	case <-interrupt:
 	case <-ctx.Done():
+		return false
 	}
-	return false
 }
 
 // probe returns nil if a session can use the holding queues. It declares them only after a good
-// echo, so that they never have a member that ignores the header.
-func (p *prober) probe(ctx context.Context, s *session.Session, queue string) error {
+// echo, when no member would ignore the header.
+func (p *prober) probe(ctx context.Context, s *session.Session) error {
 	l := p.setup.ladder
 	if err := s.SetUp(ctx, p.setup); err != nil {
 		return err
@@ -170,74 +169,34 @@ func (p *prober) probe(ctx context.Context, s *session.Session, queue string) er
 		return err
 	}
 	var before, after Topology
-	if p.needed.Load() && !p.setup.passive {
+	needed := p.needed.Swap(false)
+	if needed && !p.setup.passive {
 		before, after = l.echoObjects(), l.holdingObjects()
 	}
-	return s.DoAside(ctx, func(ch *amqp.Channel) error {
+	err = session.Explain(s.DoAside(ctx, func(ch *amqp.Channel) error {
 		if err := runToEnd(ctx, declareSteps(ch, before)); err != nil {
 			return err
 		}
-		if err := l.sendEcho(ctx, ch, queue); err != nil {
+		if err := l.sendEcho(ctx, ch); err != nil {
 			return err
 		}
 		return runToEnd(ctx, declareSteps(ch, after))
-	})
-}
-
-// allows reports whether a message on a connection may use the holding queues.
-func (p *prober) allows(generation uint64) bool {
-	last, _ := p.result()
-	if generation == 0 || last.generation != generation || last.err != nil {
+	}))
+	if err != nil && (needed || errors.Is(err, ErrTopologyMissing)) {
 		p.needed.Store(true)
-		return false
 	}
-	if now := time.Now(); (now.Sub(last.wall) - now.Sub(last.at)).Abs() > clockTolerance {
-		p.note(generation, errClockSet)
-		return false
-	}
-	return true
+	return err
 }
 
-func (p *prober) result() (last probeResult, changed <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.last, p.changed
-}
-
-// note stores why a connection cannot use the holding queues, or nil. It logs a change.
-func (p *prober) note(generation uint64, err error) {
-	switch line := p.store(generation, err); {
-	case line == "":
-	case err == nil:
-		p.logger.Info(line, "ladder", p.setup.ladder.geometry)
-	default:
-		p.logger.Warn(line, "ladder", p.setup.ladder.geometry, "reason", err)
+// avoid starts a detour around a holding queue, and declares it again if it is missing.
+func (p *prober) avoid(queue string, reason error) {
+	p.failed(queue, fmt.Errorf("exchange %s: %w", queue, reason))
+	if (errors.Is(reason, ErrTopologyMissing) || errors.Is(reason, ErrUnroutable)) && !p.needed.Swap(true) {
+		select {
+		case p.wake <- struct{}{}:
+		default:
+		}
 	}
-}
-
-// store returns the line to log, if there is one.
-func (p *prober) store(generation uint64, err error) (line string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	inUse := p.last.generation == generation && p.last.err == nil
-	if generation < p.last.generation || inUse && errors.Is(err, errSlowEcho) {
-		return "" // the levels would add load to a slow broker
-	}
-	now := time.Now()
-	p.last = probeResult{generation: generation, err: err, at: now, wall: now.Round(0)}
-	close(p.changed)
-	p.changed = make(chan struct{})
-
-	line = "ladder: delays use the levels, not holding queues"
-	if err == nil {
-		line = "ladder: delays use holding queues"
-		p.needed.Store(false)
-	}
-	if line == p.logged || p.logged == "" && errors.Is(err, errOldBroker) {
-		return ""
-	}
-	p.logged = line
-	return line
 }
 
 // await waits until the present connection has a result other than a slow echo, and returns it.

@@ -79,7 +79,7 @@ func (l *Ladder) removeByForce(ctx context.Context, ch *amqp.Channel) error {
 	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
 		return err
 	}
-	if !elapses(ctx, transitTime, nil) {
+	if !elapses(ctx, transitTime) {
 		return ctx.Err()
 	}
 	return deleteObjects(ctx, ch, t.with(parking))
@@ -93,7 +93,7 @@ func (l *Ladder) removeIfEmpty(ctx context.Context, ch *amqp.Channel) error {
 	if err := checkEmpty(ctx, ch, slices.Concat(t.Queues, parking.Queues)); err != nil {
 		return err
 	}
-	if !elapses(ctx, transitTime, nil) {
+	if !elapses(ctx, transitTime) {
 		return ctx.Err()
 	}
 	if err := deleteEmpty(ctx, ch, t.Queues); err != nil {

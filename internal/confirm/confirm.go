@@ -77,8 +77,8 @@ type Path interface {
 	// Stamp returns the message as it is written now to the Exchange of the Message. It must not
 	// change anything.
 	Stamp() amqp.Publishing
-	// Avoid is called when the broker refuses the message at an optional exchange. Route must not
-	// return such an exchange again.
+	// Avoid is called when an optional exchange refuses the message or does not answer. That can be
+	// in another goroutine, and after Send has returned.
 	Avoid(reason error)
 }
 

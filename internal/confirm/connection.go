@@ -113,7 +113,7 @@ func detour(m *Message, l *lane, answer answer) bool {
 	case unsent, confirmed, abandoned:
 		return false
 	}
-	m.Path.Avoid(fmt.Errorf("exchange %s: %w", m.Exchange, reason))
+	m.Path.Avoid(reason)
 	return true
 }
 

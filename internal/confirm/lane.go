@@ -110,7 +110,7 @@ func (l *lane) run() {
 func (l *lane) openChannel() (refused <-chan *amqp.Error, err error) {
 	answered := make(chan struct{})
 	defer close(answered)
-	go l.await(answered, false)
+	go l.await(answered, nil)
 	if l.channel, refused, err = l.session.OpenChannel(); err != nil {
 		return nil, err
 	}
@@ -218,7 +218,7 @@ func (a *attempt) run(ctx context.Context) {
 	if confirm == nil {
 		return
 	}
-	l.await(confirm.Done(), a.message.Setup.Exchange(a.message.Exchange).Optional)
+	l.await(confirm.Done(), a.message)
 	if !confirm.Acked() && l.channel.IsClosed() {
 		// This is not a nack. When a channel ends, amqp091-go marks it closed and then resolves all
 		// open confirms like this.
@@ -278,10 +278,11 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	return confirm
 }
 
-// await waits for an answer from the broker, and drops the session if it takes too long. A message
-// to an optional exchange must not reach its queue much later, and only the end of the session takes
-// it back.
-func (l *lane) await(answered <-chan struct{}, optional bool) {
+// await waits for an answer from the broker, and drops the session if it takes too long. m is the
+// message, or nil. One for an optional exchange must not reach its queue much later, and only the
+// end of the session cancels a stalled publish.
+func (l *lane) await(answered <-chan struct{}, m *Message) {
+	optional := m != nil && m.Setup.Exchange(m.Exchange).Optional
 	for waited := time.Duration(0); ; {
 		select {
 		case <-answered:
@@ -298,6 +299,9 @@ func (l *lane) await(answered <-chan struct{}, optional bool) {
 		waited += silence
 		if !l.silent.Swap(true) {
 			l.config.Logger.Warn("ladder: exchange does not answer", "connection", l.config.Session.Name, "exchange", l.exchange, "waited", waited.String())
+		}
+		if optional {
+			m.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
 		}
 		if optional || time.Since(time.Unix(0, l.heard.Load())) >= silence || waited >= laneSilence {
 			l.session.Drop(fmt.Errorf("exchange %q has confirmed nothing for %v", l.exchange, waited))

@@ -209,14 +209,17 @@ func TestRefusedMessagesTakeTheLevels(t *testing.T) {
 
 			batch := make([]ladder.Message, 50)
 			for i := range batch {
-				batch[i] = ladder.Message{Destination: "work", Delay: 3 * time.Second, Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}}
+				batch[i] = ladder.Message{Destination: "work", Delay: 5 * time.Second, Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}}
 			}
 			require.NoError(t, p.PublishBatch(unhurried(t), batch))
 			assert.Zero(t, allArrived(t, len(batch), s.got), "duplicates")
 			assert.Contains(t, w.log.String(), "exchange "+queue)
 			if c.heals {
-				holdingPublisher(t, s.ladder, config)
-				assert.True(t, w.publish(t, p, s.ladder.Horizon()).Held)
+				require.Eventually(t, func() bool { return w.publish(t, p, s.ladder.Horizon()).Held }, patience.Limit, 200*time.Millisecond)
+			} else {
+				warned := w.fallbacks()
+				assert.False(t, w.publish(t, p, s.ladder.Horizon()).Held)
+				assert.Equal(t, warned, w.fallbacks())
 			}
 			_, names := w.seen()
 			assert.Equal(t, []string{"up"}, names)
@@ -267,4 +270,15 @@ func TestFaultAlarmLeavesNoHeldMessageOnItsWay(t *testing.T) {
 	end()
 	require.NoError(t, receive(t, published))
 	requireOnTime(t, s.got.waitFor(t, 1))
+}
+
+func TestFaultSilentHoldingQueueIsAvoided(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Controlled(t)
+	s, w := newHoldingSetting(t, broker.VHost(t), slow()), new(watchedConnection)
+	p := holdingPublisher(t, s.ladder, w.config(s.url, false))
+	require.True(t, w.publish(t, p, time.Hour).Held)
+	suspendQueue(t, broker, s.url, s.ladder.HoldingQueue("work"))
+	assert.False(t, w.publish(t, p, time.Hour).Held)
+	assert.Contains(t, w.log.String(), s.ladder.HoldingQueue("work")+": no confirm")
 }

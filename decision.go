@@ -1,0 +1,128 @@
+package ladder
+
+import (
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// A decision says whether a ladder's messages wait in holding queues or in the levels. It follows
+// the probes of each connection and the answers to messages, and logs each change once.
+type decision struct {
+	logger *slog.Logger
+
+	mu      sync.Mutex
+	last    probeResult
+	changed chan struct{}     // closed and replaced when last changes
+	detours map[string]detour // by holding queue, until that has confirmed a message again
+	logged  string            // the last line in the log
+}
+
+// A probeResult says whether a connection can use the holding queues.
+type probeResult struct {
+	generation uint64    // of the session, or 0 before the first result
+	err        error     // why it cannot
+	at         time.Time // has a reading of the monotonic clock
+	wall       time.Time // the same instant without one
+}
+
+// A detour keeps messages away from a holding queue that has failed one. It outlasts connections,
+// because an echo does not test that queue.
+type detour struct {
+	until  time.Time
+	length time.Duration
+}
+
+var (
+	errOldBroker = errors.New("the broker is older than RabbitMQ 4.4")
+	errClockSet  = errors.New("this machine's clock was set")
+)
+
+func newDecision(logger *slog.Logger) *decision {
+	return &decision{logger: logger, changed: make(chan struct{}), detours: map[string]detour{}}
+}
+
+func (r probeResult) proves(generation uint64) bool {
+	return generation != 0 && r.generation == generation && r.err == nil
+}
+
+// allows reports whether a message on a connection may use a holding queue.
+func (d *decision) allows(generation uint64, queue string) bool {
+	d.mu.Lock()
+	last, until := d.last, d.detours[queue].until
+	d.mu.Unlock()
+	if !last.proves(generation) {
+		return false
+	}
+	now := time.Now()
+	if (now.Sub(last.wall) - now.Sub(last.at)).Abs() > clockTolerance {
+		d.note(generation, errClockSet)
+		return false
+	}
+	return !now.Before(until)
+}
+
+func (d *decision) result() (last probeResult, changed <-chan struct{}) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.last, d.changed
+}
+
+// note stores why a connection cannot use the holding queues, or nil. A slow echo does not end
+// their use, because the levels would add load to a slow broker.
+func (d *decision) note(generation uint64, err error) {
+	d.update(err, func(now time.Time) bool {
+		if generation < d.last.generation || d.last.proves(generation) && errors.Is(err, errSlowEcho) {
+			return false
+		}
+		d.last = probeResult{generation: generation, err: err, at: now, wall: now.Round(0)}
+		close(d.changed)
+		d.changed = make(chan struct{})
+		return d.logged != "" || !errors.Is(err, errOldBroker)
+	})
+}
+
+// failed starts a detour. Each further one for the same queue is four times as long.
+func (d *decision) failed(queue string, reason error) {
+	d.update(reason, func(now time.Time) bool {
+		if before := d.detours[queue]; !now.Before(before.until) {
+			length := min(max(4*before.length, 2*time.Second), probeInterval)
+			d.detours[queue] = detour{now.Add(length), length}
+		}
+		return true
+	})
+}
+
+// confirmed forgets a queue's detour if that is over.
+func (d *decision) confirmed(queue string) {
+	d.update(nil, func(now time.Time) bool {
+		before, had := d.detours[queue]
+		if !now.Before(before.until) {
+			delete(d.detours, queue)
+		}
+		return had
+	})
+}
+
+// update calls change with the lock. If that returns true, it logs a new state.
+func (d *decision) update(reason error, change func(now time.Time) bool) {
+	const holding, levels = "ladder: delays use holding queues", "ladder: delays use the levels, not holding queues"
+	d.mu.Lock()
+	before := d.logged
+	if change(time.Now()) {
+		d.logged = levels
+		if d.last.err == nil && len(d.detours) == 0 {
+			d.logged = holding
+		}
+	}
+	line := d.logged
+	d.mu.Unlock()
+	switch line {
+	case before:
+	case holding:
+		d.logger.Info(line)
+	default:
+		d.logger.Warn(line, "reason", reason)
+	}
+}
