@@ -53,7 +53,7 @@ func Force() RemoveOption { return forceOption{} }
 // too. Operator.Remove in package ops detects both.
 //
 // AMQP does not count the messages in [Ladder.HoldingQueues] either. If the broker has such a queue,
-// Remove without Force returns [ErrHoldingQueues] and keeps the ladder: use Operator.Remove. Remove
+// Remove without Force returns [ErrHoldingQueues] before it deletes a queue: use Operator.Remove. If one appears during the removal, levels may be gone, and Declare restores them. Remove
 // finds a holding queue by its binding. One that was unbound by hand stays behind with its messages.
 func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
 	if ch == nil {

@@ -29,6 +29,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.Publishing = publishingOf
 	seam.Originals = restoreOriginals
 	seam.OffersHolding = (*Ladder).offersHolding
+	seam.WithoutHolding = withoutHolding
 	seam.AwaitHolding = awaitHolding
 	seam.NewLevelPublisher = newLevelPublisher
 }
@@ -41,9 +42,13 @@ func awaitHolding(ctx context.Context, p *Publisher) error {
 }
 
 func newLevelPublisher(l *Ladder, config PublisherConfig) (*Publisher, error) {
+	return NewPublisher(withoutHolding(l), config)
+}
+
+func withoutHolding(l *Ladder) *Ladder {
 	levels := *l
 	levels.holding = nil
-	return NewPublisher(&levels, config)
+	return &levels
 }
 
 func newPublisherOver(l *Ladder, config PublisherConfig, sender confirm.Sender) (*Publisher, error) {

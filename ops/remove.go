@@ -20,7 +20,7 @@ import (
 // and the management API shows them up to 15 seconds late. Remove fails if a queue does not answer,
 // which it can only tell with read permission.
 //
-// Remove unbinds the holding queues while it waits, so publishers use the levels. That needs
+// Remove unbinds the holding queues while it waits, so that no message enters them. That needs
 // [OperatorPermissions]. It binds them again if it fails; after a crash, [Operator.Declare] does. If
 // a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues] the
 // third time.
@@ -76,7 +76,13 @@ func (o *Operator) RemoveByForce(ctx context.Context) error { return o.remove(ct
 
 func (o *Operator) remove(ctx context.Context, opts ...ladder.RemoveOption) error {
 	return o.connected(ctx, func(s *session.Session) error {
-		return adapt(o.ladder, ctx, s, func(l *ladder.Ladder, ch *amqp.Channel) error { return l.Remove(ctx, ch, opts...) })
+		remove := func(l *ladder.Ladder, ch *amqp.Channel) error { return l.Remove(ctx, ch, opts...) }
+		err := adapt(o.ladder, ctx, s, remove)
+		if errors.Is(err, ladder.ErrAccessRefused) && !offersHolding(o.ladder, s) {
+			// Users of an old broker need no permission for the holding objects.
+			return adapt(withoutHolding(o.ladder), ctx, s, remove)
+		}
+		return err
 	})
 }
 

@@ -24,6 +24,7 @@ var (
 	republishToQueues = filled[func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string) []error](seam.RepublishToQueues)
 	wholeDelay        = filled[ladder.PublishOption](seam.WholeDelay)
 	offersHolding     = filled[func(*ladder.Ladder, *session.Session) bool](seam.OffersHolding)
+	withoutHolding    = filled[func(*ladder.Ladder) *ladder.Ladder](seam.WithoutHolding)
 	awaitHolding      = filled[func(context.Context, *ladder.Publisher) error](seam.AwaitHolding)
 	newLevelPublisher = filled[func(*ladder.Ladder, ladder.PublisherConfig) (*ladder.Publisher, error)](seam.NewLevelPublisher)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)

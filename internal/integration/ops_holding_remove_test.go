@@ -147,3 +147,14 @@ func TestFaultRemoveHoldingQueuesBesideAnIdleConsumer(t *testing.T) {
 	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = patient(url) }).Remove(unhurried(t)))
 	requireWhollyGone(t, s)
 }
+
+func TestRemoveOnAnOldBrokerNeedsNoNewPermission(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, slow())
+	brokertest.UseLevels(t, s.url)
+	s.declare()
+	const names = `^ladder\.4x10m\.(?!hold-|echo)`
+	url := s.user(ops.Permissions{Configure: names, Write: names, Read: names})
+	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = patient(url) }).RemoveByForce(unhurried(t)))
+	assert.NotContains(t, s.exchanges(), s.ladder.DeliveryExchange())
+}

@@ -26,6 +26,11 @@ var (
 	//	func(context.Context, *ladder.Publisher) error
 	AwaitHolding any
 
+	// WithoutHolding returns a copy of a ladder that has no holding queues.
+	//
+	//	func(*ladder.Ladder) *ladder.Ladder
+	WithoutHolding any
+
 	// NewLevelPublisher is like ladder.NewPublisher, but the publisher never uses holding queues.
 	//
 	//	func(*ladder.Ladder, ladder.PublisherConfig) (*ladder.Publisher, error)
