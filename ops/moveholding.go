@@ -74,7 +74,7 @@ func (o *Operator) countHolding(ctx context.Context, result *Result) (held map[s
 	if found, ok := errors.AsType[*ladder.NotEmptyError](err); ok {
 		held = found.Messages
 	} else if err != nil {
-		result.Unseen = append(result.Unseen, unseen+err.Error())
+		return nil, fmt.Errorf("ladder: counting the %s%w", unseen, err)
 	}
 	for _, n := range held {
 		result.Holding += n
