@@ -168,9 +168,10 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	defer cancelPatient()
 	require.ErrorIs(t, p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{}), ladder.ErrBlocked)
 	_, names := o.seen()
-	if !brokertest.UsesHolding(t, target) { // a blocked message for a holding queue ends its connection
-		assert.NotContains(t, names, "lost")
+	if brokertest.UsesHolding(t, target) { // a blocked held message ends one connection
+		names = names[slices.Index(names, "lost")+1:]
 	}
+	assert.NotContains(t, names, "lost")
 
 	// A blocked publisher closes at once, even with messages in flight. The broker blocks a
 	// connection when it first publishes.

@@ -116,7 +116,11 @@ func TestActivePublisherHeals(t *testing.T) {
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	ch := openChannel(t, url)
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	var opts []ladder.RemoveOption
+	if brokertest.UsesHolding(t, url) {
+		opts = append(opts, ladder.Force())
+	}
+	require.NoError(t, l.Remove(patience.Context(t), ch, opts...))
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
 	require.NoError(t, l.Verify(patience.Context(t), ch))
 	waitForCount(t, url, l.ParkingQueue(), 1)
