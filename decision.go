@@ -2,6 +2,7 @@ package ladder
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 // A decision says whether a ladder's messages wait in holding queues or in the levels. It follows
 // the probes of each connection and the answers to messages, and logs each change once.
 type decision struct {
+	ladder string
 	logger *slog.Logger
 
 	mu      sync.Mutex
@@ -39,8 +41,8 @@ var (
 	errClockSet  = errors.New("this machine's clock was set")
 )
 
-func newDecision(logger *slog.Logger) *decision {
-	return &decision{logger: logger, changed: make(chan struct{}), detours: map[string]detour{}}
+func newDecision(ladder string, logger *slog.Logger) *decision {
+	return &decision{ladder: ladder, logger: logger, changed: make(chan struct{}), detours: map[string]detour{}}
 }
 
 func (r probeResult) proves(generation uint64) bool {
@@ -121,8 +123,18 @@ func (d *decision) update(reason error, change func(now time.Time) bool) {
 	switch line {
 	case before:
 	case holding:
-		d.logger.Info(line)
+		d.logger.Info(line, "ladder", d.ladder)
 	default:
-		d.logger.Warn(line, "reason", reason)
+		d.logger.Warn(line, "ladder", d.ladder, "reason", withRemedy(reason))
 	}
+}
+
+func withRemedy(reason error) error {
+	switch {
+	case errors.Is(reason, ErrAccessRefused):
+		return fmt.Errorf("the user lacks a permission that `ladder permissions` prints: %w", reason)
+	case errors.Is(reason, ErrTopologyMissing):
+		return fmt.Errorf("an object is missing that `ladder declare` adds: %w", reason)
+	}
+	return reason
 }

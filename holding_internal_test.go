@@ -21,7 +21,7 @@ func provenPacker(t *testing.T, config Config) (*packer, *strings.Builder) {
 	l, err := New(config)
 	require.NoError(t, err)
 	log := new(strings.Builder)
-	p := &prober{decision: newDecision(slog.New(slog.NewTextHandler(log, nil)))}
+	p := &prober{decision: newDecision(l.String(), slog.New(slog.NewTextHandler(log, nil)))}
 	p.note(1, nil)
 	return &packer{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}, log
 }

@@ -64,7 +64,7 @@ func (ps *probers) join(client *confirm.Client, setup ladderSetup, logger *slog.
 	key := proberKey{setup.ladder.geometry, setup.passive}
 	p := ps.all[key]
 	if p == nil {
-		p = &prober{client: client, setup: setup, decision: newDecision(logger.With("ladder", key.ladder)), wake: make(chan struct{}, 1)}
+		p = &prober{client: client, setup: setup, decision: newDecision(key.ladder, logger), wake: make(chan struct{}, 1)}
 		p.ctx, p.stop = context.WithCancel(context.Background())
 		go p.run()
 		if ps.all == nil {
