@@ -194,7 +194,7 @@ func (f *ladderFlags) place() string {
 
 // errUnseen is the error of commands that delete queues, without the management API.
 func errUnseen(missing string) error {
-	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are due but stuck, and they would be deleted", errUsage, missing)
+	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are held, or due but stuck, and they would be deleted", errUsage, missing)
 }
 
 // within limits ctx to --timeout, for operations that should be quick.
