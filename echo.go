@@ -30,11 +30,11 @@ const (
 	echoDelay   = time.Second
 	echoTimeout = 3 * time.Second
 
-	// clockTolerance is how far this machine's clock may be behind the broker's. A message from such
-	// a machine delays the others in its holding queue by the difference.
+	// clockTolerance is how far this machine's clock may be behind the broker's. A message from
+	// such a machine delays the others in its holding queue by the difference.
 	clockTolerance = 50 * time.Millisecond
-	// echoTolerance is how late an echo may be. It is less than echoExpiry, to exclude a broker that
-	// starts the expiry after the hold and would double each delay.
+	// echoTolerance is how late an echo may be. It is less than echoExpiry, to exclude a broker
+	// that starts the expiry after the hold and would double each delay.
 	echoTolerance = 400 * time.Millisecond
 )
 

@@ -17,8 +17,8 @@ import (
 // transitTime is how long Remove waits for messages that are moving between two queues.
 const transitTime = 250 * time.Millisecond
 
-// ErrHoldingQueues means that a ladder was not removed, because its holding queues may have messages
-// that cannot be counted.
+// ErrHoldingQueues means that a ladder was not removed, because its holding queues may have
+// messages that cannot be counted.
 var ErrHoldingQueues = errors.New("ladder: not removed, holding queues may have messages")
 
 // A RemoveOption changes what [Ladder.Remove] does.
@@ -52,9 +52,11 @@ func Force() RemoveOption { return forceOption{} }
 // shows them as neither ready nor unacknowledged. A quorum queue without a leader can look empty,
 // too. Operator.Remove in package ops detects both.
 //
-// AMQP does not count the messages in [Ladder.HoldingQueues] either. If the broker has such a queue,
-// Remove without Force returns [ErrHoldingQueues] before it deletes a queue: use Operator.Remove. If one appears during the removal, levels may be gone, and Declare restores them. Remove
-// finds a holding queue by its binding. One that was unbound by hand stays behind with its messages.
+// AMQP does not count the messages in [Ladder.HoldingQueues] either. If the broker has such a
+// queue, Remove without Force returns [ErrHoldingQueues] before it deletes a queue: use
+// Operator.Remove. If one appears during the removal, levels may be gone, and Declare restores
+// them. Remove finds a holding queue by its binding. One that was unbound by hand stays behind with
+// its messages.
 func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
 	if ch == nil {
 		return errNoChannel
@@ -74,8 +76,8 @@ func (l *Ladder) removeByForce(ctx context.Context, ch *amqp.Channel) error {
 	slices.Reverse(t.Queues)
 	t = l.Holding().with(t)
 	// Without exchanges no message moves. In RabbitMQ 4.3 the process that dead-letters messages
-	// fails if its quorum queue is deleted meanwhile. After many such failures the node dead-letters
-	// nothing from any quorum queue (rabbitmq-server#16652).
+	// fails if its quorum queue is deleted meanwhile. After many such failures the node
+	// dead-letters nothing from any quorum queue (rabbitmq-server#16652).
 	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
 		return err
 	}

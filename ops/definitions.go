@@ -70,8 +70,8 @@ type DefinitionsConfig struct {
 	Parking bool
 	// Consumers are the queues and bindings of passive consumers. Defaults to none.
 	Consumers []ConsumerObjects
-	// Holding adds the objects of [ladder.Ladder.Holding], for RabbitMQ 4.4 and later. Without them,
-	// passive publishers use the levels. Defaults to false.
+	// Holding adds the objects of [ladder.Ladder.Holding], for RabbitMQ 4.4 and later. Without
+	// them, passive publishers use the levels. Defaults to false.
 	Holding bool
 }
 

@@ -16,8 +16,8 @@ import (
 
 const (
 	openKey = "#"
-	// fenceKey matches no message. Ladder.Remove finds holding queues by their bindings, so a fenced
-	// queue must keep one.
+	// fenceKey matches no message. Ladder.Remove finds holding queues by their bindings, so a
+	// fenced queue must keep one.
 	fenceKey = "ladder-remove"
 )
 

@@ -84,13 +84,13 @@ const (
 	MessageOverdue Code = "message-overdue"
 	// DeadLettersStuck are messages that a dead-letter worker holds and cannot pass on.
 	DeadLettersStuck Code = "dead-letters-stuck"
-	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from a
-	// clock that is behind, or stalled on its way to the broker.
+	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from
+	// a clock that is behind, or stalled on its way to the broker.
 	HoldingBlocked Code = "holding-blocked"
 	// HoldingConsumed is a holding queue with a consumer, on RabbitMQ 4.4 or later.
 	HoldingConsumed Code = "holding-consumed"
-	// HoldingOrphaned is a ladder or a [Sibling] of which only holding queues with messages are left.
-	// It replaces [LadderMissing] and [OtherGeometry].
+	// HoldingOrphaned is a ladder or a [Sibling] of which only holding queues with messages are
+	// left. It replaces [LadderMissing] and [OtherGeometry].
 	HoldingOrphaned Code = "holding-orphaned"
 	// ParkingNotEmpty is a parking queue with messages.
 	ParkingNotEmpty Code = "parking-not-empty"

@@ -14,7 +14,8 @@ import (
 // errLeaving marks a message that has just become ready, as each does before it expires.
 var errLeaving = errors.New("it is about to leave its holding queue")
 
-// dueOfReady returns when a ready message of a holding queue is due. An error says why it must stay.
+// dueOfReady returns when a ready message of a holding queue is due. An error says why it must
+// stay.
 //
 // The broker hands out no expired message, and does not say when one arrived. Only the whole
 // expiration from now on is therefore certain not to be early.

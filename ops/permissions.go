@@ -49,8 +49,9 @@ func ConsumerPermissions(l *ladder.Ladder, queues []string, passive bool) Permis
 	}
 }
 
-// passivePermissions returns the permissions of a passive publisher, with more patterns to write and
-// to read. Before it uses holding queues, a publisher receives test messages in a queue echo-ID.
+// passivePermissions returns the permissions of a passive publisher, with more patterns to write
+// and to read. Before it uses holding queues, a publisher receives test messages in a queue
+// echo-ID.
 func passivePermissions(l *ladder.Ladder, write, read []string) Permissions {
 	configure := nothing
 	if len(l.HoldingQueues()) > 0 {

@@ -21,9 +21,9 @@ import (
 // which it can only tell with read permission.
 //
 // Remove unbinds the holding queues while it waits, so that no message enters them. That needs
-// [OperatorPermissions]. It binds them again if it fails; after a crash, [Operator.Declare] does. If
-// a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues] the
-// third time.
+// [OperatorPermissions]. It binds them again if it fails; after a crash, [Operator.Declare] does.
+// If a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues]
+// the third time.
 //
 // Objects that [Operator.AddParkingPolicy] added stay.
 func (o *Operator) Remove(ctx context.Context) error {

@@ -24,8 +24,8 @@ type Sibling struct {
 	Ladder *ladder.Ladder `json:"-"`
 	// Parking is its parking queue.
 	Parking Parking `json:"parking"`
-	// Waiting is the number of ready messages in its levels. With the management API, it includes the
-	// messages in its holding queues. It is nil if unknown.
+	// Waiting is the number of ready messages in its levels. With the management API, it includes
+	// the messages in its holding queues. It is nil if unknown.
 	Waiting *int64 `json:"waiting,omitempty"`
 }
 

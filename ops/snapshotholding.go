@@ -24,7 +24,8 @@ func holdingPart(l *ladder.Ladder) ladder.Topology {
 	return t
 }
 
-// heldBy returns the number of messages that the management API listed for a ladder's holding queues.
+// heldBy returns the number of messages that the management API listed for a ladder's holding
+// queues.
 func (s *snapshot) heldBy(l *ladder.Ladder) (n int64) {
 	names := l.HoldingQueues()
 	for _, q := range s.listed {

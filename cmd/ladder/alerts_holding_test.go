@@ -14,8 +14,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// troubleHoldingQueues declares the holding queues of ladder.3x1s and returns their names. It leaves
-// a ready message in hold-0 and hold-echo, and an expired one in hold-1.
+// troubleHoldingQueues declares the holding queues of ladder.3x1s and returns their names. It
+// leaves a ready message in hold-0 and hold-echo, and an expired one in hold-1.
 func troubleHoldingQueues(t *testing.T, ch *amqp.Channel) []string {
 	t.Helper()
 	l, err := ladder.New(ladder.Config{Levels: 3, Unit: time.Second})

@@ -32,8 +32,8 @@ var holdingSites = struct {
 // Holds reports whether the broker holds messages itself, as RabbitMQ 4.4 and later do.
 func (b *Broker) Holds() bool { return seam.VersionHolds(b.version) }
 
-// UseHolding makes new connections to the virtual host of a URL use holding queues. On a broker that
-// cannot hold messages, a stand-in does.
+// UseHolding makes new connections to the virtual host of a URL use holding queues. On a broker
+// that cannot hold messages, a stand-in does.
 func UseHolding(tb testing.TB, url string) {
 	tb.Helper()
 	withSite(tb, url, func(s *holdingSite) { s.on = true })
@@ -45,7 +45,8 @@ func UseLevels(tb testing.TB, url string) {
 	withSite(tb, url, func(s *holdingSite) { s.on = false })
 }
 
-// UsesHolding reports whether the virtual host of a URL is from CreateVHost and uses holding queues.
+// UsesHolding reports whether the virtual host of a URL is from CreateVHost and uses holding
+// queues.
 func UsesHolding(tb testing.TB, url string) bool {
 	tb.Helper()
 	vhost := vhostOf(tb, url)

@@ -14,10 +14,10 @@ import (
 // StandInTag begins the consumer tags of a stand-in.
 const StandInTag = "stand-in"
 
-// standIn plays the part of RabbitMQ 4.4 for a ladder until ctx ends. It consumes the holding queues,
-// and rejects each message when RabbitMQ 4.4 would dead-letter it. AMQP can neither count nor read
-// such a message meanwhile. The management API counts it as unacknowledged, not as delayed.
-// It connects to any of the URLs, and again after a failure.
+// standIn plays the part of RabbitMQ 4.4 for a ladder until ctx ends. It consumes the holding
+// queues, and rejects each message when RabbitMQ 4.4 would dead-letter it. AMQP can neither count
+// nor read such a message meanwhile. The management API counts it as unacknowledged, not as
+// delayed. It connects to any of the URLs, and again after a failure.
 func standIn(ctx context.Context, urls []string, ladder string) {
 	queues := []string{ladder + ".hold-echo"}
 	for i := range 8 {

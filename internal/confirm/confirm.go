@@ -98,8 +98,8 @@ type Exchange struct {
 	Bound bool
 	// Shared is true if the exchange routes messages to several queues by their destination.
 	Shared bool
-	// Optional is true if messages can take another route. They do so if the broker refuses them, or
-	// leaves them unanswered for ten seconds, even in an alarm.
+	// Optional is true if messages can take another route. They do so if the broker refuses them,
+	// or leaves them unanswered for ten seconds, even in an alarm.
 	Optional bool
 }
 

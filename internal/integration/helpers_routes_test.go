@@ -32,8 +32,8 @@ func holdingExchanges(tb testing.TB, l *ladder.Ladder, url string) []string {
 	return l.HoldingQueues()
 }
 
-// awaitRoute waits until a publisher uses holding queues, if its virtual host, ladder and user allow
-// them. Most tests would otherwise end before the echo, and test only the levels.
+// awaitRoute waits until a publisher uses holding queues, if its virtual host, ladder and user
+// allow them. Most tests would otherwise end before the echo, and test only the levels.
 func awaitRoute(tb testing.TB, p *ladder.Publisher, l *ladder.Ladder, config ladder.PublisherConfig) {
 	tb.Helper()
 	if !mayHold(tb, l, config.Connection) {
@@ -49,8 +49,8 @@ func awaitRoute(tb testing.TB, p *ladder.Publisher, l *ladder.Ladder, config lad
 	}
 }
 
-// routeRetries does the same for a consumer that is about to start. It opens a publisher whose result
-// the consumer shares. Call the returned function when the consumer is ready.
+// routeRetries does the same for a consumer that is about to start. It opens a publisher whose
+// result the consumer shares. Call the returned function when the consumer is ready.
 func routeRetries(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig) (started func()) {
 	t.Helper()
 	if !mayHold(t, l, config.Connection) {

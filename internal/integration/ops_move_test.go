@@ -17,7 +17,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// fill puts messages with random delays into the levels, and returns the due time of each by its ID.
+// fill puts messages with random delays into the levels, and returns the due time of each by its
+// ID.
 func (s *site) fill(n int, least, most time.Duration) map[string]time.Time {
 	s.Helper()
 	return s.fillFrom(0, n, least, most)

@@ -85,9 +85,9 @@ type Queue struct {
 	Messages       *int64 `json:"messages"`
 	Ready          *int64 `json:"messages_ready"`
 	Unacknowledged *int64 `json:"messages_unacknowledged"`
-	// Delayed is how many messages a quorum queue keeps until an instant. They count in Messages, but
-	// are neither ready nor [Queue.Held]. NextDelayed and LastDelayed are the first and the last such
-	// instant, in ms since 1970.
+	// Delayed is how many messages a quorum queue keeps until an instant. They count in Messages,
+	// but are neither ready nor [Queue.Held]. NextDelayed and LastDelayed are the first and the
+	// last such instant, in ms since 1970.
 	Delayed     *int64 `json:"messages_delayed"`
 	NextDelayed *int64 `json:"next_delayed_at"`
 	LastDelayed *int64 `json:"last_delayed_at"`

@@ -2,8 +2,8 @@ package seam
 
 import "fmt"
 
-// BrokerHolds reports whether a ladder may try holding queues in a virtual host of a broker. Package
-// brokertest replaces it, to run tests with and without them on any version.
+// BrokerHolds reports whether a ladder may try holding queues in a virtual host of a broker.
+// Package brokertest replaces it, to run tests with and without them on any version.
 var BrokerHolds = func(version, _, _ string) bool { return VersionHolds(version) }
 
 // VersionHolds reports whether a version of RabbitMQ is 4.4 or later.
@@ -19,9 +19,9 @@ var (
 	//	func(*ladder.Ladder, *session.Session) bool
 	OffersHolding any
 
-	// AwaitHolding waits until a publisher has tested its connection. It returns nil if the publisher
-	// uses holding queues, and otherwise the reason. Publishers and consumers with the same ladder,
-	// Connection and Passive have the same result.
+	// AwaitHolding waits until a publisher has tested its connection. It returns nil if the
+	// publisher uses holding queues, and otherwise the reason. Publishers and consumers with the
+	// same ladder, Connection and Passive have the same result.
 	//
 	//	func(context.Context, *ladder.Publisher) error
 	AwaitHolding any
