@@ -154,7 +154,7 @@ func TestDetoursOutlastConnectionsAndGrow(t *testing.T) {
 			time.Sleep(time.Duration(seconds)*time.Second - 1)
 			assert.False(t, d.allows(generation, "hold-0"))
 			assert.True(t, d.allows(generation, "hold-1"))
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			assert.True(t, d.allows(generation, "hold-0"))
 		}
 		assert.Equal(t, 2, strings.Count(log.String(), "\n"))
