@@ -66,7 +66,7 @@ func (l *Ladder) echoObjects() Topology {
 	arguments := ownArguments(Quorum)
 	arguments["x-dead-letter-exchange"] = back
 	// A queue holds messages only when all its members can. With a member on every node, this one
-	// shows that the whole cluster is upgraded.
+	// shows that all running nodes are upgraded.
 	arguments["x-quorum-initial-group-size"] = int64(99)
 	return Topology{
 		Exchanges: []Exchange{
