@@ -27,7 +27,7 @@
 // ladder's String, such as "ladder.25x1s"). The number of series is bounded: no attribute has a
 // destination, a routing key, a message id or a duration.
 //
-//	messaging.client.sent.messages      counter      outcomes of publishes; ladder.level, ladder.held, error.type
+//	messaging.client.sent.messages      counter      publishes; ladder.level, ladder.held, error.type
 //	messaging.client.operation.duration histogram, s from the call of a publish to its outcome; error.type
 //	ladder.publish.hops                 histogram    queues on the way of a confirmed message
 //	ladder.publish.resent               counter      attempts beyond the first of each publish
