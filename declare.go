@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -125,6 +126,10 @@ func verifyQueue(ch *amqp.Channel, q Queue) step {
 // continues after an invalid destination ([ErrInvalidDestination]) and joins the errors. If the
 // broker refuses a binding, it closes the channel, and the remaining bindings fail as well. Binding
 // again changes nothing.
+//
+// Bind binds the queue itself, because it cannot ask on ch whether the queue is isolated. A
+// destination that also leads to the [Ladder.EntryQueue] would deliver each message twice. For a
+// queue that a [Consumer] has declared, or that was isolated, use Operator.Bind in package ops.
 func (l *Ladder) Bind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	if ch == nil {
 		return errNoChannel
@@ -134,26 +139,30 @@ func (l *Ladder) Bind(ctx context.Context, ch *amqp.Channel, queue string, desti
 	})
 }
 
-// bindEach is Bind on a new channel. If the broker refuses a destination, for example because of a
-// topic permission, it closes the channel. Then bindEach tries each destination on a separate
-// channel, to bind the others.
-func (l *Ladder) bindEach(ctx context.Context, s *session.Session, queue string, destinations []string) error {
-	if s.Do(ctx, func(ch *amqp.Channel) error { return l.Bind(ctx, ch, queue, destinations...) }) == nil {
-		return nil
-	}
-	var errs []error
-	for _, destination := range destinations {
-		errs = append(errs, s.Do(ctx, func(ch *amqp.Channel) error { return l.Bind(ctx, ch, queue, destination) }))
-	}
-	return errors.Join(errs...)
-}
-
 // Unbind undoes [Ladder.Bind]. Messages that fall due afterwards are parked unless another queue is
 // bound to their destination. Removing a binding that does not exist changes nothing.
+//
+// Unbind also unbinds the [Ladder.EntryQueue]. If the user lacks write permission for that name,
+// those bindings stay and the broker closes the channel, but Unbind returns no error.
 func (l *Ladder) Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	if ch == nil {
 		return errNoChannel
 	}
+	err := l.unbind(ctx, ch, queue, destinations...)
+	if !l.hasEntries() {
+		return err
+	}
+	names := entry.Of(l.geometry, queue)
+	if slices.Contains(destinations, l.RetryDestination(queue)) {
+		destinations = append(slices.Clone(destinations), names.Address())
+	}
+	if failed := l.unbind(ctx, ch, names.Queue(), destinations...); err == nil && !errors.Is(failed, ErrAccessRefused) {
+		return failed
+	}
+	return err
+}
+
+func (l *Ladder) unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	return l.eachBinding(ctx, "unbind", queue, destinations, func(key string) error {
 		return ch.QueueUnbind(queue, key, l.delivery, nil)
 	})

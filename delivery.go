@@ -11,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
@@ -189,12 +190,14 @@ func parseFailure(headers amqp.Table) *Failure {
 // routing key. It is often a level's exchange: those are bound to the delivery exchange, and the
 // message keeps the name of the first one.
 func (l *Ladder) owns(exchange string) bool {
-	return strings.HasPrefix(exchange, l.geometry) && (exchange == l.delivery || slices.Contains(l.levels, exchange) || slices.Contains(l.holding, exchange))
+	rest, ok := strings.CutPrefix(exchange, l.geometry)
+	return ok && (exchange == l.delivery || strings.HasPrefix(rest, entry.Infix) ||
+		slices.Contains(l.levels, exchange) || slices.Contains(l.holding, exchange))
 }
 
 // ofLadder matches the exchanges of any ladder that a delivery can name. It captures the ladder's
 // name with its geometry, and the number of levels.
-var ofLadder = regexp.MustCompile(`^(.+\.(\d+)x\d+(?:h|m|s|ms))\.(?:delivery|level-\d\d)$`)
+var ofLadder = regexp.MustCompile(`^(.+\.(\d+)x\d+(?:h|m|s|ms))\.(?:delivery|level-\d\d|level-entry[.-].+)$`)
 
 // other returns the name with geometry, and the number of levels, of the other ladder that an
 // exchange belongs to, if any.

@@ -20,8 +20,7 @@ import (
 // names the first one that differs, with its value.
 func (c *Consumer) learnArguments(ctx context.Context, on *session.Session) amqp.Table {
 	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
-	ascii := !strings.ContainsFunc(c.config.Queue, func(r rune) bool { return r > unicode.MaxASCII })
-	if c.config.Passive || !ascii || c.mute.Load() {
+	if c.config.Passive || !isASCII(c.config.Queue) || c.mute.Load() {
 		return nil
 	}
 	arguments := maps.Clone(c.config.QueueArguments)
@@ -51,6 +50,10 @@ func (c *Consumer) learnArguments(ctx context.Context, on *session.Session) amqp
 		}
 	}
 	return nil
+}
+
+func isASCII(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII })
 }
 
 // onlyForStreams is an argument that RabbitMQ does not compare if the queue exists. If it does not,

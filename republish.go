@@ -72,9 +72,22 @@ func (w *worker) handleFailed(during lifetimes, d *Delivery) {
 }
 
 func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time) error {
-	out := w.publisher.packer.packRetry(ctx, d, attempt, headers, due)
-	out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue}, true
-	return w.publisher.send(ctx, out)
+	headers[HeaderAttempt] = int64(attempt)
+	send := func(destination string, entered bool) error {
+		out := w.publisher.packer.repack(ctx, d, destination, due, headers)
+		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
+		return w.publisher.send(ctx, out)
+	}
+	if !w.intake.entered.Load() {
+		return send(w.ladder.RetryDestination(d.Queue), false)
+	}
+	err := send(w.intake.names.Address(), true)
+	// A topic permission may allow only the queue's RetryDestination.
+	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
+		w.intake.doWithoutEntry(err)
+		return nil
+	}
+	return err
 }
 
 func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amqp.Table) error {

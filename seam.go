@@ -3,6 +3,7 @@ package ladder
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -32,6 +33,13 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.WithoutHolding = withoutHolding
 	seam.AwaitHolding = awaitHolding
 	seam.NewLevelPublisher = newLevelPublisher
+	seam.EntryObjects = (*Ladder).entryObjects
+	seam.DeclareEntry = (*Ladder).declareEntry
+	seam.IsRetry = isRetry
+	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
+		in := newIntake(l, queue, logger)
+		return seam.Intake{Prepare: in.prepare, Bind: in.bind, LookForEntry: in.lookForEntry}
+	}
 }
 
 func awaitHolding(ctx context.Context, p *Publisher) error {
@@ -68,7 +76,8 @@ func newInMemoryWorker(
 	if err != nil {
 		return nil, config, err
 	}
-	w := newWorker(l, config, handler, publisher)
+	logger, _ := config.Connection.reporting()
+	w := newWorker(newIntake(l, config.Queue, logger), config, handler, publisher)
 	return func(ctx context.Context, raw amqp.Delivery) {
 		w.handle(lifetimes{running: ctx, channel: ctx, sending: ctx, handling: ctx}, raw, func() {})
 	}, config, nil

@@ -19,6 +19,7 @@ import (
 // deliveries.
 type subscription struct {
 	channel    *amqp.Channel
+	tag        string // of the only consumer on the channel
 	deliveries <-chan amqp.Delivery
 	suspects   suspects
 	// takesTurns is true if the queue has only one active consumer at a time. This one then leaves
@@ -51,6 +52,7 @@ func newSubscription(arguments amqp.Table, version string) *subscription {
 	}
 	timeout, _ := table.Integer(arguments["x-consumer-timeout"])
 	return &subscription{
+		tag:        "ladder",
 		suspects:   suspects{from: max(limit/2, 1)},
 		takesTurns: arguments == nil || arguments[singleActive] == true,
 		timeout:    time.Duration(timeout) * time.Millisecond,
@@ -102,9 +104,6 @@ func (s *subscription) close() {
 	}()
 }
 
-// consumerTag is the tag of the only consumer on its channel.
-const consumerTag = "ladder"
-
 // errConsumerCancelled is the reason if the broker takes the messages back and leaves the channel
 // open. RabbitMQ does so when the queue is deleted, and since 4.3 also over consumer_timeout.
 var errConsumerCancelled = errors.New("the broker cancelled the consumer: its queue was deleted or is down, or a message took longer than consumer_timeout")
@@ -118,7 +117,7 @@ func (s *subscription) open(ctx context.Context, on *session.Session, queue stri
 		return fmt.Errorf("ladder: prefetch: %w", err)
 	}
 	cancelled := channel.NotifyCancel(make(chan string, 1))
-	if s.deliveries, err = channel.Consume(queue, consumerTag, false, false, false, false, nil); err != nil {
+	if s.deliveries, err = channel.Consume(queue, s.tag, false, false, false, false, nil); err != nil {
 		return fmt.Errorf("ladder: consume queue %s: %w", queue, err)
 	}
 	s.channel = channel
@@ -191,7 +190,7 @@ func (s *subscription) next(ctx context.Context) (raw amqp.Delivery, settled fun
 // stop cancels the consumer, and requeues the messages that no handler has started on.
 func (s *subscription) stop(ctx context.Context) error {
 	return await(ctx, func() error {
-		if err := s.send(func() error { return s.channel.Cancel(consumerTag, false) }); err != nil {
+		if err := s.send(func() error { return s.channel.Cancel(s.tag, false) }); err != nil {
 			return err
 		}
 		waiting := s.suspects.waiting

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -27,6 +28,10 @@ var (
 	withoutHolding    = filled[func(*ladder.Ladder) *ladder.Ladder](seam.WithoutHolding)
 	awaitHolding      = filled[func(context.Context, *ladder.Publisher) error](seam.AwaitHolding)
 	newLevelPublisher = filled[func(*ladder.Ladder, ladder.PublisherConfig) (*ladder.Publisher, error)](seam.NewLevelPublisher)
+	entryObjects      = filled[func(*ladder.Ladder, string) ladder.Topology](seam.EntryObjects)
+	declareEntry      = filled[func(*ladder.Ladder, context.Context, *session.Session, string) error](seam.DeclareEntry)
+	newIntake         = filled[func(*ladder.Ladder, string, *slog.Logger) seam.Intake](seam.NewIntake)
+	isRetry           = filled[func(string) bool](seam.IsRetry)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)
 )
 

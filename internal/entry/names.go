@@ -1,0 +1,92 @@
+// Package entry names the objects in front of a consumer's queue, and reads and sets the marks that
+// say where its destinations lead.
+package entry
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"regexp"
+	"strings"
+)
+
+// Names identifies the entry of one queue in one ladder.
+type Names struct {
+	// Ladder is the ladder's name with its geometry, such as "ladder.25x1s".
+	Ladder string
+	// id is "." and the queue's name, or "-" and its hash.
+	id string
+}
+
+const (
+	// Infix follows the ladder's name. Passive users have a permission for "level-", and RabbitMQ
+	// 4.3 needs one to look for an object.
+	Infix = ".level-entry"
+	// MaxSuffix is the most bytes that Queue adds to the ladder's name.
+	MaxSuffix = len(Infix) + 1 + 2*sha256.Size
+
+	// ConsumerTag shows operators that a consumer respects the marks.
+	ConsumerTag = "ladder-entry"
+
+	// Earlier versions trust the headers of a retry only with this prefix.
+	addressPrefix = "ladder-retry-sha256.entry"
+	// A binding such as "#.orders" must not match, or retries would come twice.
+	addressSuffix = "~"
+
+	plainName = `[\w.:/@-]{1,64}`
+	anyID     = `(\.` + plainName + `|-[0-9a-f]{64})`
+)
+
+var (
+	plain     = regexp.MustCompile(`^` + plainName + `$`)
+	ofEntry   = regexp.MustCompile(`^(.+?)` + regexp.QuoteMeta(Infix) + anyID + `$`)
+	ofAddress = regexp.MustCompile(`^` + regexp.QuoteMeta(addressPrefix) + anyID + addressSuffix + `$`)
+)
+
+// Of returns the names for a queue.
+func Of(ladder, queue string) Names {
+	if plain.MatchString(queue) {
+		return Names{ladder, "." + queue}
+	}
+	hash := sha256.Sum256([]byte(queue))
+	return Names{ladder, "-" + hex.EncodeToString(hash[:])}
+}
+
+// Parse is the inverse of [Names.Queue].
+func Parse(name string) (Names, bool) {
+	if found := ofEntry.FindStringSubmatch(name); found != nil {
+		return Names{found[1], found[2]}, true
+	}
+	return Names{}, false
+}
+
+// ParseAddress is the inverse of [Names.Address].
+func ParseAddress(ladder, destination string) (Names, bool) {
+	if found := ofAddress.FindStringSubmatch(destination); found != nil {
+		return Names{ladder, found[1]}, true
+	}
+	return Names{}, false
+}
+
+// Target returns the consumer's queue, or "" if the names have only its hash.
+func (n Names) Target() string {
+	if queue, ok := strings.CutPrefix(n.id, "."); ok {
+		return queue
+	}
+	return ""
+}
+
+// Queue names the entry queue, and the exchange that leads from it to the consumer's queue.
+func (n Names) Queue() string { return n.Ladder + Infix + n.id }
+
+// Address is the destination of retries that pass the entry. It is the same in all ladders, so that
+// waiting retries can move to another one.
+func (n Names) Address() string { return addressPrefix + n.id + addressSuffix }
+
+// Isolated exists while the queue's destinations lead to the entry.
+func (n Names) Isolated() Mark { return Mark(n.Ladder + ".level-isolated" + n.id) }
+
+// Switching exists while an operator moves the queue's bindings.
+func (n Names) Switching() Mark { return Mark(n.Ladder + ".switching" + n.id) }
+
+// Bypass names the exchange that routes the queue's messages meanwhile.
+func (n Names) Bypass() string { return n.Ladder + ".bypass" + n.id }
