@@ -21,6 +21,7 @@ import (
 	"github.com/willabides/kongplete"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // The exit codes.
@@ -59,6 +60,7 @@ type commandLine struct {
 	Publish     publishCommand     `cmd:"" help:"Publish a message with a delay."`
 	Bind        bindCommand        `cmd:"" help:"Bind a queue to destinations."`
 	Unbind      unbindCommand      `cmd:"" help:"Remove bindings of a queue to destinations."`
+	Isolate     isolateCommand     `cmd:"" help:"Keep a queue that is full or down from delaying other queues."`
 	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`
 	Failed      failedCommands     `cmd:"" help:"List, replay or drop messages that a consumer gave up on."`
 	Timers      timersCommands     `cmd:"" help:"List, cancel or move timers in PostgreSQL."`
@@ -160,7 +162,7 @@ func codeOf(err error) int {
 	switch {
 	case err == nil:
 		return exitFine
-	case errors.Is(err, errFindings) || errors.As(err, &held):
+	case errors.Is(err, errFindings) || errors.As(err, &held) || errors.Is(err, ops.ErrOtherConsumers):
 		return exitFindings
 	case errors.Is(err, errUsage) || errors.Is(err, ladder.ErrInvalidConfig) || errors.Is(err, ladder.ErrInvalidDestination) || errors.Is(err, ladder.ErrDelayTooLong):
 		return exitUsage

@@ -97,6 +97,8 @@ type Queue struct {
 	DeadLetteringBytes *int64 `json:"message_bytes_dlx"`
 	// Consumers is the number of consumers.
 	Consumers *int64 `json:"consumers"`
+	// Subscribers are these consumers. Only [Client.Queue] returns them.
+	Subscribers []Subscriber `json:"consumer_details"`
 	// Leader, Members and Online are those of a quorum queue.
 	Leader  string   `json:"leader"`
 	Members []string `json:"members"`

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type isolateCommand struct {
+	Queues []string `arg:"" help:"The queues. They must exist."`
+	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
+	Force  bool     `xor:"how" help:"Accept any consumers. They must never bind the queue to the ladder."`
+}
+
+// Help is what kong adds to the command's help.
+func (isolateCommand) Help() string {
+	return `Leads the destinations of a queue through its entry queue. While the queue is full or down, its messages
+wait there and delay no others. Programs can keep running. It needs the management API.
+
+Earlier versions bind the queue itself, and each message would then come twice. The command refuses while
+they consume the queue. Undo it before you roll back to one.
+
+Examples:
+  ladder isolate mailer billing
+  ladder isolate --undo mailer`
+}
+
+// Run runs the command.
+func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	o, _, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	change, state := o.Isolate, "isolated"
+	switch {
+	case c.Undo:
+		change, state = o.UndoIsolation, "not isolated"
+	case c.Force:
+		change = o.IsolateByForce
+	}
+	for _, queue := range c.Queues {
+		switch err := change(ctx, queue); {
+		case errors.Is(err, ops.ErrOtherConsumers):
+			return fmt.Errorf("%w. Update them, or use --force if they never bind the queue", err)
+		case err != nil:
+			return err
+		case !flags.json():
+			fmt.Fprintf(with.out, "%s is %s\n", queue, state)
+		}
+	}
+	if flags.json() {
+		return writeJSON(with.out, map[string]any{"queues": c.Queues, "isolated": !c.Undo})
+	}
+	return nil
+}

@@ -1,0 +1,219 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// A switchover moves bindings between a queue and its entry. AMQP cannot replace a binding in one
+// call. Binding first would double messages. Unbinding first would lose those that another queue
+// gets too, because they are not parked.
+//
+// Messages therefore take a bypass meanwhile. That exchange leads to the queue while the two are
+// bound, and otherwise through its alternate exchange to the entry. One call flips it. Every other
+// step adds or removes a second way to the same queue, and the broker delivers only once to each.
+type switchover struct {
+	*Operator
+	on      *session.Session
+	queue   string
+	names   entry.Names
+	isolate bool // the direction
+}
+
+const (
+	// bindingTime is how long a consumer gets to finish binding after it has read the marks.
+	bindingTime = 2 * time.Second
+	// routingTime is how long the broker gets to finish routing by the earlier bindings.
+	routingTime = 250 * time.Millisecond
+)
+
+func (w *switchover) run(ctx context.Context) error {
+	if err := w.lock(ctx); err != nil {
+		return err
+	}
+	if _, err := w.misplaced(ctx); err != nil {
+		return err
+	}
+	if err := declareEntry(w.ladder, ctx, w.on, w.queue); err != nil {
+		return err
+	}
+	if err := w.names.Switching().Set(ctx, w.on); err != nil {
+		return err
+	}
+	if err := w.move(ctx); err != nil {
+		return fmt.Errorf("%w (messages for queue %q still arrive, but run the command again to finish)", err, w.queue)
+	}
+	return nil
+}
+
+// lock keeps other operators out until the connection ends.
+func (w *switchover) lock(ctx context.Context) error {
+	err := w.call(ctx, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare(string(w.names.Switching()), false, false, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
+		return err
+	})
+	if refused, ok := refusal(err); ok && refused.Code == amqp.ResourceLocked {
+		return fmt.Errorf("ladder: another operator is switching queue %q: try again later", w.queue)
+	}
+	return err
+}
+
+func (w *switchover) move(ctx context.Context) error {
+	if err := pause(ctx, bindingTime); err != nil {
+		return err
+	}
+	if err := w.leaveBypass(ctx); err != nil { // of an interrupted switchover
+		return err
+	}
+	if err := w.enterBypass(ctx); err != nil {
+		return err
+	}
+	if err := w.point(ctx, w.isolate); err != nil {
+		return err
+	}
+	if err := w.leaveBypass(ctx); err != nil {
+		return err
+	}
+	change := entry.Mark.Clear
+	if w.isolate {
+		change = entry.Mark.Set
+	}
+	if err := change(w.names.Isolated(), ctx, w.on); err != nil {
+		return err
+	}
+	return w.names.Switching().Clear(ctx, w.on)
+}
+
+// side returns the entry queue or the queue itself.
+func (w *switchover) side(isolated bool) string {
+	if isolated {
+		return w.names.Queue()
+	}
+	return w.queue
+}
+
+// misplaced returns the bindings to move. Those of retries stay where they are.
+func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error) {
+	bindings, err := w.bindingsTo(ctx, ladder.ToQueue, w.side(!w.isolate))
+	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool {
+		words, ok := destinationIn(w.ladder, wordsOf(b.Key))
+		return ok && isRetry(strings.Join(words, "."))
+	})
+	for _, b := range bindings {
+		if w.isolate && overlap(wordsOf(b.Key), keyWords(w.ladder, w.ladder.RetryDestination(w.queue))) {
+			return nil, fmt.Errorf("%w: binding key %q also matches the retries of queue %q: replace it with `ladder bind`",
+				ladder.ErrInvalidDestination, b.Key, w.queue)
+		}
+	}
+	return bindings, err
+}
+
+func (w *switchover) bindingsTo(ctx context.Context, kind ladder.BindingTarget, name string) ([]management.Binding, error) {
+	bindings, err := w.management.BindingsFrom(ctx, w.vhost, w.ladder.DeliveryExchange())
+	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
+		return b.Destination != name || b.DestinationType != string(kind)
+	}), err
+}
+
+// enterBypass replaces the misplaced bindings by a bypass that leads to the same queue.
+func (w *switchover) enterBypass(ctx context.Context) error {
+	bindings, err := w.misplaced(ctx)
+	if err != nil {
+		return err
+	}
+	bypass, alternate := w.names.Bypass(), string(w.names.Switching())
+	if err := w.call(ctx, func(ch *amqp.Channel) error {
+		if err := ch.QueueBind(w.names.Queue(), "", alternate, false, nil); err != nil {
+			return err
+		}
+		return ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, amqp.Table{alternateExchange: alternate})
+	}); err != nil {
+		return err
+	}
+	if err := w.point(ctx, !w.isolate); err != nil {
+		return err
+	}
+	if err := w.each(ctx, bindings, func(ch *amqp.Channel, b management.Binding) error {
+		return ch.ExchangeBind(bypass, b.Key, b.Source, false, nil)
+	}); err != nil {
+		return err
+	}
+	if err := w.each(ctx, bindings, func(ch *amqp.Channel, b management.Binding) error {
+		return ch.QueueUnbind(b.Destination, b.Key, b.Source, nil)
+	}); err != nil {
+		return err
+	}
+	if left, err := w.misplaced(ctx); err != nil || len(left) == 0 {
+		return err
+	}
+	return fmt.Errorf("ladder: queue %q is still bound directly: a program binds it, or a binding has arguments", w.side(!w.isolate))
+}
+
+// point leads the bypass to the entry or to the queue.
+func (w *switchover) point(ctx context.Context, isolated bool) error {
+	if err := w.call(ctx, func(ch *amqp.Channel) error {
+		if isolated {
+			return ch.QueueUnbind(w.queue, "", w.names.Bypass(), nil)
+		}
+		return ch.QueueBind(w.queue, "", w.names.Bypass(), false, nil)
+	}); err != nil {
+		return err
+	}
+	return pause(ctx, routingTime)
+}
+
+// leaveBypass replaces the bypass, if there is one, by bindings to the queue that it leads to.
+func (w *switchover) leaveBypass(ctx context.Context) error {
+	bypass := w.names.Bypass()
+	onward, err := w.management.BindingsFrom(ctx, w.vhost, bypass)
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
+		return err
+	}
+	bindings, err := w.bindingsTo(ctx, ladder.ToExchange, bypass)
+	if err != nil {
+		return err
+	}
+	if err := w.each(ctx, bindings, func(ch *amqp.Channel, b management.Binding) error {
+		return ch.QueueBind(w.side(len(onward) == 0), b.Key, b.Source, false, nil)
+	}); err != nil {
+		return err
+	}
+	// Deleting the bypass with these bindings could flip it for a moment.
+	if err := w.each(ctx, bindings, func(ch *amqp.Channel, b management.Binding) error {
+		return ch.ExchangeUnbind(bypass, b.Key, b.Source, false, nil)
+	}); err != nil {
+		return err
+	}
+	return w.call(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(bypass, false, false) })
+}
+
+// each calls f for each binding, and waits for the change to take effect.
+func (w *switchover) each(ctx context.Context, bindings []management.Binding, f func(*amqp.Channel, management.Binding) error) error {
+	if len(bindings) == 0 {
+		return nil
+	}
+	for _, b := range bindings {
+		if err := w.call(ctx, func(ch *amqp.Channel) error { return f(ch, b) }); err != nil {
+			return err
+		}
+	}
+	return pause(ctx, routingTime)
+}
+
+func (w *switchover) call(ctx context.Context, f func(*amqp.Channel) error) error {
+	if err := w.on.Do(ctx, f); err != nil {
+		return during(ctx, "switch queue "+w.queue, session.Explain(err))
+	}
+	return nil
+}
