@@ -128,8 +128,8 @@ func verifyQueue(ch *amqp.Channel, q Queue) step {
 // again changes nothing.
 //
 // Bind binds the queue itself, because it cannot ask on ch whether the queue is isolated. A
-// destination that also leads to the [Ladder.EntryQueue] would deliver each message twice. For a
-// queue that a [Consumer] has declared, or that was isolated, use Operator.Bind in package ops.
+// destination that also leads to the [Ladder.EntryQueue] would deliver each message twice. For an
+// isolated queue, use Operator.Bind in package ops.
 func (l *Ladder) Bind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	if ch == nil {
 		return errNoChannel

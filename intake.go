@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -26,37 +27,48 @@ type intake struct {
 
 	entered  atomic.Bool // retries go to the entry
 	refused  atomic.Bool // the broker has refused the entry since the last call of prepare
-	direct   atomic.Bool // the queue was not isolated at the last look
-	reported atomic.Bool
+	isolated atomic.Bool // at the last look
+	reported atomic.Bool // the log has a refusal
 }
 
 func newIntake(l *Ladder, queue string, logger *slog.Logger) *intake {
 	return &intake{ladder: l, queue: queue, names: entry.Of(l.geometry, queue), logger: logger}
 }
 
-// prepare marks the queue as isolated if it is new. Call it before declaring the queue, so that any
-// program that finds the queue also finds the mark.
+// prepare marks the queue as isolated if it is new, and if all queues are isolated or this one can
+// be full. Other new queues stay open to earlier versions. Call prepare before declaring the queue,
+// so that any program that finds the queue also finds the mark.
 func (in *intake) prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
 	in.refused.Store(false)
 	// The destinations of a temporary queue must end with it.
-	if !in.ladder.hasEntries() || arguments["x-expires"] != nil || !canLookFor(in.queue, on.VHost()) {
+	if !in.ladder.hasEntries() || arguments["x-expires"] != nil {
 		return nil
 	}
-	err := session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclarePassive(in.queue, true, false, false, false, nil)
-		return err
-	}))
-	if !errors.Is(err, ErrTopologyMissing) {
-		return nil // if something else is wrong with the queue, its declaration says so
-	}
-	// A queue with an entry was deleted, and earlier versions may be about to bind it again.
-	if err = in.lookForEntry(ctx, on); errors.Is(err, ErrTopologyMissing) {
-		err = in.names.Isolated().Set(ctx, on)
+	err := in.lookForEntry(ctx, on)
+	if errors.Is(err, ErrTopologyMissing) {
+		var all bool
+		if all, err = entry.AllIsolated(in.ladder.geometry).Exists(ctx, on, false); all || rejects(arguments) && in.isMissing(ctx, on) {
+			err = in.names.Isolated().Set(ctx, on)
+		}
 	}
 	if session.Refused(err) {
 		return nil // bind reports it
 	}
 	return err
+}
+
+// rejects reports whether a queue with these arguments refuses messages when it is full.
+func rejects(arguments map[string]any) bool {
+	overflow, _ := arguments["x-overflow"].(string)
+	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
+}
+
+// isMissing reports whether the queue certainly does not exist.
+func (in *intake) isMissing(ctx context.Context, on *session.Session) bool {
+	return canLookFor(in.queue, on.VHost()) && errors.Is(session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclarePassive(in.queue, true, false, false, false, nil)
+		return err
+	})), ErrTopologyMissing)
 }
 
 // canLookFor reports whether a passive declaration is safe. RabbitMQ 4.3.6 closes the connection if
@@ -184,8 +196,8 @@ func (in *intake) isIsolated(ctx context.Context, on *session.Session) (bool, er
 	if err != nil {
 		return false, err
 	}
-	isolated, err := in.names.Isolated().Exists(ctx, on, !in.direct.Load())
-	in.direct.Store(!isolated)
+	isolated, err := in.names.Isolated().Exists(ctx, on, in.isolated.Load())
+	in.isolated.Store(isolated)
 	if isolated && in.refused.Load() {
 		// The mark of a new queue is set before the broker can refuse its entry.
 		if err = in.lookForEntry(ctx, on); errors.Is(err, ErrTopologyMissing) {

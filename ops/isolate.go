@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,61 +20,116 @@ import (
 // again. Each message would then come twice.
 var ErrOtherConsumers = errors.New("ladder: not isolated, a consumer may bind the queue directly")
 
-// Isolate leads a queue's destinations through its [ladder.Ladder.EntryQueue]. While the queue is
-// full or down, its messages then wait there and delay no others. Programs can keep running: the
-// switch neither loses nor doubles a message. If it fails halfway, messages still arrive: call it
-// again.
+// IsolateConfig says what [Operator.Isolate] does. Either Queues or All is required.
+type IsolateConfig struct {
+	// Queues are the names of existing queues.
+	Queues []string
+	// All means all bound queues except temporary ones, and those that consumers and operators
+	// bind later.
+	All bool
+	// Force accepts any consumers. They must never bind their queue to the ladder.
+	Force bool
+	// Undo binds the destinations to the queues themselves. Use it before a program of an earlier
+	// version consumes an isolated queue. Entry queues stay, with their messages.
+	Undo bool
+}
+
+// Isolate leads the destinations of queues through their [ladder.Ladder.EntryQueue], and returns
+// the queues. While such a queue is full or down, its messages wait there and delay no others.
+// Programs can keep running: the switch neither loses nor doubles a message. If it fails halfway,
+// messages still arrive: call it again.
 //
 // Earlier versions and [ladder.Ladder.Bind] bind the queue itself, and each message would then come
-// twice. Isolate returns [ErrOtherConsumers] while the queue has a consumer that may do so. It
-// cannot see programs that are stopped.
+// twice. While a queue has a consumer that may do so, Isolate changes nothing and returns
+// [ErrOtherConsumers]. It cannot see programs that are stopped.
 //
-// It takes a few seconds, and needs the management API and write permission for the queue.
-func (o *Operator) Isolate(ctx context.Context, queue string) error {
-	return o.switchQueue(ctx, queue, true, o.requireCurrentConsumers)
+// It takes a few seconds, and needs the management API. Besides [OperatorPermissions], it needs
+// write permission for the queues.
+func (o *Operator) Isolate(ctx context.Context, config IsolateConfig) ([]string, error) {
+	if err := o.checkIsolation(config); err != nil {
+		return nil, err
+	}
+	if err := o.requireSameBroker(ctx); err != nil {
+		return nil, err
+	}
+	queues, err := o.queuesToSwitch(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	err = o.connected(ctx, func(s *session.Session) error {
+		var checks, switches []func() error
+		for _, queue := range queues {
+			if !config.Force && !config.Undo {
+				checks = append(checks, func() error { return o.requireCurrentConsumers(ctx, s, queue) })
+			}
+			w := &switchover{Operator: o, on: s, queue: queue, names: entry.Of(o.ladder.String(), queue), isolate: !config.Undo}
+			switches = append(switches, func() error { return w.run(ctx) })
+		}
+		if err := concurrently(checks); err != nil {
+			return err
+		}
+		if err := concurrently(switches); err != nil || !config.All {
+			return err
+		}
+		return entry.AllIsolated(o.ladder.String()).Store(ctx, s, !config.Undo)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return queues, nil
 }
 
-// IsolateByForce is like [Operator.Isolate], but accepts any consumers.
-func (o *Operator) IsolateByForce(ctx context.Context, queue string) error {
-	return o.switchQueue(ctx, queue, true, nil)
-}
-
-// UndoIsolation binds a queue's destinations to the queue itself. Call it before a program of an
-// earlier version consumes an isolated queue. The entry queue stays, for retries and the messages
-// that wait in it. Otherwise it is like [Operator.IsolateByForce].
-func (o *Operator) UndoIsolation(ctx context.Context, queue string) error {
-	return o.switchQueue(ctx, queue, false, nil)
-}
-
-func (o *Operator) switchQueue(
-	ctx context.Context, queue string, isolate bool, check func(context.Context, *session.Session, string) error,
-) error {
+func (o *Operator) checkIsolation(config IsolateConfig) error {
 	switch {
-	case o.ladder.EntryQueue(queue) == "":
+	case config.All == (len(config.Queues) > 0):
+		return fmt.Errorf("%w: either name queues to isolate, or choose all", ladder.ErrInvalidConfig)
+	case o.ladder.EntryQueue("") == "":
 		return fmt.Errorf("%w: %s has no entry queues: they need quorum queues, the format %q and a name of up to 128 bytes",
 			ladder.ErrInvalidConfig, o.ladder, ladder.FormatLadder)
-	case queue == "" || len(queue) > 255 || strings.HasPrefix(queue, o.ladder.String()+"."):
-		return fmt.Errorf("%w: queue name %q: must have 1 to 255 bytes, and not be one of the ladder's", ladder.ErrInvalidConfig, queue)
 	case o.management == nil:
 		return fmt.Errorf("%w: the management URL is missing: AMQP does not show bindings", ladder.ErrInvalidConfig)
 	}
-	if err := o.requireSameBroker(ctx); err != nil {
-		return err
+	for _, queue := range config.Queues {
+		if queue == "" || len(queue) > 255 || strings.HasPrefix(queue, o.ladder.String()+".") {
+			return fmt.Errorf("%w: queue name %q: must have 1 to 255 bytes, and not be one of the ladder's", ladder.ErrInvalidConfig, queue)
+		}
 	}
-	if _, err := o.management.Exchange(ctx, o.vhost, o.ladder.DeliveryExchange()); err != nil {
-		return missingObject("exchange", o.ladder.DeliveryExchange(), err)
+	return nil
+}
+
+// queuesToSwitch returns the queues that a configuration means, sorted.
+func (o *Operator) queuesToSwitch(ctx context.Context, config IsolateConfig) ([]string, error) {
+	delivery, names := o.ladder.DeliveryExchange(), slices.Clone(config.Queues)
+	if _, err := o.management.Exchange(ctx, o.vhost, delivery); err != nil {
+		return nil, missingObject("exchange", delivery, err)
 	}
-	if _, err := o.management.Queue(ctx, o.vhost, queue); err != nil {
-		return missingObject("queue", queue, err)
-	}
-	return o.connected(ctx, func(s *session.Session) error {
-		if check != nil {
-			if err := check(ctx, s, queue); err != nil {
-				return err
+	if config.All {
+		bindings, err := o.management.BindingsFrom(ctx, o.vhost, delivery)
+		if err != nil {
+			return nil, err
+		}
+		for _, b := range bindings { // an isolated queue is still bound to its RetryDestination
+			if b.DestinationType == string(ladder.ToQueue) && !strings.HasPrefix(b.Destination, o.ladder.String()+".") {
+				names = append(names, b.Destination)
 			}
 		}
-		return (&switchover{Operator: o, on: s, queue: queue, names: entry.Of(o.ladder.String(), queue), isolate: isolate}).run(ctx)
-	})
+	}
+	slices.Sort(names)
+	queues := []string{}
+	for _, name := range slices.Compact(names) {
+		q, err := o.management.Queue(ctx, o.vhost, name)
+		temporary := q.Exclusive || q.AutoDelete || q.Arguments["x-expires"] != nil || errors.Is(err, management.ErrNotFound)
+		switch {
+		case config.All && temporary:
+		case err != nil:
+			return nil, missingObject("queue", name, err)
+		case temporary && !config.Undo:
+			return nil, fmt.Errorf("%w: queue %q is temporary: its entry queue would outlast it", ladder.ErrInvalidConfig, name)
+		default:
+			queues = append(queues, name)
+		}
+	}
+	return queues, nil
 }
 
 func missingObject(kind, name string, err error) error {

@@ -45,6 +45,11 @@ func (w *switchover) run(ctx context.Context) error {
 	if _, err := w.misplaced(ctx); err != nil {
 		return err
 	}
+	if err := w.on.Do(ctx, func(ch *amqp.Channel) error {
+		return w.ladder.Bind(ctx, ch, w.queue, w.ladder.RetryDestination(w.queue))
+	}); err != nil {
+		return err
+	}
 	if err := declareEntry(w.ladder, ctx, w.on, w.queue); err != nil {
 		return err
 	}
@@ -85,11 +90,7 @@ func (w *switchover) move(ctx context.Context) error {
 	if err := w.leaveBypass(ctx); err != nil {
 		return err
 	}
-	change := entry.Mark.Clear
-	if w.isolate {
-		change = entry.Mark.Set
-	}
-	if err := change(w.names.Isolated(), ctx, w.on); err != nil {
+	if err := w.names.Isolated().Store(ctx, w.on, w.isolate); err != nil {
 		return err
 	}
 	return w.names.Switching().Clear(ctx, w.on)

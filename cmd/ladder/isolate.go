@@ -9,9 +9,10 @@ import (
 )
 
 type isolateCommand struct {
-	Queues []string `arg:"" help:"The queues. They must exist."`
-	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
+	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
+	All    bool     `help:"All queues that are bound to the ladder, now or later."`
 	Force  bool     `xor:"how" help:"Accept any consumers. They must never bind the queue to the ladder."`
+	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
 }
 
 // Help is what kong adds to the command's help.
@@ -23,6 +24,7 @@ Earlier versions bind the queue itself, and each message would then come twice. 
 they consume the queue. Undo it before you roll back to one.
 
 Examples:
+  ladder isolate --all
   ladder isolate mailer billing
   ladder isolate --undo mailer`
 }
@@ -34,25 +36,24 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return err
 	}
 	defer o.Close()
-	change, state := o.Isolate, "isolated"
+	queues, err := o.Isolate(ctx, ops.IsolateConfig(*c))
 	switch {
-	case c.Undo:
-		change, state = o.UndoIsolation, "not isolated"
-	case c.Force:
-		change = o.IsolateByForce
+	case errors.Is(err, ops.ErrOtherConsumers):
+		return fmt.Errorf("%w. Update them, or use --force if they never bind the queue", err)
+	case err != nil:
+		return err
+	case flags.json():
+		return writeJSON(with.out, map[string]any{"queues": queues, "isolated": !c.Undo})
 	}
-	for _, queue := range c.Queues {
-		switch err := change(ctx, queue); {
-		case errors.Is(err, ops.ErrOtherConsumers):
-			return fmt.Errorf("%w. Update them, or use --force if they never bind the queue", err)
-		case err != nil:
-			return err
-		case !flags.json():
-			fmt.Fprintf(with.out, "%s is %s\n", queue, state)
-		}
+	state := "isolated"
+	if c.Undo {
+		state = "not isolated"
 	}
-	if flags.json() {
-		return writeJSON(with.out, map[string]any{"queues": c.Queues, "isolated": !c.Undo})
+	for _, queue := range queues {
+		fmt.Fprintf(with.out, "%s is %s\n", queue, state)
+	}
+	if c.All && !c.Undo {
+		fmt.Fprintln(with.out, "New queues are isolated from the start.")
 	}
 	return nil
 }

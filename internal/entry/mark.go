@@ -51,6 +51,14 @@ func (m Mark) Clear(ctx context.Context, on *session.Session) error {
 	return m.explain("delete", on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(string(m), false, false) }))
 }
 
+// Store sets or clears the mark.
+func (m Mark) Store(ctx context.Context, on *session.Session, set bool) error {
+	if set {
+		return m.Set(ctx, on)
+	}
+	return m.Clear(ctx, on)
+}
+
 func (m Mark) explain(verb string, err error) error {
 	if err == nil {
 		return nil

@@ -85,6 +85,9 @@ func (n Names) Address() string { return addressPrefix + n.id + addressSuffix }
 // Isolated exists while the queue's destinations lead to the entry.
 func (n Names) Isolated() Mark { return Mark(n.Ladder + ".level-isolated" + n.id) }
 
+// AllIsolated exists while a ladder's new queues are isolated from the start.
+func AllIsolated(ladder string) Mark { return Names{Ladder: ladder}.Isolated() }
+
 // Switching exists while an operator moves the queue's bindings.
 func (n Names) Switching() Mark { return Mark(n.Ladder + ".switching" + n.id) }
 

@@ -195,7 +195,7 @@ func TestRetryManyTimes(t *testing.T) {
 		_, destination, err := l.ParseKey(d.RoutingKey)
 		require.NoError(t, err)
 		if attempt > 1 {
-			require.Equal(t, "ladder-retry.work", destination, "the key does not grow")
+			require.Equal(t, "ladder-retry-sha256.entry.work~", destination, "the key does not grow")
 		}
 		own := amqp.Table{}
 		for key, value := range d.Headers {
