@@ -64,6 +64,7 @@ type scenario struct {
 var scenarios = []scenario{
 	{"publish", publish, false},
 	{"consume", consume, false},
+	{"retries", retries, false},
 	{"capacity", capacity, false},
 	{"lateness", lateness, false},
 	{"holding", holding, false},
