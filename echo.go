@@ -57,6 +57,19 @@ func (e echo) judge() error {
 	return nil
 }
 
+// maxLostEchoes is how many test messages of closed connections may collect before a purge.
+const maxLostEchoes = 32
+
+// purgeLostEchoes purges rarely, and only a queue that has just answered. The broker closes the
+// connection that purges a queue without a leader, but reports such a queue as empty.
+func (l *Ladder) purgeLostEchoes(ch *amqp.Channel) error {
+	state, err := ch.QueueDeclarePassive(l.lostEchoQueue(), true, false, false, false, nil)
+	if err == nil && state.Messages > maxLostEchoes {
+		_, err = ch.QueuePurge(l.lostEchoQueue(), false)
+	}
+	return err
+}
+
 // sendEcho sends an echo and judges it. It receives the messages in an exclusive queue, which the
 // broker deletes when ch is closed.
 func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel) error {
@@ -70,10 +83,6 @@ func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel) error {
 		})
 	}
 	err := runToEnd(ctx, []step{
-		{"purge queue " + l.lostEchoQueue(), func() error {
-			_, err := ch.QueuePurge(l.lostEchoQueue(), false)
-			return err
-		}},
 		{"declare queue " + queue, func() error {
 			_, err := ch.QueueDeclare(queue, false, true, true, false, amqp.Table{"x-queue-type": string(Classic), "x-expires": time.Minute.Milliseconds()})
 			return err
@@ -83,6 +92,7 @@ func (l *Ladder) sendEcho(ctx context.Context, ch *amqp.Channel) error {
 			return err
 		}},
 		{"bind queue " + queue, func() error { return ch.QueueBind(queue, key, l.echoExchange(), false, nil) }},
+		{"purge queue " + l.lostEchoQueue(), func() error { return l.purgeLostEchoes(ch) }},
 	})
 	if err != nil {
 		return err

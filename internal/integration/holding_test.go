@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/brokertest"
 	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // A holdingSetting is a ladder that may use holding queues, with a queue for the destination work.
@@ -239,6 +240,28 @@ func TestEchoesOfClosedConnectionsBlockNoOthers(t *testing.T) {
 	waitForCount(t, url, "ladder.3x1s.echo.lost", 40)
 	holdingPublisher(t, l, ladder.PublisherConfig{Connection: patient(url)})
 	assert.Less(t, messageCount(t, url, "ladder.3x1s.echo.lost"), 40, "an echo purges them")
+}
+
+// The broker closes the connection that purges a queue without a leader.
+func TestFaultLostEchoesWithoutALeader(t *testing.T) {
+	t.Parallel()
+	const lost = "ladder.4x10m.echo.lost"
+	s, w := newSite(t, brokertest.Controlled(t), slow()), new(watchedConnection)
+	brokertest.UseHolding(t, s.url)
+	require.NoError(t, s.operator.Declare(unhurried(t)))
+	for range 40 {
+		s.publish(lost, "", amqp.Publishing{})
+	}
+	waitForCount(t, s.url, lost, 40)
+	s.tellMember(lost, "stop")
+	defer s.tellMember(lost, "restart")
+	p := connecting(t, s.ladder, w.config(s.user(ops.PublisherPermissions(s.ladder, true)), true))
+	s.until("messages are held", func() bool {
+		held := w.publish(t, p, time.Hour).Held
+		_, names := w.seen()
+		require.Equal(t, []string{"up"}, names, w.log.String())
+		return held
+	})
 }
 
 func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
