@@ -11,11 +11,15 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
 // transitTime is how long Remove waits for messages that are moving between two queues.
 const transitTime = 250 * time.Millisecond
+
+// routingTime is how long Remove waits for messages that an exchange routed before its deletion.
+const routingTime = 50 * time.Millisecond
 
 // ErrHoldingQueues means that a ladder was not removed, because its holding queues may have
 // messages that cannot be counted.
@@ -41,10 +45,11 @@ func Force() RemoveOption { return forceOption{} }
 // arguments. Missing objects are not an error. A ladder of another format is removed for all
 // programs that use it.
 //
-// It deletes from the highest level down, and checks each queue again just before. If a message has
-// arrived meanwhile, it stops with a [*NotEmptyError]. What is left of the ladder then parks
-// messages, and Declare restores the rest. The check of a quorum queue that answers slowly needs
-// read permission.
+// It deletes from the highest level down: first the exchange, so that the broker refuses new
+// messages, then the queue if that is still empty. If a message has arrived meanwhile, it stops
+// with an error that wraps a [*NotEmptyError]. It also stops if a program declares the ladder
+// again. Declare then restores the deleted levels. The check of a quorum queue that answers slowly
+// needs read permission.
 //
 // Remove only sees messages that are ready, because AMQP 0-9-1 reports no others. A quorum queue
 // keeps messages separately that were due but could not move on, because the next queue rejects
@@ -98,53 +103,83 @@ func (l *Ladder) removeIfEmpty(ctx context.Context, ch *amqp.Channel) error {
 	if !elapses(ctx, transitTime) {
 		return ctx.Err()
 	}
-	if err := deleteEmpty(ctx, ch, t.Queues); err != nil {
-		return err
+	return seam.PartlyRemoved(l.dismantle(ctx, ch))
+}
+
+// dismantle deletes a ladder that was just empty, and stops at a queue that has messages.
+func (l *Ladder) dismantle(ctx context.Context, ch *amqp.Channel) error {
+	parking, t := l.parts()
+	for _, q := range slices.Backward(t.Queues) {
+		if err := l.deleteEmpty(ctx, ch, q.Name, q); err != nil {
+			return err
+		}
 	}
 	// A publisher may have declared holding queues meanwhile. They need the delivery exchange.
 	if err := l.checkNoHolding(ctx, ch); err != nil {
 		return err
 	}
-	if err := deleteExchanges(ctx, ch, t.Exchanges); err != nil {
+	// Parked messages need it too, and Declare cannot restore its bindings.
+	if err := checkEmpty(ctx, ch, parking.Queues); err != nil {
 		return err
 	}
+	if err := l.deleteEmpty(ctx, ch, l.delivery, parking.Queues...); err != nil {
+		return fmt.Errorf("%w; destinations may need `ladder bind` again", err)
+	}
+	rest := Topology{Exchanges: parking.Exchanges}
 	if l.holding != nil {
-		if err := deleteObjects(ctx, ch, l.echoObjects()); err != nil {
-			return err
-		}
+		rest = rest.with(l.echoObjects())
 	}
-	// The parking queue and its exchange go last, to catch messages until the end.
-	if err := deleteEmpty(ctx, ch, parking.Queues); err != nil {
-		return err
-	}
-	return deleteExchanges(ctx, ch, parking.Exchanges)
+	return deleteObjects(ctx, ch, rest)
 }
 
-// checkNoHolding returns ErrHoldingQueues if a holding exchange has a binding. It deletes each "if
-// unused", which succeeds for a missing exchange. A passive declaration would close the channel.
+// checkNoHolding returns ErrHoldingQueues if a holding exchange has a binding.
 func (l *Ladder) checkNoHolding(ctx context.Context, ch *amqp.Channel) error {
+	return checkUnbound(ctx, ch, l.holding, fmt.Errorf("%w: AMQP cannot count them, so remove %s with an ops.Operator", ErrHoldingQueues, l))
+}
+
+// checkUnbound returns bound if one of the exchanges has a binding. It deletes each "if unused",
+// which succeeds for a missing exchange. A passive declaration would close the channel.
+func checkUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, bound error) error {
 	var steps []step
-	for _, name := range l.holding {
+	for _, name := range exchanges {
 		steps = append(steps, step{"delete exchange " + name, func() error { return ch.ExchangeDelete(name, true, false) }})
 	}
 	err := run(ctx, steps)
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Code == amqp.PreconditionFailed {
-		return fmt.Errorf("%w: AMQP cannot count them, so remove %s with an ops.Operator", ErrHoldingQueues, l)
+		return bound
 	}
 	return err
 }
 
-// deleteEmpty deletes queues from the last to the first, and stops at one that has messages.
-func deleteEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
-	for _, q := range slices.Backward(queues) {
-		if err := checkEmpty(ctx, ch, []Queue{q}); err != nil {
-			return err
-		}
-		if err := deleteObjects(ctx, ch, Topology{Queues: []Queue{q}}); err != nil {
-			return err
-		}
+var errDeclaredAgain = errors.New("ladder: not removed, the ladder was declared again: stop the programs that use it")
+
+// deleteEmpty deletes the last exchange that leads to the queues, then the queues unless they have
+// messages. The broker cannot delete a quorum queue "if empty".
+func (l *Ladder) deleteEmpty(ctx context.Context, ch *amqp.Channel, exchange string, queues ...Queue) error {
+	if err := deleteExchanges(ctx, ch, []Exchange{{Name: exchange}}); err != nil {
+		return err
 	}
-	return nil
+	if !elapses(ctx, routingTime) {
+		return ctx.Err()
+	}
+	if err := checkEmpty(ctx, ch, queues); err != nil {
+		return err
+	}
+	// The highest exchange was deleted first, so it reveals each complete declaration since.
+	if err := checkUnbound(ctx, ch, []string{l.levels[len(l.levels)-1], exchange}, errDeclaredAgain); err != nil {
+		return err
+	}
+	var steps []step
+	for _, q := range queues {
+		steps = append(steps, step{"delete queue " + q.Name, func() error {
+			lost, err := ch.QueueDelete(q.Name, false, false, false)
+			if err == nil && lost > 0 {
+				return fmt.Errorf("it was deleted with %d message(s) that had just arrived: stop the publishers", lost)
+			}
+			return err
+		}})
+	}
+	return run(ctx, steps)
 }
 
 // deleteObjects deletes the queues with their messages, then the exchanges.

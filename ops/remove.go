@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -23,17 +24,24 @@ import (
 // Remove unbinds the holding queues while it waits, so that no message enters them. That needs
 // [OperatorPermissions]. It binds them again if it fails; after a crash, [Operator.Declare] does.
 // If a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues]
-// the third time.
+// the third time. If it fails after it has begun to delete, the error says so.
 //
 // Objects that [Operator.AddParkingPolicy] added stay.
-func (o *Operator) Remove(ctx context.Context) error {
+func (o *Operator) Remove(ctx context.Context) (err error) {
 	if err := o.requireStatistics(ctx); err != nil {
 		return err
 	}
+	partly := false
+	defer func() {
+		if partly {
+			err = seam.PartlyRemoved(err)
+		}
+	}()
 	for range removeAttempts {
 		if err := o.removeIfEmpty(ctx); !errors.Is(err, ladder.ErrHoldingQueues) {
 			return err
 		}
+		partly = true
 	}
 	return fmt.Errorf("%w: stop the programs that declare %s, and remove other bindings from its holding exchanges", ladder.ErrHoldingQueues, o.ladder)
 }
@@ -65,10 +73,13 @@ func (o *Operator) removeIfEmpty(ctx context.Context) (err error) {
 	if refused, ok := refusal(err); ok && refused.Code == amqp.PreconditionFailed {
 		return ladder.ErrHoldingQueues
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = o.remove(ctx)
 	}
-	return o.remove(ctx)
+	if len(holding) > 0 {
+		return seam.PartlyRemoved(err)
+	}
+	return err
 }
 
 // RemoveByForce deletes the ladder with all messages in it.

@@ -131,7 +131,9 @@ func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
 	s.awaitHoldingKey("ladder-remove")
 	stale.Store(false)
 	var kept *ladder.NotEmptyError
-	require.ErrorAs(t, <-ended, &kept, lostOrEarly)
+	err := <-ended
+	require.ErrorAs(t, err, &kept, lostOrEarly)
+	assert.ErrorContains(t, err, "`ladder declare`")
 	assert.Equal(t, map[string]int{s.ladder.HoldingQueue(boundDestination): 1}, kept.Messages)
 	s.awaitHoldingKey("#")
 }
