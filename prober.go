@@ -30,6 +30,11 @@ type prober struct {
 	// idle program does not bind holding queues that an operator is removing.
 	needed atomic.Bool
 	wake   chan struct{} // starts the next probe early
+
+	// harm is the error of a probe that ended its connection. It would end the next one too, so no
+	// probe starts before resume. Only run's goroutine uses these.
+	harm   error
+	resume time.Time
 }
 
 const (
@@ -110,6 +115,10 @@ func (p *prober) follow(ctx context.Context, s *session.Session) {
 		<-ctx.Done()
 		return
 	}
+	if rest := time.Until(p.resume); rest > 0 {
+		p.note(s.Generation, p.harm)
+		elapses(ctx, rest)
+	}
 	p.needed.Store(true)
 	for pause := time.Second; ctx.Err() == nil; pause = min(2*pause, probeInterval) {
 		err := p.probe(ctx, s)
@@ -117,9 +126,8 @@ func (p *prober) follow(ctx context.Context, s *session.Session) {
 			err = p.probe(ctx, s) // a pause of the broker looks the same, once
 		}
 		switch {
-		case session.Harmful(err): // it would end the next connection, too
-			p.note(s.Generation, err)
-			elapses(p.ctx, probeInterval) //nolint:contextcheck // it outlasts the session
+		case session.Harmful(err):
+			p.harm, p.resume = err, time.Now().Add(probeInterval)
 			return
 		case ctx.Err() != nil || s.Closed():
 			<-ctx.Done()
@@ -132,7 +140,7 @@ func (p *prober) follow(ctx context.Context, s *session.Session) {
 		p.note(s.Generation, err)
 		last, changed := p.result()
 		wait := pause
-		if last.err == nil {
+		if last.err == nil && !p.needed.Load() { // a slow echo may have prevented a declaration
 			wait, pause = probeInterval, time.Second/2
 		}
 		select {

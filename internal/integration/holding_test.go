@@ -264,6 +264,50 @@ func TestFaultLostEchoesWithoutALeader(t *testing.T) {
 	})
 }
 
+// The broker closes the connection that purges a stream, each time.
+func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
+	t.Parallel()
+	const lost = "ladder.4x10m.echo.lost"
+	s, w := deployedWithHolding(t, slow()), new(watchedConnection)
+	deleteQueue(lost)(s)
+	s.do(func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare(lost, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
+		return err
+	})
+	for range 40 {
+		s.publish("", lost, amqp.Publishing{})
+	}
+	waitForCount(t, s.url, lost, 40)
+	p := connecting(t, s.ladder, w.config(s.url, true))
+	s.until("it has connected again", func() bool {
+		_, names := w.seen()
+		return len(names) >= 3
+	})
+	require.ErrorContains(t, awaitHolding(patience.Context(t), p), "purge queue "+lost)
+	assert.False(t, w.publish(t, p, time.Hour).Held)
+	_, names := w.seen()
+	assert.Equal(t, []string{"up", "lost", "up"}, names)
+	assert.Equal(t, 1, w.fallbacks())
+}
+
+func TestFaultSlowEchoDoesNotPostponeARepair(t *testing.T) {
+	t.Parallel()
+	const echo = "ladder.4x10m.hold-echo"
+	s, w := deployedWithHolding(t, slow()), new(watchedConnection)
+	proxy, through := brokertest.Proxied(t, s.url)
+	p := holdingPublisher(t, s.ladder, w.config(through, false))
+	ch := channelOn(t, s.conn)
+	_, err := ch.QueueDeclare("copies", true, false, false, false, nil)
+	require.NoError(t, errors.Join(err, ch.QueueBind("copies", "", echo, false, nil)))
+	deleteExchange(s.ladder.HoldingQueue("work"))(s)
+	require.False(t, w.publish(t, p, time.Hour).Held)
+	s.until("an echo is on its way", func() bool { return messagesIn(t, ch, "copies") > 0 })
+	proxy.StallBoth()
+	time.Sleep(1500 * time.Millisecond) // the fault: it makes the echo slow
+	proxy.Pass()
+	require.Eventually(t, func() bool { return w.publish(t, p, time.Hour).Held }, patience.Limit, 200*time.Millisecond)
+}
+
 func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
 	t.Parallel()
 	l, url := mustLadder(t, brisk), brokertest.VHost(t)
