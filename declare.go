@@ -10,7 +10,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -142,27 +141,11 @@ func (l *Ladder) Bind(ctx context.Context, ch *amqp.Channel, queue string, desti
 // Unbind undoes [Ladder.Bind]. Messages that fall due afterwards are parked unless another queue is
 // bound to their destination. Removing a binding that does not exist changes nothing.
 //
-// Unbind also unbinds the [Ladder.EntryQueue]. If the user lacks write permission for that name,
-// those bindings stay and the broker closes the channel, but Unbind returns no error.
+// For an isolated queue, use Operator.Unbind in package ops, which also unbinds the entry queue.
 func (l *Ladder) Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	if ch == nil {
 		return errNoChannel
 	}
-	err := l.unbind(ctx, ch, queue, destinations...)
-	if !l.hasEntries() {
-		return err
-	}
-	names := entry.Of(l.geometry, queue)
-	if slices.Contains(destinations, l.RetryDestination(queue)) {
-		destinations = append(slices.Clone(destinations), names.Address())
-	}
-	if failed := l.unbind(ctx, ch, names.Queue(), destinations...); err == nil && !errors.Is(failed, ErrAccessRefused) {
-		return failed
-	}
-	return err
-}
-
-func (l *Ladder) unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	return l.eachBinding(ctx, "unbind", queue, destinations, func(key string) error {
 		return ch.QueueUnbind(queue, key, l.delivery, nil)
 	})

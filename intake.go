@@ -1,12 +1,14 @@
 package ladder
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,19 +22,22 @@ import (
 // do so only if the queue is marked as isolated: earlier versions bind the queue itself, and with
 // both bindings each message would come twice.
 type intake struct {
-	ladder *Ladder
-	queue  string
-	names  entry.Names
-	logger *slog.Logger
+	ladder  *Ladder
+	queue   string
+	names   entry.Names
+	address string // of retries that pass the entry
+	logger  *slog.Logger
 
-	entered  atomic.Bool // retries go to the entry
-	refused  atomic.Bool // the broker has refused the entry since the last call of prepare
+	found    atomic.Bool // the entry exists
+	refused  atomic.Bool // the broker has refused to declare it since the last call of prepare
+	avoided  atomic.Bool // retries must not use it
 	isolated atomic.Bool // at the last look
-	reported atomic.Bool // the log has a refusal
+	warning  sync.Once
 }
 
 func newIntake(l *Ladder, queue string, logger *slog.Logger) *intake {
-	return &intake{ladder: l, queue: queue, names: entry.Of(l.geometry, queue), logger: logger}
+	names := entry.Of(l.geometry, queue)
+	return &intake{ladder: l, queue: queue, names: names, address: names.Address(), logger: logger}
 }
 
 // prepare marks the queue as isolated if it is new, and if all queues are isolated or this one can
@@ -47,7 +52,7 @@ func (in *intake) prepare(ctx context.Context, on *session.Session, arguments ma
 	err := in.lookForEntry(ctx, on)
 	if errors.Is(err, ErrTopologyMissing) {
 		var all bool
-		if all, err = entry.AllIsolated(in.ladder.geometry).Exists(ctx, on, false); all || rejects(arguments) && in.isMissing(ctx, on) {
+		if all, err = entry.AllIsolated(in.ladder.geometry).Exists(ctx, on, false); (all || rejects(arguments)) && in.isMissing(ctx, on) {
 			err = in.names.Isolated().Set(ctx, on)
 		}
 	}
@@ -94,42 +99,65 @@ func (in *intake) find(ctx context.Context, on *session.Session) error {
 // note stores the result of a call for the entry. A refusal is no error, because the queue works
 // without its entry.
 func (in *intake) note(err error) error {
-	switch {
-	case err == nil:
-		in.entered.Store(true)
-	case session.Refused(err):
-		in.doWithoutEntry(err)
-	default:
+	if err != nil && !session.Refused(err) {
 		return err
+	}
+	in.found.Store(err == nil)
+	if err != nil {
+		in.refused.Store(true)
+		in.warn(err)
 	}
 	return nil
 }
 
-// doWithoutEntry sends retries to the queue itself until the consumer connects again.
-func (in *intake) doWithoutEntry(reason error) {
-	in.entered.Store(false)
-	in.refused.Store(true)
-	if !in.reported.Swap(true) {
+// takesRetries reports whether retries go to the entry.
+func (in *intake) takesRetries() bool { return in.found.Load() && !in.avoided.Load() }
+
+// avoid sends all further retries to the queue itself.
+func (in *intake) avoid(reason error) {
+	in.avoided.Store(true)
+	in.warn(reason)
+}
+
+// watch avoids the entry if a retry for it has also reached the queue directly. The copies would
+// otherwise double with each attempt.
+func (in *intake) watch(d *Delivery) {
+	if strings.HasSuffix(d.RoutingKey, in.address) && d.Exchange != in.names.Queue() && in.ladder.owns(d.Exchange) {
+		in.avoid(errors.New("a binding of the queue with a wildcard doubles them"))
+	}
+}
+
+func (in *intake) warn(reason error) {
+	in.warning.Do(func() {
 		in.logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
 			"queue", in.queue, "reason", withRemedy(reason))
-	}
+	})
 }
 
 // bind declares the entry, and binds the retries and the destinations.
 func (in *intake) bind(ctx context.Context, on *session.Session, destinations []string) error {
-	// Earlier versions need this binding. It fails if the ladder was removed, which must not get
-	// an entry again.
-	retries := in.ladder.bindEach(ctx, on, in.queue, []string{in.ladder.RetryDestination(in.queue)})
-	if retries != nil && !errors.Is(retries, ErrAccessRefused) {
-		return retries
+	l := in.ladder
+	direct, movable := []string{l.RetryDestination(in.queue)}, []string(nil)
+	for _, destination := range destinations {
+		switch {
+		case !l.hasEntries() || isRetry(destination) && destination != in.address:
+			direct = append(direct, destination)
+		case destination != in.address:
+			movable = append(movable, destination)
+		}
 	}
-	if in.ladder.hasEntries() && !in.refused.Load() {
-		err := in.ladder.declareEntry(ctx, on, in.queue)
-		if errors.Is(err, ErrTopologyMissing) || in.note(err) != nil {
+	// Earlier versions need the RetryDestination. Binding it fails if the ladder was removed, or if
+	// the user may not bind the queue. An entry would then lead nowhere.
+	err := l.bindEach(ctx, on, in.queue, direct)
+	if err != nil && !errors.Is(err, ErrAccessRefused) {
+		return err
+	}
+	if err == nil && l.hasEntries() && !in.refused.Load() {
+		if err := l.declareEntry(ctx, on, in.queue); errors.Is(err, ErrTopologyMissing) || in.note(err) != nil {
 			return err
 		}
 	}
-	return errors.Join(retries, in.bindDestinations(ctx, on, destinations))
+	return errors.Join(err, in.bindDestinations(ctx, on, movable))
 }
 
 // declareEntry declares a queue's entry. The exchange comes after the binding of the retries,
@@ -145,39 +173,54 @@ func (l *Ladder) declareEntry(ctx context.Context, on *session.Session, queue st
 // bindDestinations binds destinations to the queue or to its entry. It repeats that if an operator
 // has switched between the two meanwhile.
 func (in *intake) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
+	if len(destinations) == 0 {
+		return nil
+	}
 	l := in.ladder
-	if l.hasEntries() { // the entry has this binding
-		destinations = slices.DeleteFunc(slices.Clone(destinations), func(d string) bool { return d == in.names.Address() })
-	}
-	movable := slices.DeleteFunc(slices.Clone(destinations), isRetry)
-	if !l.hasEntries() || len(movable) == 0 {
-		return l.bindEach(ctx, on, in.queue, destinations)
-	}
 	isolated, err := in.isIsolated(ctx, on)
 	if errors.Is(err, ErrAccessRefused) {
+		_ = in.note(err) // operators must see a consumer that binds directly
 		return l.bindEach(ctx, on, in.queue, destinations)
 	}
 	for switched := false; err == nil; switched = true {
 		var failed error
 		switch {
 		case isolated:
-			failed = l.rebindEach(ctx, on, in.queue, in.names.Queue(), movable)
+			failed = l.rebindEach(ctx, on, in.queue, in.names.Queue(), destinations)
 		case switched:
-			failed = l.rebindEach(ctx, on, in.names.Queue(), in.queue, movable)
+			failed = l.rebindEach(ctx, on, in.names.Queue(), in.queue, destinations)
 		default:
-			failed = l.bindEach(ctx, on, in.queue, movable)
+			failed = l.bindEach(ctx, on, in.queue, destinations)
 		}
 		before := isolated
 		if isolated, err = in.isIsolated(ctx, on); err == nil && isolated == before {
-			retries := slices.DeleteFunc(slices.Clone(destinations), func(d string) bool { return !isRetry(d) })
-			return errors.Join(failed, l.bindEach(ctx, on, in.queue, retries))
+			return failed
 		}
 	}
 	return err
 }
 
+// unbind removes destinations from the queue and from its entry.
+func (in *intake) unbind(ctx context.Context, on *session.Session, destinations []string) error {
+	isolated, err := in.isIsolated(ctx, on) // it waits for a switch, which would restore them
+	if err != nil {
+		return err
+	}
+	entered := destinations
+	if slices.Contains(destinations, in.ladder.RetryDestination(in.queue)) {
+		entered = append(slices.Clone(destinations), in.address)
+	}
+	from := func(queue string, destinations []string) error {
+		return on.Do(ctx, func(ch *amqp.Channel) error { return in.ladder.Unbind(ctx, ch, queue, destinations...) })
+	}
+	if err = from(in.names.Queue(), entered); !isolated && errors.Is(err, ErrAccessRefused) {
+		err = nil
+	}
+	return cmp.Or(from(in.queue, destinations), err)
+}
+
 // errSwitching means that destinations were not bound, because an operator is moving them.
-var errSwitching = errors.New("`ladder isolate` is at work: if it was interrupted, run it again")
+var errSwitching = errors.New("`ladder isolate` is running: if it was interrupted, run it again")
 
 // isIsolated reports whether the destinations lead to the entry. It waits some seconds for an
 // operator who is changing that.
@@ -190,7 +233,7 @@ func (in *intake) isIsolated(ctx context.Context, on *session.Session) (bool, er
 	switching, err := in.names.Switching().Exists(ctx, on, false)
 	for ; switching; switching, err = in.names.Switching().Exists(ctx, on, true) {
 		if time.Since(began) > patience || !elapses(ctx, 100*time.Millisecond) {
-			return false, fmt.Errorf("ladder: bind queue %s: %w", in.queue, errSwitching)
+			return false, fmt.Errorf("ladder: the bindings of queue %s cannot change: %w", in.queue, errSwitching)
 		}
 	}
 	if err != nil {
@@ -220,7 +263,7 @@ func (l *Ladder) rebindEach(ctx context.Context, on *session.Session, from, to s
 		if err := l.Bind(ctx, ch, to, destination); err != nil {
 			return err
 		}
-		return l.unbind(ctx, ch, from, destination)
+		return l.Unbind(ctx, ch, from, destination)
 	})
 }
 

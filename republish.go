@@ -78,13 +78,13 @@ func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
 		return w.publisher.send(ctx, out)
 	}
-	if !w.intake.entered.Load() {
+	if !w.intake.takesRetries() {
 		return send(w.ladder.RetryDestination(d.Queue), false)
 	}
-	err := send(w.intake.names.Address(), true)
+	err := send(w.intake.address, true)
 	// A topic permission may allow only the queue's RetryDestination.
 	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
-		w.intake.doWithoutEntry(err)
+		w.intake.avoid(err)
 		return nil
 	}
 	return err

@@ -38,7 +38,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.IsRetry = isRetry
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
 		in := newIntake(l, queue, logger)
-		return seam.Intake{Prepare: in.prepare, Bind: in.bind, LookForEntry: in.lookForEntry}
+		return seam.Intake{Prepare: in.prepare, Bind: in.bind, Unbind: in.unbind, LookForEntry: in.lookForEntry}
 	}
 }
 

@@ -24,8 +24,8 @@ var ErrOtherConsumers = errors.New("ladder: not isolated, a consumer may bind th
 type IsolateConfig struct {
 	// Queues are the names of existing queues.
 	Queues []string
-	// All means all bound queues except temporary ones, and those that consumers and operators
-	// bind later.
+	// All means all bound queues except temporary ones, and those that consumers and
+	// [Operator.Declare] create later.
 	All bool
 	// Force accepts any consumers. They must never bind their queue to the ladder.
 	Force bool
@@ -34,17 +34,18 @@ type IsolateConfig struct {
 	Undo bool
 }
 
-// Isolate leads the destinations of queues through their [ladder.Ladder.EntryQueue], and returns
+// Isolate routes the destinations of queues through their [ladder.Ladder.EntryQueue], and returns
 // the queues. While such a queue is full or down, its messages wait there and delay no others.
 // Programs can keep running: the switch neither loses nor doubles a message. If it fails halfway,
-// messages still arrive: call it again.
+// messages still arrive: call it again. While a level is blocked, isolate only the queue that
+// refuses. RabbitMQ routes the blocked messages again, and other queues could get them twice.
 //
 // Earlier versions and [ladder.Ladder.Bind] bind the queue itself, and each message would then come
 // twice. While a queue has a consumer that may do so, Isolate changes nothing and returns
 // [ErrOtherConsumers]. It cannot see programs that are stopped.
 //
-// It takes a few seconds, and needs the management API. Besides [OperatorPermissions], it needs
-// write permission for the queues.
+// It takes a few seconds, and up to ten more after ctx ends, to finish what it has begun. It needs
+// the management API, [OperatorPermissions] and write permission for the queues.
 func (o *Operator) Isolate(ctx context.Context, config IsolateConfig) ([]string, error) {
 	if err := o.checkIsolation(config); err != nil {
 		return nil, err
@@ -68,10 +69,12 @@ func (o *Operator) Isolate(ctx context.Context, config IsolateConfig) ([]string,
 		if err := concurrently(checks); err != nil {
 			return err
 		}
-		if err := concurrently(switches); err != nil || !config.All {
-			return err
+		if config.All {
+			if err := entry.AllIsolated(o.ladder.String()).Store(ctx, s, !config.Undo); err != nil {
+				return err
+			}
 		}
-		return entry.AllIsolated(o.ladder.String()).Store(ctx, s, !config.Undo)
+		return concurrently(switches)
 	})
 	if err != nil {
 		return nil, err

@@ -39,9 +39,26 @@ const (
 )
 
 func (w *switchover) run(ctx context.Context) error {
-	if err := w.lock(ctx); err != nil {
+	if !w.isolate {
+		if _, err := w.management.Exchange(ctx, w.vhost, w.names.Queue()); errors.Is(err, management.ErrNotFound) {
+			return w.names.Isolated().Clear(ctx, w.on)
+		}
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	// Consumers bind no destinations until a switchover has ended.
+	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })()
+	if err := w.lock(finishing); err != nil {
 		return err
 	}
+	defer w.unlock(finishing)
+	return w.runLocked(finishing)
+}
+
+func (w *switchover) runLocked(ctx context.Context) error {
 	if _, err := w.misplaced(ctx); err != nil {
 		return err
 	}
@@ -62,7 +79,7 @@ func (w *switchover) run(ctx context.Context) error {
 	return nil
 }
 
-// lock keeps other operators out until the connection ends.
+// lock keeps other operators out, with an exclusive queue.
 func (w *switchover) lock(ctx context.Context) error {
 	err := w.call(ctx, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare(string(w.names.Switching()), false, false, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
@@ -72,6 +89,13 @@ func (w *switchover) lock(ctx context.Context) error {
 		return fmt.Errorf("ladder: another operator is switching queue %q: try again later", w.queue)
 	}
 	return err
+}
+
+func (w *switchover) unlock(ctx context.Context) {
+	_ = w.call(ctx, func(ch *amqp.Channel) error { // the end of the connection does the same, later
+		_, err := ch.QueueDelete(string(w.names.Switching()), false, false, false)
+		return err
+	})
 }
 
 func (w *switchover) move(ctx context.Context) error {
@@ -112,6 +136,10 @@ func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error
 		return ok && isRetry(strings.Join(words, "."))
 	})
 	for _, b := range bindings {
+		if len(b.Arguments) > 0 {
+			return nil, fmt.Errorf("%w: binding key %q of queue %q has arguments: replace it with `ladder bind`",
+				ladder.ErrInvalidDestination, b.Key, b.Destination)
+		}
 		if w.isolate && overlap(wordsOf(b.Key), keyWords(w.ladder, w.ladder.RetryDestination(w.queue))) {
 			return nil, fmt.Errorf("%w: binding key %q also matches the retries of queue %q: replace it with `ladder bind`",
 				ladder.ErrInvalidDestination, b.Key, w.queue)
@@ -158,7 +186,7 @@ func (w *switchover) enterBypass(ctx context.Context) error {
 	if left, err := w.misplaced(ctx); err != nil || len(left) == 0 {
 		return err
 	}
-	return fmt.Errorf("ladder: queue %q is still bound directly: a program binds it, or a binding has arguments", w.side(!w.isolate))
+	return fmt.Errorf("ladder: a program has bound queue %q meanwhile", w.side(!w.isolate))
 }
 
 // point leads the bypass to the entry or to the queue.

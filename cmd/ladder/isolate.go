@@ -10,14 +10,14 @@ import (
 
 type isolateCommand struct {
 	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
-	All    bool     `help:"All queues that are bound to the ladder, now or later."`
+	All    bool     `help:"All bound queues, and those that consumers create later."`
 	Force  bool     `xor:"how" help:"Accept any consumers. They must never bind the queue to the ladder."`
 	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
 }
 
 // Help is what kong adds to the command's help.
 func (isolateCommand) Help() string {
-	return `Leads the destinations of a queue through its entry queue. While the queue is full or down, its messages
+	return `Routes the destinations of a queue through its entry queue. While the queue is full or down, its messages
 wait there and delay no others. Programs can keep running. It needs the management API.
 
 Earlier versions bind the queue itself, and each message would then come twice. The command refuses while

@@ -27,6 +27,9 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
 		return !expected, nil
 	}
+	if !expected && errors.Is(session.Explain(err), session.ErrAccessRefused) {
+		return m.Exists(ctx, on, true) // that needs no configure permission
+	}
 	return expected && err == nil, m.explain("look for", err)
 }
 

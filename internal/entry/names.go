@@ -88,8 +88,9 @@ func (n Names) Isolated() Mark { return Mark(n.Ladder + ".level-isolated" + n.id
 // AllIsolated exists while a ladder's new queues are isolated from the start.
 func AllIsolated(ladder string) Mark { return Names{Ladder: ladder}.Isolated() }
 
-// Switching exists while an operator moves the queue's bindings.
-func (n Names) Switching() Mark { return Mark(n.Ladder + ".switching" + n.id) }
+// Switching exists while an operator moves the queue's bindings. It is also the alternate exchange
+// of the bypass, so it must outlast that.
+func (n Names) Switching() Mark { return Mark(n.Ladder + ".level-switching" + n.id) }
 
 // Bypass names the exchange that routes the queue's messages meanwhile.
 func (n Names) Bypass() string { return n.Ladder + ".bypass" + n.id }

@@ -53,7 +53,8 @@ func TestRetriesOfAFullQueueDelayNoOthers(t *testing.T) {
 	const retries = 40
 	taken, fail := make(chan struct{}, 3*retries), make(chan struct{})
 	stop := start(t, l, ladder.ConsumerConfig{
-		Connection: c, Queue: "full", Destinations: []string{"full"}, Concurrency: retries, Retry: ladder.FixedSteps{brief.Unit},
+		Connection: c, Queue: "full", Destinations: []string{"full"}, Concurrency: retries, Prefetch: retries,
+		ShutdownTimeout: patience.Limit, Retry: ladder.FixedSteps{brief.Unit},
 	}, func(context.Context, *ladder.Delivery) error {
 		taken <- struct{}{}
 		<-fail
@@ -128,6 +129,23 @@ func TestWhatPassesTheEntry(t *testing.T) {
 			assert.Equal(t, destination, a.Destination)
 		}
 	}
+}
+
+func TestRetriesOfACatchAllQueueDoNotMultiply(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, c := s.ladder, patient(s.url)
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind(boundQueue, "#", l.DeliveryExchange(), false, nil) })
+	last := make(chan string, 100)
+	start(t, l, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0}},
+		func(_ context.Context, d *ladder.Delivery) error {
+			if d.Attempt == 4 {
+				last <- d.RoutingKey
+			}
+			return errTest
+		})
+	sendMany(t, newPublisher(t, l, ladder.PublisherConfig{Connection: c}), l, 1, "any")
+	assert.Equal(t, "0.0."+l.RetryDestination(boundQueue), receive(t, last))
 }
 
 func TestConsumersThatStartTogetherAgree(t *testing.T) {

@@ -106,8 +106,9 @@ func TestFaultConsumerStartsAfterAnInterruptedIsolate(t *testing.T) {
 	var log lockedBuffer
 	c := patient(s.url)
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	got, _ := retrying(t, s.ladder, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination}})
-	sendMany(t, newPublisher(t, s.ladder, ladder.PublisherConfig{Connection: c}), s.ladder, 1, boundDestination)
+	got, _ := retrying(t, s.ladder, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination, "added"}})
+	sendMany(t, newPublisher(t, s.ladder, ladder.PublisherConfig{Connection: c}), s.ladder, 1, boundDestination, "added")
+	waitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 	got.waitFor(t, 2)
 	assert.Contains(t, log.String(), "if it was interrupted, run it again")
 }
@@ -142,7 +143,7 @@ func TestIsolateAll(t *testing.T) {
 	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{All: true})
 	require.NoError(t, err)
 	assert.Equal(t, []string{boundQueue}, queues)
-	declareBound(t, ch, l, "later")
+	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "later"}))
 	require.NoError(t, s.operator.Bind(ctx, "later", boundDestination))
 	got := collect(t, ch, l, boundQueue, "later")
 	sendMany(t, p, l, 1, boundDestination)

@@ -8,10 +8,12 @@ import (
 
 // An Intake binds a queue as a consumer does.
 type Intake struct {
-	// Prepare marks the queue as isolated if it is new. Call it before declaring the queue.
+	// Prepare marks the queue as isolated if a consumer would. Call it before declaring the queue.
 	Prepare func(ctx context.Context, on *session.Session, arguments map[string]any) error
 	// Bind declares the queue's entry, and binds the retries and the destinations.
 	Bind func(ctx context.Context, on *session.Session, destinations []string) error
+	// Unbind removes destinations from the queue and from its entry.
+	Unbind func(ctx context.Context, on *session.Session, destinations []string) error
 	// LookForEntry returns nil if the queue has an entry.
 	LookForEntry func(ctx context.Context, on *session.Session) error
 }
