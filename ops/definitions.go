@@ -2,8 +2,10 @@ package ops
 
 import (
 	"encoding/json"
+	"fmt"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // Definitions returns a RabbitMQ definitions file, in JSON, that declares the ladder and the
@@ -20,42 +22,53 @@ func Definitions(l *ladder.Ladder, config DefinitionsConfig) ([]byte, error) {
 		d.Policies = []ParkingPolicy{parkingPolicy(l, config.VHost)}
 	}
 	if config.Holding {
-		holding := l.Holding()
-		t.Exchanges = append(t.Exchanges, holding.Exchanges...)
-		t.Queues = append(t.Queues, holding.Queues...)
-		t.Bindings = append(t.Bindings, holding.Bindings...)
+		t = joined(t, l.Holding())
+	}
+	for _, c := range config.Consumers {
+		more, err := config.objectsOf(l, c)
+		if err != nil {
+			return nil, err
+		}
+		t = joined(t, more)
 	}
 	for _, e := range t.Exchanges {
 		d.Exchanges = append(d.Exchanges, definedExchange{Name: e.Name, VHost: config.VHost, Type: e.Kind, Durable: true, Internal: e.Internal, Arguments: orEmpty(e.Arguments)})
 	}
-	queue := func(name string, arguments map[string]any) {
-		d.Queues = append(d.Queues, definedQueue{Name: name, VHost: config.VHost, Durable: true, Arguments: arguments})
+	for _, q := range t.Queues {
+		d.Queues = append(d.Queues, definedQueue{Name: q.Name, VHost: config.VHost, Durable: true, Arguments: q.Arguments})
 	}
-	bind := func(b ladder.Binding) {
+	for _, b := range t.Bindings {
 		d.Bindings = append(d.Bindings, definedBinding{
 			Source: b.Source, VHost: config.VHost, Destination: b.Destination, DestinationType: string(b.Target), RoutingKey: b.Key, Arguments: map[string]any{},
 		})
 	}
-	for _, q := range t.Queues {
-		queue(q.Name, q.Arguments)
-	}
-	for _, b := range t.Bindings {
-		bind(b)
-	}
-	for _, c := range config.Consumers {
-		queues, bindings, err := c.queuesAndBindings(l)
-		if err != nil {
-			return nil, err
-		}
-		for _, q := range queues {
-			queue(q.Name, q.Arguments)
-		}
-		for _, b := range bindings {
-			bind(b)
-		}
-	}
 	text, err := json.MarshalIndent(d, "", "  ")
 	return append(text, '\n'), err
+}
+
+// objectsOf returns the objects to define for a consumer.
+func (config DefinitionsConfig) objectsOf(l *ladder.Ladder, c ConsumerObjects) (t ladder.Topology, err error) {
+	if t.Queues, t.Bindings, err = c.queuesAndBindings(l); err != nil {
+		return t, err
+	}
+	if config.Entries || config.Isolated {
+		t = joined(t, entryObjects(l, c.Queue))
+	}
+	if !config.Isolated {
+		return t, nil
+	}
+	if l.EntryQueue(c.Queue) == "" {
+		return t, fmt.Errorf("%w: %s has no entry queues to isolate queue %q with", ladder.ErrInvalidConfig, l, c.Queue)
+	}
+	for i, destination := range c.Destinations {
+		if !isRetry(destination) {
+			t.Bindings[1+i].Destination = l.EntryQueue(c.Queue) // the first is RetryDestination
+		}
+	}
+	mark := string(entry.Of(l.String(), c.Queue).Isolated())
+	t.Exchanges = append(t.Exchanges, ladder.Exchange{Name: mark, Kind: "fanout", Internal: true})
+	t.Bindings = append(t.Bindings, ladder.Binding{Source: mark, Destination: mark, Target: ladder.ToExchange})
+	return t, nil
 }
 
 // DefinitionsConfig configures [Definitions].
@@ -73,6 +86,13 @@ type DefinitionsConfig struct {
 	// Holding adds the objects of [ladder.Ladder.Holding], for RabbitMQ 4.4 and later. Without
 	// them, passive publishers use the levels. Defaults to false.
 	Holding bool
+	// Entries adds each consumer's [ladder.Ladder.EntryQueue], which its retries then pass.
+	// Defaults to false.
+	Entries bool
+	// Isolated implies Entries, and also leads the destinations through them. An import removes no
+	// binding, so each message comes twice if the file and an existing queue differ in this. Call
+	// [Operator.Isolate] or [Operator.UndoIsolation] first. Defaults to false.
+	Isolated bool
 }
 
 // definitions is a definitions file, as RabbitMQ reads it.

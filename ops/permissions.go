@@ -63,6 +63,7 @@ func passivePermissions(l *ladder.Ladder, write, read []string) Permissions {
 
 // OperatorPermissions returns the least permissions that an [Operator] needs. The management API
 // also requires the tag monitoring, and [Operator.AddParkingPolicy] the tag policymaker.
+// [Operator.Isolate] also needs write permission for the queue.
 func OperatorPermissions(l *ladder.Ladder) Permissions {
 	all := "^" + objects(l)
 	if !formatOf(l).prefixed {

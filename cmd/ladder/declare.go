@@ -92,13 +92,17 @@ func printPermissions(out io.Writer, vhost, user string, p ops.Permissions) erro
 type definitionsCommand struct {
 	VHost    string         `help:"The virtual host. Leave it empty to import the file through /api/definitions/VHOST." name:"vhost" default:"/"`
 	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
+	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`
 	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
 	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to destinations." placeholder:"QUEUE=DESTINATION,..." mapsep:";" sep:","`
 }
 
 // Help is what kong adds to the command's help.
 func (definitionsCommand) Help() string {
-	return `Examples:
+	return `Use --isolate for queues that are new or isolated, and for no others. An import removes no binding, so each
+message comes twice if the file and the broker differ in this. "ladder isolate" repairs that.
+
+Examples:
   ladder definitions > definitions.json && rabbitmqctl import_definitions definitions.json
   ladder definitions --vhost shop --consumer mailer=email.delivery,email.digest`
 }
@@ -109,7 +113,9 @@ func (c *definitionsCommand) Run(flags *ladderFlags, with streams) error {
 	if err != nil {
 		return err
 	}
-	text, err := ops.Definitions(l, ops.DefinitionsConfig{VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects()})
+	text, err := ops.Definitions(l, ops.DefinitionsConfig{
+		VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects(), Entries: true, Isolated: c.Isolate,
+	})
 	if err != nil {
 		return err
 	}
@@ -132,7 +138,7 @@ func (permissionsCommand) Help() string {
   ladder permissions consumer --queue mailer --user shop
 
 The rabbitmqctl command replaces all permissions that the user has in the virtual host. An operator's user also needs the tag
-monitoring, for the management API.`
+monitoring, for the management API. To isolate a queue, it needs write permission for that queue.`
 }
 
 // Run runs the command.
