@@ -100,6 +100,8 @@ func (parkingReplayCommand) Help() string {
 	return `The broker confirms each message before it leaves the parking queue. If you interrupt the command, no message is lost, but some
 can be duplicated.
 
+A message that an entry queue parked returns to its queue alone. To send it to another queue, use --to ladder-retry.QUEUE.
+
 Examples:
   ladder parking replay
   ladder parking replay --destination email.delivry --to email.delivery`
