@@ -16,8 +16,10 @@ func (d *diagnosis) checkDestinations() {
 		return
 	}
 	levels := d.ladder.Config().Levels
-	bindings := d.snapshot.bindings[delivery]
-	for _, b := range bindings {
+	var bindings []management.Binding
+	for _, w := range d.snapshot.ways(d.ladder) {
+		b := w.Binding
+		bindings = append(bindings, b)
 		object := bindingObject(bindingOf(b))
 		if !matchesSome(wordsOf(b.Key), levels) {
 			d.add(Warning, DestinationUnreachable, object, fmt.Sprintf("It matches no message, because routing keys of this ladder begin with %d bits.", levels),

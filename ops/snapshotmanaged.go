@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 )
 
@@ -153,7 +154,13 @@ func (o *Operator) queueCalls(ctx context.Context, s *snapshot, mu *sync.Mutex, 
 }
 
 func (o *Operator) lookAtDestinations(ctx context.Context, s *snapshot) error {
-	bindings := slices.Clone(s.bindings[o.ladder.DeliveryExchange()])
+	if err := o.lookBehindEntries(ctx, s); err != nil {
+		return err
+	}
+	var bindings []management.Binding
+	for _, w := range s.ways(o.ladder) {
+		bindings = append(bindings, w.Binding)
+	}
 	if o.format.viaExchanges {
 		for _, b := range s.bindings[o.ladder.DeliveryExchange()] {
 			if _, seen := s.bindings[b.Destination]; seen || b.DestinationType != "exchange" {
@@ -194,9 +201,9 @@ func (o *Operator) lookAtFailed(ctx context.Context, s *snapshot) error {
 	if err != nil {
 		return err
 	}
-	bound := boundQueues(s.bindings[o.ladder.DeliveryExchange()])
+	bound := boundQueues(o.ladder.String(), s.bindings[o.ladder.DeliveryExchange()])
 	queues = slices.DeleteFunc(queues, func(q management.Queue) bool {
-		return !bound[strings.TrimSuffix(q.Name, ladder.FailedQueue(""))] || slices.Contains(o.config.FailedQueues, q.Name)
+		return !bound(strings.TrimSuffix(q.Name, ladder.FailedQueue(""))) || slices.Contains(o.config.FailedQueues, q.Name)
 	})
 	for _, name := range o.config.FailedQueues {
 		q, err := o.management.Queue(ctx, o.vhost, name)
@@ -221,20 +228,20 @@ func (o *Operator) lookAtFailed(ctx context.Context, s *snapshot) error {
 	return nil
 }
 
-// boundQueues returns the queues that bindings lead to.
-func boundQueues(bindings []management.Binding) map[string]bool {
+// boundQueues returns a test of whether a ladder's bindings lead to a queue or to its entry.
+func boundQueues(ladderName string, bindings []management.Binding) func(queue string) bool {
 	bound := map[string]bool{}
 	for _, b := range bindings {
 		bound[b.Destination] = b.DestinationType == "queue"
 	}
-	return bound
+	return func(queue string) bool { return bound[queue] || bound[entry.Of(ladderName, queue).Queue()] }
 }
 
 // lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
 func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
 	s.siblings = o.siblingsIn(s)
-	ours := boundQueues(s.bindings[o.ladder.DeliveryExchange()])
+	ours := s.ways(o.ladder)
 	s.shared = map[string][]string{}
 	for _, q := range s.listed {
 		other, parking := strings.CutSuffix(q.Name, ".parking")
@@ -246,8 +253,9 @@ func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
-		for _, b := range theirs {
-			if ours[b.Destination] && !slices.Contains(s.shared[b.Destination], other) {
+		bound := boundQueues(other, theirs)
+		for _, b := range ours {
+			if b.DestinationType == "queue" && bound(b.Destination) && !slices.Contains(s.shared[b.Destination], other) {
 				s.shared[b.Destination] = append(s.shared[b.Destination], other)
 			}
 		}
