@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -53,24 +52,14 @@ func (o *Operator) liveBindings(ctx context.Context) ([]management.Binding, erro
 	if err != nil {
 		return nil, err
 	}
-	dead := map[string]*bool{}
-	var calls []func() error
-	for _, b := range bindings {
-		if _, ok := entry.Parse(b.Destination); !ok || dead[b.Destination] != nil {
-			continue
-		}
-		dead[b.Destination] = new(bool)
-		calls = append(calls, func() error {
-			onward, err := o.management.BindingsFrom(ctx, o.vhost, b.Destination)
-			*dead[b.Destination] = len(onward) == 0
-			if errors.Is(err, management.ErrNotFound) {
-				return nil
-			}
-			return err
-		})
+	s := &snapshot{bindings: map[string][]management.Binding{o.ladder.DeliveryExchange(): bindings}}
+	if err := o.lookBehindEntries(ctx, s); err != nil {
+		return nil, err
 	}
-	err = concurrently(calls)
-	return slices.DeleteFunc(bindings, func(b management.Binding) bool { return dead[b.Destination] != nil && *dead[b.Destination] }), err
+	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
+		names, ok := entryIn(o.ladder.String(), b)
+		return ok && s.behind(names) == ""
+	}), nil
 }
 
 // learnQueues takes the names of queues from another ladder, if this one's are unknown.
