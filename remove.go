@@ -62,6 +62,9 @@ func Force() RemoveOption { return forceOption{} }
 // Operator.Remove. If one appears during the removal, levels may be gone, and Declare restores
 // them. Remove finds a holding queue by its binding. One that was unbound by hand stays behind with
 // its messages.
+//
+// Remove leaves each [Ladder.EntryQueue], even with Force, because AMQP cannot list them. They
+// still deliver their messages. Operator.Remove deletes them.
 func (l *Ladder) Remove(ctx context.Context, ch *amqp.Channel, opts ...RemoveOption) error {
 	if ch == nil {
 		return errNoChannel

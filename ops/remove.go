@@ -26,6 +26,9 @@ import (
 // If a program declares them meanwhile, Remove starts over, and returns [ladder.ErrHoldingQueues]
 // the third time. If it fails after it has begun to delete, the error says so.
 //
+// Remove deletes the entry queues last, when no message can enter them. It counts their messages
+// again first, which takes another 15 seconds.
+//
 // Objects that [Operator.AddParkingPolicy] added stay.
 func (o *Operator) Remove(ctx context.Context) (err error) {
 	if err := o.requireStatistics(ctx); err != nil {
@@ -38,7 +41,11 @@ func (o *Operator) Remove(ctx context.Context) (err error) {
 		}
 	}()
 	for range removeAttempts {
-		if err := o.removeIfEmpty(ctx); !errors.Is(err, ladder.ErrHoldingQueues) {
+		err := o.removeIfEmpty(ctx)
+		if err == nil {
+			return o.removeEntries(ctx)
+		}
+		if !errors.Is(err, ladder.ErrHoldingQueues) {
 			return err
 		}
 		partly = true
@@ -54,7 +61,11 @@ func (o *Operator) removeIfEmpty(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	queues := slices.Concat(queueNames(o.ladder.Topology()), holding)
+	entryQueues, _, err := o.listEntries(ctx)
+	if err != nil {
+		return err
+	}
+	queues := slices.Concat(queueNames(o.ladder.Topology()), holding, entryQueues)
 	if err := o.requireNoneReady(ctx, queues); err != nil {
 		return err
 	}
@@ -82,8 +93,23 @@ func (o *Operator) removeIfEmpty(ctx context.Context) (err error) {
 	return err
 }
 
-// RemoveByForce deletes the ladder with all messages in it.
-func (o *Operator) RemoveByForce(ctx context.Context) error { return o.remove(ctx, ladder.Force()) }
+// RemoveByForce deletes the ladder with all messages in it. Only the management API lists entry
+// queues. Without it they stay, and RemoveByForce logs a warning.
+func (o *Operator) RemoveByForce(ctx context.Context) error {
+	queues, exchanges, unlisted := o.listEntries(ctx)
+	// Exchanges go first, so that no message moves while a queue is deleted; see ladder.Force.
+	if err := o.deleteEntries(ctx, nil, exchanges, nil); err != nil {
+		return err
+	}
+	if err := o.remove(ctx, ladder.Force()); err != nil {
+		return err
+	}
+	if unlisted != nil && o.ladder.EntryQueue("any") != "" {
+		o.logger.WarnContext(ctx, "ladder: any entry queues stay, remove the ladder again with the management API",
+			"ladder", o.ladder.String(), "reason", unlisted)
+	}
+	return o.deleteEntries(ctx, queues, nil, nil)
+}
 
 func (o *Operator) remove(ctx context.Context, opts ...ladder.RemoveOption) error {
 	return o.connected(ctx, func(s *session.Session) error {

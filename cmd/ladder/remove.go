@@ -17,13 +17,15 @@ type removeCommand struct {
 
 // Help is what kong adds to the command's help.
 func (removeCommand) Help() string {
-	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url and takes 15 seconds: AMQP
-does not show messages in holding queues, or those that are due but stuck.`
+	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url and takes 15 seconds, or 30
+with entry queues: AMQP does not show messages in holding queues, or those that are due but stuck.
+
+Without --management-url, --force leaves the entry queues.`
 }
 
 // Run runs the command.
 func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	o, l, err := flags.operator()
+	o, l, err := flags.operator(logTo(with.err))
 	if err != nil {
 		return err
 	}
@@ -65,12 +67,15 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	return printRemoved(with.out, l, report)
 }
 
-// isGone tells whether nothing is left of a ladder, not even its holding queues.
+// isGone tells whether nothing is left of a ladder, not even its holding or entry queues.
 func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
 	if !has(report.Findings, ops.LadderMissing) {
 		return false, nil
 	}
 	left, err := o.HasHolding(ctx)
+	if err == nil && !left {
+		left, _ = o.HasEntries(ctx) // without the management API, they cannot be removed either
+	}
 	return !left, err
 }
 
