@@ -25,6 +25,7 @@ func (migrateCommand) Help() string {
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
 waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
 Messages in holding queues cannot be moved. The old ladder stays to deliver them: call it again then.
+The same holds for messages in entry queues. Isolated queues are isolated in the new ladder, too.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
@@ -113,6 +114,9 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 	ready := !report.Has(ops.Error)
 	var canary *ops.CanaryReport
 	if ready {
+		if err := keepIsolated(ctx, to, old, report, with); err != nil {
+			return err
+		}
 		if canary, err = to.Canary(ctx, ops.CanaryConfig{}); err != nil {
 			return err
 		}
@@ -142,6 +146,37 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 	return err
 }
 
+// keepIsolated isolates the queues that are isolated only in the old ladder. A queue also works
+// without that, so other consumers and missing permissions do not stop the migration.
+func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, with streams) error {
+	l, pending := to.Ladder(), map[string]bool{}
+	for _, d := range old.Destinations {
+		pending[d.Target] = pending[d.Target] || d.Isolated
+	}
+	for _, d := range now.Destinations {
+		queue := d.Target
+		if !pending[queue] || d.Isolated || d.ToExchange || d.Destination == l.RetryDestination(queue) || l.EntryQueue(queue) == "" {
+			continue
+		}
+		pending[queue] = false
+		// Without permission for the queue, Isolate would declare an entry that leads nowhere.
+		err := to.Bind(ctx, queue, l.RetryDestination(queue))
+		if err == nil {
+			err = to.Isolate(ctx, queue)
+		}
+		switch {
+		case errors.Is(err, ops.ErrOtherConsumers), errors.Is(err, ladder.ErrAccessRefused):
+			fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queue, old.Ladder, err,
+				commandline.Complete("Solve that, then run `ladder isolate "+commandline.Quote(queue)+"`.", l))
+		case err != nil:
+			return err
+		default:
+			fmt.Fprintf(with.err, "%s is isolated in %s\n", queue, l)
+		}
+	}
+	return nil
+}
+
 // finish empties and removes the old ladder.
 func (c *migrateCommand) finish(
 	ctx context.Context, from, to *ops.Operator, report *ops.Report, there *ladderFlags, with streams,
@@ -152,9 +187,11 @@ func (c *migrateCommand) finish(
 	}
 	// Check the new ladder again: moved messages must arrive, and so must those that publishers
 	// send to it.
-	if now, err := to.Survey(ctx); err != nil {
+	now, err := to.Survey(ctx)
+	if err != nil {
 		return err
-	} else if now.Has(ops.Error) || now.Destinations == nil {
+	}
+	if now.Has(ops.Error) || now.Destinations == nil {
 		printProblems(with.err, now.Findings, now.Unseen)
 		fmt.Fprintf(with.err, "\nNothing was moved. Run the same command without --switched to see what %s lacks.\n", l)
 		return errors.Join(errFindings, errReported)
@@ -165,6 +202,9 @@ func (c *migrateCommand) finish(
 		word:  old.String(), yes: c.Yes,
 	}
 	if err := moving.ask(ctx, there, with); err != nil {
+		return err
+	}
+	if err := keepIsolated(ctx, to, report, now, with); err != nil {
 		return err
 	}
 	// Move needs all levels, and an interrupted removal may have deleted some.
@@ -182,7 +222,7 @@ func (c *migrateCommand) finish(
 		return err
 	case codeOf(err) == exitFindings:
 		fmt.Fprintf(with.err, "%s is not empty. Bind the missing destinations in %s, replay or drop what is parked, "+
-			"then run the same command again.\n", old, l)
+			"make room in full queues, then run the same command again.\n", old, l)
 		return err
 	case err != nil || there.json():
 		return err

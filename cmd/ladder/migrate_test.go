@@ -61,6 +61,7 @@ func TestMigrate(t *testing.T) {
 	assert.NotRegexp(t, `"early": [1-9]`, r.out, brokertest.LostOrEarly)
 	require.Equal(t, 0, r.code, r.out+r.err)
 	assert.Contains(t, r.out, `"findings": []`, "that both share a queue is none")
+	assert.Regexp(t, "inbox is isolated only in old.13x100ms.*ACCESS_REFUSED", r.err)
 	assert.Contains(t, r.out, "Deploy the publishers with new.13x100ms. Then run the same command with --switched.")
 
 	// Messages of an old publisher are moved, or delivered by the old ladder.

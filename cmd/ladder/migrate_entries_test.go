@@ -1,0 +1,78 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
+)
+
+// succeeding returns a function that runs a command with flags, and requires its success.
+func succeeding(t *testing.T, flags []string) func(line string) ran {
+	t.Helper()
+	return func(line string) ran {
+		t.Helper()
+		r := command(t, slices.Concat(flags, strings.Fields(line))...)
+		require.Equal(t, 0, r.code, r.out+r.err)
+		return r
+	}
+}
+
+func exchangesAt(t *testing.T, address string) []string {
+	t.Helper()
+	uri, err := amqp.ParseURI(address)
+	require.NoError(t, err)
+	all, err := brokertest.For(t).Broker.Exchanges(t.Context(), uri.Vhost)
+	require.NoError(t, err)
+	return all
+}
+
+func TestMigrateKeepsQueuesIsolated(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	do, ch := succeeding(t, append(flags, "--levels", "1")), channel(t, address)
+	_, err := ch.QueueDeclare("direct", true, false, false, false, nil)
+	require.NoError(t, err)
+	do("--name old declare --consumer inbox=a;direct=b;foreign=c")
+	_, err = ch.Consume("foreign", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	do("declare --consumer inbox=a;direct=b;foreign=c")
+
+	r := do("migrate --from-name old")
+	assert.Contains(t, r.err, "inbox is isolated in ladder.1x100ms")
+	assert.Regexp(t, "foreign is isolated only in old.1x100ms.*earlier version.*isolate 'foreign'", r.err)
+	marks := slices.DeleteFunc(exchangesAt(t, address), func(name string) bool { return !strings.HasPrefix(name, "ladder.1x100ms.level-isolated") })
+	assert.Equal(t, []string{"ladder.1x100ms.level-isolated.inbox"}, marks)
+}
+
+func TestRemoveEntriesByForce(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	do := succeeding(t, append(flags, "--levels", "1"))
+	do("--name LADDER declare --consumer other=a")
+	before := exchangesAt(t, address)
+	do("declare --consumer inbox=a")
+	assert.Contains(t, do("--management-url= remove --force --yes").err, "entry queues stay")
+	assert.NotContains(t, do("remove --force --yes").err, "entry queues stay")
+	assert.ElementsMatch(t, before, exchangesAt(t, address))
+	_, err := channel(t, address).QueueDeclarePassive("ladder.1x100ms.level-entry.inbox", true, false, false, false, nil)
+	require.ErrorContains(t, err, "NOT_FOUND")
+}
+
+func TestDefinitionsOfEntries(t *testing.T) {
+	t.Parallel()
+	flags := []string{"definitions", "--consumer", "inbox=a"}
+	do := succeeding(t, flags)
+	assert.Contains(t, do("").out, "level-entry.inbox")
+	assert.NotContains(t, do("").out, "level-isolated")
+	assert.Contains(t, do("--isolate").out, "level-isolated.inbox")
+	r := command(t, append(flags, "--isolate", "--format", string(ladder.FormatCelery))...)
+	assert.Equal(t, 2, r.code)
+	assert.Contains(t, r.err, "has no entry queues")
+}
