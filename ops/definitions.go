@@ -25,7 +25,7 @@ func Definitions(l *ladder.Ladder, config DefinitionsConfig) ([]byte, error) {
 		t = joined(t, l.Holding())
 	}
 	for _, c := range config.Consumers {
-		more, err := config.objectsOf(l, c)
+		more, err := definedFor(l, c, config)
 		if err != nil {
 			return nil, err
 		}
@@ -46,8 +46,8 @@ func Definitions(l *ladder.Ladder, config DefinitionsConfig) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// objectsOf returns the objects to define for a consumer.
-func (config DefinitionsConfig) objectsOf(l *ladder.Ladder, c ConsumerObjects) (t ladder.Topology, err error) {
+// definedFor returns the objects to define for a consumer.
+func definedFor(l *ladder.Ladder, c ConsumerObjects, config DefinitionsConfig) (t ladder.Topology, err error) {
 	if t.Queues, t.Bindings, err = c.queuesAndBindings(l); err != nil {
 		return t, err
 	}
