@@ -65,6 +65,8 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	}
 }
 
+var blocksLevel = fmt.Sprintf(" While it is down, a level stands still for all destinations once %d messages for it are due.", blocking)
+
 // checkDestinationQueue checks a queue that a destination leads to, once.
 func (d *diagnosis) checkDestinationQueue(name string) {
 	q, ok := d.snapshot.queue[name]
@@ -73,43 +75,51 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	}
 	d.looked[name] = true
 	object := "queue " + name
-	effect := fmt.Sprintf(" While it is down, a level stands still for all destinations once %d messages for it are due.", blocking)
+	if _, exposed := slices.BinarySearch(d.exposed, name); !exposed {
+		d.checkRunning(object, q, " While it is down, its messages wait in its entry queue.")
+		return
+	}
+	isolate := ""
+	if d.ladder.EntryQueue(name) != "" {
+		isolate = "Run " + commandFor("isolate", name) + ", so that only its own messages wait. "
+	}
+	effect := blocksLevel
 	if d.ladder.Config().QueueType == ladder.Classic {
 		effect = " While it is down, messages that fall due for it are lost."
 	}
 	d.checkRunning(object, q, effect)
 	if d.ladder.Config().QueueType == ladder.Quorum && d.snapshot.nodes > 1 && q.Type == "classic" && q.Durable && !q.Exclusive && !strings.Contains(name, canaryQueue) {
 		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect,
-			"Use a quorum queue. RabbitMQ cannot change the type of a queue, so declare a new one and bind that.")
+			isolate+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so declare a new one and bind that.")
 	}
 	if d.ladder.Config().QueueType == ladder.Classic && q.Type == "quorum" {
 		d.add(Warning, ClassicWithQuorum, object, "It is a quorum queue, but the ladder's are classic. Messages that fall due for it while the broker restarts are lost.",
 			"Use a ladder of quorum queues, or a classic queue for this destination.")
 	}
-	overflow, limit := d.setting(q, "overflow"), ""
+	limit := ""
 	for _, key := range []string{"max-length", "max-length-bytes"} {
-		if value := d.setting(q, key); value != nil {
+		if value := d.snapshot.setting(q, key); value != nil {
 			limit = fmt.Sprintf("%s %s", key, plain(value))
 		}
 	}
-	if text, _ := overflow.(string); strings.HasPrefix(text, "reject-publish") && limit != "" {
+	if d.snapshot.rejects(q) && limit != "" {
 		d.add(Warning, DestinationRejects, object, fmt.Sprintf("It rejects messages when it is full (%s). Once it has rejected %d messages, a level stands still for all destinations.", limit, blocking),
-			"Remove the limit or reject-publish, or set an alert on the queue's depth.")
+			isolate+"You can remove the limit or reject-publish, or set an alert on the queue's depth.")
 	}
 }
 
 // setting returns the value in force for a queue: that of its argument, else that of a policy.
-func (d *diagnosis) setting(q management.Queue, key string) any {
+func (s *snapshot) setting(q management.Queue, key string) any {
 	// A policy's overflow wins over a quorum queue's own.
 	if value, ok := q.Arguments["x-"+key]; ok && (key != "overflow" || q.Type != string(ladder.Quorum)) {
 		return value
 	}
-	for _, p := range d.snapshot.policies {
-		if value, ok := p.Definition[key]; ok && d.snapshot.acts(p, q) {
+	for _, p := range s.policies {
+		if value, ok := p.Definition[key]; ok && s.acts(p, q) {
 			return value
 		}
 	}
-	if value, ok := q.Effective[key]; ok && !d.snapshot.policiesSeen {
+	if value, ok := q.Effective[key]; ok && !s.policiesSeen {
 		return value
 	}
 	return q.Arguments["x-"+key]

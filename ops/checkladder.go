@@ -101,16 +101,16 @@ func (d *diagnosis) addDifferences(code Code, object string, differences []strin
 func (d *diagnosis) checkRunning(object string, q management.Queue, effect string) {
 	down := missingFrom(q.Online, q.Members)
 	switch {
-	case d.isLeaderless(q):
+	case d.snapshot.isLeaderless(q):
 		d.add(Error, QueueNotRunning, object, "It has no leader, although its nodes run. It neither accepts nor delivers messages."+effect,
 			"Restart the node that had its leader. If that does not help, delete the queue with its messages, and declare it again: with `ladder declare`, or by starting its consumer.")
-	case len(q.Members) > 0 && 2*len(q.Online) <= len(q.Members):
+	case lacksMajority(q):
 		d.add(Error, NoMajority, object, fmt.Sprintf("Only %d of its %d members run, which is no majority. It neither accepts nor delivers messages.", len(q.Online), len(q.Members))+effect,
 			"Start the nodes "+strings.Join(down, ", ")+". If they are lost for good, see RabbitMQ's guide to quorum queues on recovery from the loss of a majority.")
 	case len(down) > 0:
 		d.add(Warning, MemberDown, object, "Its members on "+strings.Join(down, ", ")+" are down. It still works, but may stop when another node fails.",
 			"Start these nodes, or replace the members with `rabbitmq-queues grow` and `rabbitmq-queues delete_member`.")
-	case d.isDown(q):
+	case d.snapshot.isDown(q):
 		state := q.State
 		if state == "" || slices.Contains(d.snapshot.down, q.Node) {
 			state = nodeDown
@@ -119,18 +119,22 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 	}
 }
 
+func lacksMajority(q management.Queue) bool {
+	return len(q.Members) > 0 && 2*len(q.Online) <= len(q.Members)
+}
+
 // isLeaderless tells whether a quorum queue has no leader although all its nodes run.
-func (d *diagnosis) isLeaderless(q management.Queue) bool {
-	return (slices.Contains(d.snapshot.leaderless, q.Name) || len(q.Members) > 0 && q.Leader == "") &&
-		!slices.ContainsFunc(q.Members, func(node string) bool { return slices.Contains(d.snapshot.down, node) })
+func (s *snapshot) isLeaderless(q management.Queue) bool {
+	return (slices.Contains(s.leaderless, q.Name) || len(q.Members) > 0 && q.Leader == "") &&
+		!slices.ContainsFunc(q.Members, func(node string) bool { return slices.Contains(s.down, node) })
 }
 
 // isDown tells whether a classic queue's node does not run.
-func (d *diagnosis) isDown(q management.Queue) bool {
+func (s *snapshot) isDown(q management.Queue) bool {
 	if len(q.Members) > 0 {
 		return false
 	}
-	return slices.Contains(d.snapshot.down, q.Node) || q.State != "" && q.State != "running" && q.State != "idle" && q.State != "flow"
+	return slices.Contains(s.down, q.Node) || q.State != "" && q.State != "running" && q.State != "idle" && q.State != "flow"
 }
 
 // missingFrom returns the elements of all that are not in some.
@@ -198,7 +202,7 @@ func (d *diagnosis) canBeBound(b ladder.Binding) bool {
 		return ok
 	}
 	q, ok := d.snapshot.queue[b.Destination]
-	return ok && !d.isDown(q)
+	return ok && !d.snapshot.isDown(q)
 }
 
 // checkParkingReachable checks that messages can reach the parking queue.
@@ -212,7 +216,7 @@ func (d *diagnosis) checkParkingReachable() {
 		return
 	}
 	name := d.ladder.UnroutableExchange()
-	if d.isDown(d.snapshot.queue[d.ladder.ParkingQueue()]) {
+	if d.snapshot.isDown(d.snapshot.queue[d.ladder.ParkingQueue()]) {
 		return // a finding of its own
 	}
 	_, ok := d.snapshot.exchange[name]
@@ -267,18 +271,6 @@ func (d *diagnosis) checkStuckMessages() {
 			d.add(Warning, MessageOverdue, object, fmt.Sprintf("By its timestamp, the next message was published %s ago. Unless it was published again, it should be %s old at most.", age.Round(time.Second), most),
 				"Ignore this if the message is a retry, was replayed or moved, or if its publisher set the timestamp. Otherwise the queue does not expire messages: check its arguments, its policies and the broker's log.")
 		}
-	}
-}
-
-// checkDeadLetters reports the stuck dead letters of a queue. kind is the word for the queue.
-func (d *diagnosis) checkDeadLetters(name, kind string) {
-	if stuck := d.snapshot.stuck[name]; stuck > 0 {
-		problem := fmt.Sprintf("%s past their time. The next queue confirmed none of them during this inspection.", messages(stuck))
-		if stuck >= blocking {
-			problem += " With so many, the " + kind + " stands still for all destinations."
-		}
-		d.add(Error, DeadLettersStuck, "queue "+name, problem,
-			"The exchange or queue that they go to is missing, rejects them or has no majority. Resolve the other findings first. RabbitMQ retries every three minutes.")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 func (d *diagnosis) checkPolicies() {
 	for _, p := range d.snapshot.policies {
 		d.checkHoldingPolicy(p)
+		d.checkEntryPolicy(p)
 		levels, parking := d.affected(p)
 		if len(levels) > 0 || parking {
 			d.checkQueuePolicy(p, levels, parking)

@@ -42,7 +42,8 @@ const (
 	// QueueDifferent is a queue of the ladder with another type, other arguments or other
 	// properties.
 	QueueDifferent Code = "queue-different"
-	// BindingMissing is a binding within the ladder that does not exist.
+	// BindingMissing is a binding within the ladder that does not exist, or an entry queue that
+	// leads to no queue.
 	BindingMissing Code = "binding-missing"
 	// BindingSurplus is a binding of a level, holding or unroutable exchange that the ladder
 	// did not declare.
@@ -84,6 +85,13 @@ const (
 	MessageOverdue Code = "message-overdue"
 	// DeadLettersStuck are messages that a dead-letter worker holds and cannot pass on.
 	DeadLettersStuck Code = "dead-letters-stuck"
+	// EntryStuck is a queue that does not take the due messages in its entry queue.
+	EntryStuck Code = "entry-stuck"
+	// IsolationInterrupted is a queue for which [Operator.Isolate] or [Operator.UndoIsolation] did
+	// not finish.
+	IsolationInterrupted Code = "isolation-interrupted"
+	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
+	DestinationDoubled Code = "destination-doubled"
 	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from
 	// a clock that is behind, or stalled on its way to the broker.
 	HoldingBlocked Code = "holding-blocked"
@@ -100,7 +108,7 @@ const (
 	// late.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a classic queue in a cluster that the ladder delivers to. It is down when
-	// its node is.
+	// its node is. Isolated queues are not reported.
 	ClassicInCluster Code = "classic-in-cluster"
 	// ClassicWithQuorum is a classic ladder with a quorum queue as a destination.
 	ClassicWithQuorum Code = "classic-with-quorum"
@@ -113,7 +121,8 @@ const (
 	// other formats do that, so in their ladders it is only reported if the exchange leads to no
 	// queue.
 	DestinationThroughExchange Code = "destination-through-exchange"
-	// DestinationRejects is a bound queue that rejects messages when it is full.
+	// DestinationRejects is a bound queue that rejects messages when it is full, and is not
+	// isolated.
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination.

@@ -25,7 +25,7 @@ type Sibling struct {
 	// Parking is its parking queue.
 	Parking Parking `json:"parking"`
 	// Waiting is the number of ready messages in its levels. With the management API, it includes
-	// the messages in its holding queues. It is nil if unknown.
+	// the messages in its holding and entry queues. It is nil if unknown.
 	Waiting *int64 `json:"waiting,omitempty"`
 }
 
@@ -68,7 +68,7 @@ func (o *Operator) siblingWith(q management.Queue) (*ladder.Ladder, bool) {
 }
 
 // count counts the messages by AMQP, whose numbers are current. It just stops at an error, because
-// the user may have permissions for one ladder only. held are the messages in the holding queues.
+// the user may have permissions for one ladder only. held are the messages outside the levels.
 func (s *Sibling) count(ctx context.Context, with *session.Session, held int64) {
 	if !s.Parking.Exists {
 		return

@@ -87,7 +87,7 @@ func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *s
 		}
 	}
 	for i := range s.siblings {
-		s.siblings[i].count(ctx, with, s.heldBy(s.siblings[i].Ladder))
+		s.siblings[i].count(ctx, with, s.heldBy(s.siblings[i].Ladder)+s.inEntries[s.siblings[i].Name])
 	}
 	return o.lookAtHolding(ctx, with, s)
 }

@@ -1,8 +1,10 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -26,17 +28,88 @@ func entryIn(ladderName string, b management.Binding) (entry.Names, bool) {
 	return names, ok && names.Ladder == ladderName
 }
 
-// lookBehindEntries reads where the entries and their bypasses lead.
-func (o *Operator) lookBehindEntries(ctx context.Context, s *snapshot) error {
-	exchanges := map[string]bool{}
-	for _, b := range s.bindings[o.ladder.DeliveryExchange()] {
-		if names, ok := entryIn(o.ladder.String(), b); ok {
-			exchanges[names.Queue()], exchanges[b.Destination] = true, true
+// sortOutEntries takes the entry queues out of the listed queues.
+func (s *snapshot) sortOutEntries(l *ladder.Ladder) {
+	s.listed = slices.DeleteFunc(s.listed, func(q management.Queue) bool {
+		names, ok := entry.Parse(q.Name)
+		if ok {
+			s.inEntries[names.Ladder] += q.Held()
+		}
+		if ok && names.Ladder == l.String() {
+			s.entries[names], s.queue[q.Name] = q, q
+		}
+		return ok
+	})
+}
+
+// lookAtEntries reads all that concerns the listed entries.
+func (o *Operator) lookAtEntries(ctx context.Context, s *snapshot) error {
+	if len(s.entries) == 0 {
+		return nil
+	}
+	if err := o.lookForSwitches(ctx, s); err != nil {
+		return err
+	}
+	if err := o.lookBehind(ctx, s, slices.Collect(maps.Keys(s.entries))); err != nil {
+		return err
+	}
+	return o.lookAtBacklogs(ctx, s, s.occupied())
+}
+
+// glanceAtEntries examines only the fullest entries, because each takes three requests.
+func (o *Operator) glanceAtEntries(ctx context.Context, s *snapshot) error {
+	fullest := s.occupied()
+	fullest = fullest[:min(len(fullest), atOnce)]
+	if err := o.lookBehind(ctx, s, fullest); err != nil {
+		return err
+	}
+	return o.lookAtBacklogs(ctx, s, fullest)
+}
+
+// lookForSwitches finds the marks of switchovers. A running one has a queue of the same name.
+func (o *Operator) lookForSwitches(ctx context.Context, s *snapshot) error {
+	marks, err := o.management.ExchangesNamed(ctx, o.vhost, string(entry.Names{}.Switching()))
+	if err != nil {
+		return err
+	}
+	for names := range s.entries {
+		mark := string(names.Switching())
+		if !slices.Contains(marks, mark) {
+			continue
+		}
+		_, err := o.management.Queue(ctx, o.vhost, mark)
+		if err != nil && !errors.Is(err, management.ErrNotFound) {
+			return err
+		}
+		s.switching[names] = err == nil
+	}
+	return nil
+}
+
+// lookBehind reads where entries and their bypasses lead, and the queues that they belong to.
+func (o *Operator) lookBehind(ctx context.Context, s *snapshot, entries []entry.Names) error {
+	var exchanges, queues []string
+	for _, names := range entries {
+		exchanges = append(exchanges, names.Queue())
+		if _, ok := s.switching[names]; ok {
+			exchanges = append(exchanges, names.Bypass())
 		}
 	}
+	if err := o.lookAtBindings(ctx, s, exchanges); err != nil {
+		return err
+	}
+	for _, names := range entries {
+		if queue := s.ownerOf(names); queue != "" {
+			queues = append(queues, queue)
+		}
+	}
+	return concurrently(o.queueCalls(ctx, s, new(sync.Mutex), queues))
+}
+
+func (o *Operator) lookAtBindings(ctx context.Context, s *snapshot, exchanges []string) error {
 	var mu sync.Mutex
 	var calls []func() error
-	for name := range exchanges {
+	for _, name := range exchanges {
 		calls = append(calls, func() error {
 			onward, err := o.management.BindingsFrom(ctx, o.vhost, name)
 			if errors.Is(err, management.ErrNotFound) {
@@ -53,7 +126,19 @@ func (o *Operator) lookBehindEntries(ctx context.Context, s *snapshot) error {
 
 // behind returns the queue that an entry leads to, or "".
 func (s *snapshot) behind(names entry.Names) string {
-	for _, b := range s.bindings[names.Queue()] {
+	return ownerAmong(s.bindings[names.Queue()], names)
+}
+
+// ownerOf returns the queue that an entry should lead to, or "" if only its hash is known.
+func (s *snapshot) ownerOf(names entry.Names) string {
+	if queue := cmp.Or(names.Target(), s.behind(names)); queue != "" {
+		return queue
+	}
+	return ownerAmong(s.bindings[names.Ladder+".delivery"], names)
+}
+
+func ownerAmong(bindings []management.Binding, names entry.Names) string {
+	for _, b := range bindings {
 		if b.DestinationType == "queue" && entry.Of(names.Ladder, b.Destination) == names {
 			return b.Destination
 		}

@@ -21,7 +21,7 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 	if err != nil {
 		return err
 	}
-	s.managed, s.version, s.cluster = true, overview.Version, overview.ClusterName
+	s.managed, s.vhost, s.version, s.cluster = true, o.vhost, overview.Version, overview.ClusterName
 	if err := o.listLadders(ctx, s); err != nil {
 		return err
 	}
@@ -86,15 +86,19 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 		}
 	}
 	s.siblings = o.siblingsIn(s)
+	if err := o.glanceAtEntries(ctx, s); err != nil {
+		return err
+	}
 	return o.lookAtFailed(ctx, s)
 }
 
-// listLadders lists the parking and holding queues of all ladders that have this library's format.
+// listLadders lists the parking, holding and entry queues of all ladders of this library's format.
 func (o *Operator) listLadders(ctx context.Context, s *snapshot) (err error) {
-	if s.listed, err = o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.(parking|hold-[0-9]+)$`); err != nil {
+	if s.listed, err = o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.(parking|hold-[0-9]+|level-entry.+)$`); err != nil {
 		return err
 	}
 	s.listedSeen = true
+	s.sortOutEntries(o.ladder)
 	s.holding = slices.DeleteFunc(o.ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
 	return nil
 }
@@ -154,7 +158,7 @@ func (o *Operator) queueCalls(ctx context.Context, s *snapshot, mu *sync.Mutex, 
 }
 
 func (o *Operator) lookAtDestinations(ctx context.Context, s *snapshot) error {
-	if err := o.lookBehindEntries(ctx, s); err != nil {
+	if err := o.lookAtEntries(ctx, s); err != nil {
 		return err
 	}
 	var bindings []management.Binding
@@ -203,7 +207,8 @@ func (o *Operator) lookAtFailed(ctx context.Context, s *snapshot) error {
 	}
 	bound := boundQueues(o.ladder.String(), s.bindings[o.ladder.DeliveryExchange()])
 	queues = slices.DeleteFunc(queues, func(q management.Queue) bool {
-		return !bound(strings.TrimSuffix(q.Name, ladder.FailedQueue(""))) || slices.Contains(o.config.FailedQueues, q.Name)
+		_, isEntry := entry.Parse(q.Name)
+		return isEntry || !bound(strings.TrimSuffix(q.Name, ladder.FailedQueue(""))) || slices.Contains(o.config.FailedQueues, q.Name)
 	})
 	for _, name := range o.config.FailedQueues {
 		q, err := o.management.Queue(ctx, o.vhost, name)
@@ -384,7 +389,7 @@ type backlog struct{ held, bytes, all, next int64 }
 // number by chance, and long delays keep it from becoming shorter.
 func (s *snapshot) judgeBacklog(queue string, counts []backlog) {
 	first, busy := counts[0], true
-	stuck, piling := true, first.held >= blocking && slices.Contains(s.holding, queue)
+	stuck, piling := true, first.held >= blocking
 	for i, c := range counts[1:] {
 		stuck = stuck && c.held == first.held && c.bytes == first.bytes && c.all >= first.all
 		busy = busy && c.next > counts[i].next

@@ -84,6 +84,7 @@ type Queue struct {
 	State          string `json:"state"`
 	Messages       *int64 `json:"messages"`
 	Ready          *int64 `json:"messages_ready"`
+	ReadyBytes     *int64 `json:"message_bytes_ready"`
 	Unacknowledged *int64 `json:"messages_unacknowledged"`
 	// Delayed is how many messages a quorum queue keeps until an instant. They count in Messages,
 	// but are neither ready nor [Queue.Held]. NextDelayed and LastDelayed are the first and the
@@ -145,11 +146,11 @@ func (c *Client) Queue(ctx context.Context, vhost, name string) (Queue, error) {
 }
 
 // Queues lists the queues of a virtual host whose names match a regular expression. The results
-// only have the fields Name, Type, Arguments, Effective, Messages, Ready, Delayed, LastDelayed and
-// DeadLettering.
+// only have the fields Name, Type, Arguments, Effective, Messages, Ready, Delayed, LastDelayed,
+// DeadLettering, Policy, OperatorPolicy, Leader, Members and Online.
 func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, error) {
 	return pages[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), needsManagement, url.Values{
-		"name": {pattern}, "use_regex": {"true"}, "columns": {"name,type,arguments,effective_policy_definition,messages,messages_ready,messages_delayed,last_delayed_at,messages_dlx"},
+		"name": {pattern}, "use_regex": {"true"}, "columns": {"name,type,arguments,effective_policy_definition,messages,messages_ready,messages_delayed,last_delayed_at,messages_dlx,policy,operator_policy,leader,members,online"},
 	})
 }
 
@@ -192,6 +193,17 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 		return Exchange{}, err
 	}
 	return get[Exchange](ctx, c, path, needsManagement)
+}
+
+// ExchangesNamed returns the names of a virtual host's exchanges that contain a text.
+func (c *Client) ExchangesNamed(ctx context.Context, vhost, text string) (names []string, err error) {
+	found, err := pages[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), needsManagement, url.Values{
+		"name": {text}, "columns": {"name"}, "disable_stats": {"true"},
+	})
+	for _, e := range found {
+		names = append(names, e.Name)
+	}
+	return names, err
 }
 
 // A Binding routes messages from the exchange Source to Destination.

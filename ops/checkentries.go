@@ -1,0 +1,136 @@
+package ops
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+)
+
+// exposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
+// of earlier versions does not count if the queue has an entry.
+func exposedQueues(l *ladder.Ladder, s *snapshot) (queues []string) {
+	exchanges := map[string]bool{}
+	for _, w := range s.ways(l) {
+		switch {
+		case w.DestinationType != "queue":
+			exchanges[w.Destination] = true
+		case !w.isolated && (!isForRetries(l, w.Key) || s.behind(entry.Of(l.String(), w.Destination)) == ""):
+			queues = append(queues, w.Destination)
+		}
+	}
+	for name := range exchanges {
+		for _, b := range s.bindings[name] {
+			queues = append(queues, b.Destination)
+		}
+	}
+	slices.Sort(queues)
+	return slices.Compact(queues)
+}
+
+func isForRetries(l *ladder.Ladder, key string) bool {
+	words, ok := destinationIn(l, wordsOf(key))
+	return ok && isRetry(strings.Join(words, "."))
+}
+
+// checkEntries checks the entry queues and the bindings around them.
+func (d *diagnosis) checkEntries() {
+	s := d.snapshot
+	ways := map[string][]way{}
+	for _, w := range s.ways(d.ladder) {
+		if w.DestinationType == "queue" {
+			ways[w.Destination] = append(ways[w.Destination], w)
+		}
+	}
+	for names, q := range s.entries {
+		d.checkRunning("queue "+q.Name, q, blocksLevel)
+		switch queue := s.behind(names); {
+		case queue == "":
+			d.checkDeadEnd(names)
+		case !s.switching[names]: // otherwise its bindings change while they are read
+			d.checkDoubles(names, queue, ways[queue])
+		}
+	}
+	for names, running := range s.switching {
+		if queue := s.behind(names); !running && queue != "" {
+			d.add(Warning, IsolationInterrupted, "queue "+queue,
+				"The switch of its destinations was interrupted. Messages still arrive, but its consumers cannot bind destinations.",
+				"Run "+commandFor("isolate", queue)+" again, with or without --undo.")
+		}
+	}
+	d.checkStuckEntries()
+}
+
+// checkDeadEnd checks an entry that leads to no queue. It is harmless if nothing uses it.
+func (d *diagnosis) checkDeadEnd(names entry.Names) {
+	var destinations []string
+	name, bypass := names.Queue(), names.Bypass()
+	for _, b := range d.snapshot.bindings[d.ladder.DeliveryExchange()] {
+		if (b.Destination == name || b.Destination == bypass) && !isForRetries(d.ladder, b.Key) {
+			destinations = append(destinations, d.destinationOf(&route{key: b.Key, words: wordsOf(b.Key)}))
+		}
+	}
+	object, queue := "queue "+name, d.snapshot.ownerOf(names)
+	if _, exists := d.snapshot.queue[queue]; exists {
+		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
+			"Restart the queue's consumer, or run "+commandFor("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")
+	} else if len(destinations) > 0 {
+		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
+			"Start the queue's consumer or node, then run `ladder parking replay`. If the queue is gone for good, run "+
+				commandFor("unbind", append([]string{cmp.Or(queue, "QUEUE")}, destinations...)...)+".")
+	}
+}
+
+// checkDoubles finds messages that reach a queue both directly and through its entry.
+func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
+	var doubled []string
+	for _, w := range ways {
+		words := wordsOf(w.Key)
+		retries := names.Address() // those that take the other way
+		if w.isolated {
+			retries = d.ladder.RetryDestination(queue)
+		}
+		switch {
+		case !matchesSome(words, d.ladder.Config().Levels):
+		case overlap(words, keyWords(d.ladder, retries)):
+			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
+				"Bind each destination with `ladder bind`, then delete this binding.")
+		case !w.isolated && slices.ContainsFunc(ways, func(other way) bool { return other.isolated && overlap(words, wordsOf(other.Key)) }) && !isForRetries(d.ladder, w.Key):
+			doubled = append(doubled, d.destinationOf(&route{key: w.Key, words: words}))
+		}
+	}
+	if len(doubled) > 0 {
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+some(doubled)+" come twice: directly and through its entry queue. An earlier version or Ladder.Bind has bound it.",
+			"If that program stays, run "+commandFor("isolate --undo", queue)+". Otherwise run "+commandFor("isolate", queue)+".")
+	}
+}
+
+// checkEntryPolicy checks what a policy does to the entry queues. Their own arguments win over
+// message-ttl, dead-letter-exchange and dead-letter-strategy.
+func (d *diagnosis) checkEntryPolicy(p policy) {
+	var queues []string
+	pattern, err := regexp.Compile(p.Pattern) // acts is slow with many policies
+	for _, q := range d.snapshot.entries {
+		if (err != nil || pattern.MatchString(q.Name)) && d.snapshot.acts(p, q) {
+			queues = append(queues, q.Name)
+		}
+	}
+	harms := func(key string, code Code, effect string) {
+		if value, ok := p.Definition[key]; ok && len(queues) > 0 {
+			d.add(Error, code, p.String(), fmt.Sprintf("It applies to %s. Its %s is %s. %s", some(queues), key, plain(value), effect),
+				"An entry queue's name ends with that of its queue, so begin patterns for your queues with ^. "+changePolicy)
+		}
+	}
+	harms("expires", PolicyExpires, "It deletes entry queues with their messages and bindings, because they never have a consumer.")
+	for _, key := range []string{"max-length", "max-length-bytes"} {
+		harms(key, PolicyMaxLength, "A full entry queue rejects messages, and a level then stands still for all destinations.")
+	}
+	if p.Definition["overflow"] != "reject-publish" {
+		harms("overflow", PolicyOverflow, "This turns at-least-once dead-lettering off, so messages for a full or stopped queue are lost.")
+	}
+	harms("dead-letter-routing-key", PolicyDeadLetter, "It replaces the routing key, which tells consumers a message's destination.")
+}
