@@ -55,7 +55,7 @@ type InspectionConfig struct {
 //	ladder.level.wait           gauge, s how long a message waits in a level; ladder.level
 //	ladder.level.stuck          gauge    due messages that did not move during the inspection; ladder.level
 //	ladder.holding.messages     gauge    messages in all holding queues
-//	ladder.waiting              gauge    messages in all levels and holding queues
+//	ladder.waiting              gauge    messages in all levels, holding queues and entry queues
 //	ladder.parked               gauge    messages in the parking queue
 //	ladder.findings             gauge    problems by ladder.severity ("error" or "warning") and ladder.code (an ops.Code)
 //	ladder.inspection.up        gauge    1 if the last inspection succeeded, 0 if it failed
@@ -127,7 +127,7 @@ func (i *Inspection) register(meter metric.Meter) error {
 	i.age = m.secondsGauge("ladder.level.oldest.age", "Time since the next message of a level was published.")
 	i.wait = m.secondsGauge("ladder.level.wait", "Time that a message waits in a level.")
 	i.holding = m.gauge("ladder.holding.messages", "{message}", "Messages in all holding queues.")
-	i.waiting = m.gauge("ladder.waiting", "{message}", "Messages in all levels and holding queues.")
+	i.waiting = m.gauge("ladder.waiting", "{message}", "Messages in all levels, holding queues and entry queues.")
 	i.stuck = m.gauge("ladder.level.stuck", "{message}", "Due messages that did not move during the inspection.")
 	i.parked = m.gauge("ladder.parked", "{message}", "Messages in the parking queue.")
 	i.findings = m.gauge("ladder.findings", "{finding}", "Problems of the ladder.")

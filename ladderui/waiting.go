@@ -1,9 +1,11 @@
 package ladderui
 
 import (
+	"cmp"
 	"math/bits"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/ops"
@@ -12,6 +14,7 @@ import (
 // waiting has the numbers that page.js refreshes.
 type waiting struct {
 	Sum     string
+	Stuck   string   // names the queues that do not take their messages
 	Levels  []level  // longest wait first
 	Holding *holding // nil without holding queues
 }
@@ -32,7 +35,7 @@ type level struct {
 }
 
 func newWaiting(report *ops.Report) waiting {
-	var w waiting
+	w := waiting{Stuck: stuckQueues(report)}
 	var longest time.Duration // until the last message is due
 	for _, l := range slices.Backward(report.Levels) {
 		shown := level{K: l.K, Wait: l.Wait, Total: 2*l.Wait - report.Levels[0].Wait, Ready: numberOr(l.Ready)}
@@ -70,6 +73,24 @@ func newWaiting(report *ops.Report) waiting {
 		w.Sum += " In " + sibling.Name + ": " + numberOr(sibling.Parking.Ready) + " parked, " + numberOr(sibling.Waiting) + " waiting."
 	}
 	return w
+}
+
+func stuckQueues(report *ops.Report) string {
+	var b strings.Builder
+	for _, e := range report.Entries {
+		if !e.Stuck {
+			continue
+		}
+		b.WriteString("Queue " + cmp.Or(e.Target, e.Queue) + " does not take its messages: " + numberOr(&e.Messages) + " waiting in front of it")
+		if e.Since != nil {
+			b.WriteString(" since " + utc(*e.Since) + " UTC or earlier")
+		}
+		b.WriteString(". ")
+	}
+	if b.Len() == 0 {
+		return ""
+	}
+	return b.String() + "See Findings for what to do."
 }
 
 func barWidth(messages int64) int { return min(100, 5*bits.Len64(uint64(messages))) }

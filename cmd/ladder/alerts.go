@@ -98,6 +98,9 @@ func (r *alertRules) file() ruleFile {
 	if r.ladder.Config().QueueType == ladder.Quorum {
 		rules = append(rules, r.blocked(), r.stuck(), r.atMostOnce())
 	}
+	if r.hasEntries() {
+		rules = append(rules, r.entryStuck())
+	}
 	if r.canHold() {
 		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
 	}
@@ -182,7 +185,7 @@ func (r *alertRules) failed() alertRule {
 func (r *alertRules) blocked() alertRule {
 	expr := fmt.Sprintf("%s >= %d\nunless on (queue) max by (queue) (resets(%s[%s])) > 0", r.held(last), workerPrefetch, r.messages(r.levels(0)), promDuration(window))
 	return r.rule("LadderLevelBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
-		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue confirms none. No message leaves this level, whatever its destination. Run `ladder inspect` and look for dead-letters-stuck.")
+		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue confirms none. No message leaves this level, whatever its destination. Run `ladder inspect`: dead-letters-stuck names the suspected queues and the way out.")
 }
 
 // workerPrefetch is the most messages that a dead-letter worker holds: RabbitMQ's
@@ -193,10 +196,23 @@ const workerPrefetch = 32
 // their way. The rule compares them with the number that all levels pass on in a second. If there
 // are always more, either each message takes over a second, or some never leave.
 func (r *alertRules) stuck() alertRule {
-	confirmed := r.series("rabbitmq_global_messages_dead_lettered_confirmed_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_least_once"`)
-	expr := fmt.Sprintf("%s > scalar(sum(rate(%s[%s])) or vector(0))", r.held(last), confirmed, promDuration(window))
+	expr := r.overOneSecond(r.held(last))
 	return r.rule("LadderDeadLettersStuck", "warning", "10m", expr, "Messages of {{ $labels.queue }} are due and do not leave",
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
+}
+
+// overOneSecond selects the queues with more dead letters than the broker passes on in a second.
+func (r *alertRules) overOneSecond(held string) string {
+	confirmed := r.series("rabbitmq_global_messages_dead_lettered_confirmed_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_least_once"`)
+	return fmt.Sprintf("%s > scalar(sum(rate(%s[%s])) or vector(0))", held, confirmed, promDuration(window))
+}
+
+// entryStuck finds a queue that takes no messages from its entry, or only a few at each retry.
+func (r *alertRules) entryStuck() alertRule {
+	held := r.inEntries(last)
+	return r.rule("LadderEntryStuck", "critical", "5m", neverFalls(held)+"\nor "+r.overOneSecond(held), "{{ $labels.queue }} does not take its messages",
+		"{{ $value }} due messages wait in front of {{ $labels.queue }}. This began at least 5 minutes before the alert. Raise its length limit until all fit, or start its nodes. "+
+			"RabbitMQ retries after three to six minutes. `ladder inspect` prints a command that retries at once.")
 }
 
 // neverFalls selects the queues for which an expression is positive and did not fall in the window.

@@ -269,7 +269,7 @@ func (q *queries) dashboard() dashboard {
 	}
 
 	row(4,
-		number("Waiting", count, 0, "Messages in all levels and holding queues.",
+		number("Waiting", count, 0, "Messages in all levels, holding queues and entry queues.",
 			ask("", "sum(max by (queue) (%s))", q.messages(q.waiting()))),
 		number("Parked", count, 1, "Messages that no binding matched. `ladder parking list` shows them.",
 			ask("", "max(%s)", q.ready(anyOf(q.ladder.ParkingQueue())))),
@@ -325,6 +325,10 @@ func (q *queries) dashboard() dashboard {
 				ask("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),
 				ask("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `=~"at_most_once|disabled"`))),
 		)
+	}
+	if q.hasEntries() {
+		row(8, lines("Due, in front of a queue", count, "The ten fullest entry queues. If messages stay, their queue is full or down: run `ladder inspect`.",
+			ask("{{queue}}", "topk(10, %s)", q.inEntries(func(series string) string { return series }))))
 	}
 	if q.canHold() {
 		row(8, q.holdingPanels()...)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,7 +123,7 @@ func printReport(out io.Writer, r *ops.Report) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	if err := errors.Join(printWaiting(out, r), printSamples(out, r)); err != nil {
+	if err := errors.Join(printEntries(out, r), printWaiting(out, r), printSamples(out, r)); err != nil {
 		return err
 	}
 	if len(r.Destinations) > 0 {
@@ -142,6 +143,9 @@ func printReport(out io.Writer, r *ops.Report) error {
 			if d.ToExchange {
 				target = "exchange " + target
 			}
+			if d.Isolated {
+				target += " (isolated)"
+			}
 			t.row(name, target, count(d.Ready), count(d.Consumers), failed[ladder.FailedQueue(d.Target)])
 		}
 		if err := t.Flush(); err != nil {
@@ -153,6 +157,26 @@ func printReport(out io.Writer, r *ops.Report) error {
 	}
 	printFindings(out, r)
 	return nil
+}
+
+// printEntries prints the entry queues that have messages.
+func printEntries(out io.Writer, r *ops.Report) error {
+	if len(r.Entries) == 0 {
+		return nil
+	}
+	fmt.Fprintln(out)
+	t := newTable(out, "  ")
+	t.row("in front of", "due", "stuck")
+	for _, e := range r.Entries {
+		stuck := "-"
+		if e.Since != nil {
+			stuck = "at least " + inWords(r.Taken.Sub(*e.Since))
+		} else if e.Stuck {
+			stuck = "yes"
+		}
+		t.row(cmp.Or(e.Target, e.Queue), e.Messages, stuck)
+	}
+	return t.Flush()
 }
 
 // printWaiting prints the holding queues, if there are any, and the totals.

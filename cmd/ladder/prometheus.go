@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // prometheusFlags describe the metrics in Prometheus, for commands that print queries.
@@ -135,10 +136,25 @@ func (q *queries) holding() string { return anyOf(q.ladder.HoldingQueues()...) }
 
 // waiting matches all queues in which messages wait.
 func (q *queries) waiting() string {
+	queues := q.levels(0)
 	if q.canHold() {
-		return q.levels(0) + "|" + q.holding()
+		queues += "|" + q.holding()
 	}
-	return q.levels(0)
+	if q.hasEntries() {
+		queues += "|" + q.entryPrefix() + ".+"
+	}
+	return queues
+}
+
+func (q *queries) hasEntries() bool { return q.ladder.EntryQueue("any") != "" }
+
+func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String() + entry.Infix) }
+
+// inEntries is the number of messages in front of each queue. The label queue has that queue's
+// name, or its entry's if that has only a hash. value is applied to each series.
+func (q *queries) inEntries(value func(series string) string) string {
+	return fmt.Sprintf(`max by (queue) (label_replace(%s, "queue", "$1", "queue", %q))`,
+		value(q.messages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`)
 }
 
 // levels matches the queues of a level and of all higher ones.
