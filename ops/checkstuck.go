@@ -130,7 +130,7 @@ func erlangBinary(text string) string {
 	if plainWord.MatchString(text) {
 		return `<<"` + text + `">>`
 	}
-	return "<<" + strings.NewReplacer("[", "", "]", "", " ", ",").Replace(fmt.Sprint([]byte(text))) + ">>"
+	return "<<" + strings.NewReplacer("[", "", "]", "", " ", ",").Replace(fmt.Sprintf("%d", []byte(text))) + ">>"
 }
 
 // commandFor returns a command of ladder for a remedy.

@@ -32,7 +32,7 @@ func TestBacklogsOfAnEntryWithoutAVisibleCause(t *testing.T) {
 		}
 		s, names := newSnapshot(), entry.Of("ladder.3x1s", "orders")
 		s.entries[names], s.backlogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, standstill(history)
-		assert.EqualValues(t, c.seconds, s.backlogAge[names].Seconds(), name)
+		assert.Equal(t, c.seconds, int(s.backlogAge[names].Seconds()), name)
 		assert.Equal(t, c.stuck, s.isStuck(names), name)
 	}
 }

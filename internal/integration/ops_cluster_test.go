@@ -38,6 +38,11 @@ func TestFaultInspectACluster(t *testing.T) {
 	require.NoError(t, quorum.ladder.Bind(patience.Context(t), ch, "far", "far"))
 	found := quorum.findsSaying(ops.ClassicInCluster, "queue far", "32 messages")
 	assert.Equal(t, ops.Warning, found.Severity)
+	assert.Contains(t, found.Remedy, "isolate far`")
+	_, err = ch.QueueDeclare("apart", true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, quorum.ladder.Bind(patience.Context(t), ch, "apart", "apart"))
+	require.NoError(t, quorum.operator.Isolate(patience.Context(t), "apart")) // so it is healthy at the end
 
 	require.NoError(t, nodes[2].Stop(patience.Context(t)))
 	if !strings.HasPrefix(nodes[0].Version(), "3.") { // 3.x does not show the queue then
