@@ -52,8 +52,13 @@ func (o *Operator) liveBindings(ctx context.Context) ([]management.Binding, erro
 	if err != nil {
 		return nil, err
 	}
-	s := &snapshot{bindings: map[string][]management.Binding{o.ladder.DeliveryExchange(): bindings}}
-	if err := o.lookBehindEntries(ctx, s); err != nil {
+	s, exchanges := newSnapshot(), map[string]bool{}
+	for _, b := range bindings {
+		if names, ok := entryIn(o.ladder.String(), b); ok {
+			exchanges[names.Queue()] = true
+		}
+	}
+	if err := o.lookAtBindings(ctx, s, slices.Collect(maps.Keys(exchanges))); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
@@ -85,7 +90,7 @@ func (r *reach) resolve(destination string, d *ladder.Delivery) (string, error) 
 		return destination, nil //nolint:nilerr // publishing reports an invalid destination
 	}
 	_, isAddress := entry.ParseAddress(r.ladder.String(), destination)
-	if r.routes != nil && len(r.routes.to(destination)) == 0 || isAddress && r.ladder.EntryQueue("any") == "" {
+	if r.routes != nil && len(r.routes.to(destination)) == 0 || isAddress && !hasEntries(r.ladder) {
 		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)
 	}
 	return destination, nil

@@ -91,7 +91,7 @@ type DefinitionsConfig struct {
 	Entries bool
 	// Isolated implies Entries, and also leads the destinations through them. An import removes no
 	// binding, so each message comes twice if the file and an existing queue differ in this. Call
-	// [Operator.Isolate] or [Operator.UndoIsolation] first. Defaults to false.
+	// [Operator.Isolate] first. Defaults to false.
 	Isolated bool
 }
 

@@ -87,8 +87,7 @@ const (
 	DeadLettersStuck Code = "dead-letters-stuck"
 	// EntryStuck is a queue that does not take the due messages in its entry queue.
 	EntryStuck Code = "entry-stuck"
-	// IsolationInterrupted is a queue for which [Operator.Isolate] or [Operator.UndoIsolation] did
-	// not finish.
+	// IsolationInterrupted is a queue for which [Operator.Isolate] did not finish.
 	IsolationInterrupted Code = "isolation-interrupted"
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
 	DestinationDoubled Code = "destination-doubled"

@@ -86,7 +86,7 @@ func (o *Operator) checkIsolation(config IsolateConfig) error {
 	switch {
 	case config.All == (len(config.Queues) > 0):
 		return fmt.Errorf("%w: either name queues to isolate, or choose all", ladder.ErrInvalidConfig)
-	case o.ladder.EntryQueue("") == "":
+	case !hasEntries(o.ladder):
 		return fmt.Errorf("%w: %s has no entry queues: they need quorum queues, the format %q and a name of up to 128 bytes",
 			ladder.ErrInvalidConfig, o.ladder, ladder.FormatLadder)
 	case o.management == nil:

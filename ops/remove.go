@@ -104,7 +104,7 @@ func (o *Operator) RemoveByForce(ctx context.Context) error {
 	if err := o.remove(ctx, ladder.Force()); err != nil {
 		return err
 	}
-	if unlisted != nil && o.ladder.EntryQueue("any") != "" {
+	if unlisted != nil && hasEntries(o.ladder) {
 		o.logger.WarnContext(ctx, "ladder: any entry queues stay, remove the ladder again with the management API",
 			"ladder", o.ladder.String(), "reason", unlisted)
 	}

@@ -34,7 +34,7 @@ func (o *Operator) listEntries(ctx context.Context) (queues, exchanges []string,
 		for i, prefix := range prefixes {
 			prefixes[i] = regexp.QuoteMeta(prefix)
 		}
-		return o.management.Names(ctx, kind, o.vhost, regexp.MustCompile(anyOf(prefixes...)+"[.-]"))
+		return o.management.Names(ctx, kind, o.vhost, regexp.MustCompile(anyOf(prefixes...)+"([.-]|$)"))
 	}
 	all := entry.Names{Ladder: o.ladder.String()}
 	if exchanges, err = list("exchanges", all.Queue(), string(all.Isolated()), string(all.Switching()), all.Bypass()); err != nil {

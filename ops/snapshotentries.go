@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -44,10 +45,10 @@ func (s *snapshot) sortOutEntries(l *ladder.Ladder) {
 
 // lookAtEntries reads all that concerns the listed entries.
 func (o *Operator) lookAtEntries(ctx context.Context, s *snapshot) error {
-	if len(s.entries) == 0 {
+	if !hasEntries(o.ladder) && len(s.entries) == 0 {
 		return nil
 	}
-	if err := o.lookForSwitches(ctx, s); err != nil {
+	if err := o.lookForMarks(ctx, s); err != nil {
 		return err
 	}
 	if err := o.lookBehind(ctx, s, slices.Collect(maps.Keys(s.entries))); err != nil {
@@ -66,12 +67,15 @@ func (o *Operator) glanceAtEntries(ctx context.Context, s *snapshot) error {
 	return o.lookAtBacklogs(ctx, s, fullest)
 }
 
-// lookForSwitches finds the marks of switchovers. A running one has a queue of the same name.
-func (o *Operator) lookForSwitches(ctx context.Context, s *snapshot) error {
-	marks, err := o.management.ExchangesNamed(ctx, o.vhost, string(entry.Names{}.Switching()))
+var anyMark = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
+
+// lookForMarks reads the marks. That of a running switchover has a queue of the same name.
+func (o *Operator) lookForMarks(ctx context.Context, s *snapshot) error {
+	marks, err := o.management.Names(ctx, "exchanges", o.vhost, anyMark)
 	if err != nil {
 		return err
 	}
+	s.isolatesNew = slices.Contains(marks, string(entry.AllIsolated(o.ladder.String())))
 	for names := range s.entries {
 		mark := string(names.Switching())
 		if !slices.Contains(marks, mark) {

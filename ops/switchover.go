@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -131,10 +130,7 @@ func (w *switchover) side(isolated bool) string {
 // misplaced returns the bindings to move. Those of retries stay where they are.
 func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error) {
 	bindings, err := w.bindingsTo(ctx, ladder.ToQueue, w.side(!w.isolate))
-	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool {
-		words, ok := destinationIn(w.ladder, wordsOf(b.Key))
-		return ok && isRetry(strings.Join(words, "."))
-	})
+	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool { return isForRetries(w.ladder, b.Key) })
 	for _, b := range bindings {
 		if len(b.Arguments) > 0 {
 			return nil, fmt.Errorf("%w: binding key %q of queue %q has arguments: replace it with `ladder bind`",

@@ -159,12 +159,7 @@ func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, w
 			continue
 		}
 		pending[queue] = false
-		// Without permission for the queue, Isolate would declare an entry that leads nowhere.
-		err := to.Bind(ctx, queue, l.RetryDestination(queue))
-		if err == nil {
-			err = to.Isolate(ctx, queue)
-		}
-		switch {
+		switch _, err := to.Isolate(ctx, ops.IsolateConfig{Queues: []string{queue}}); {
 		case errors.Is(err, ops.ErrOtherConsumers), errors.Is(err, ladder.ErrAccessRefused):
 			fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queue, old.Ladder, err,
 				commandline.Complete("Solve that, then run `ladder isolate "+commandline.Quote(queue)+"`.", l))
@@ -173,6 +168,9 @@ func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, w
 		default:
 			fmt.Fprintf(with.err, "%s is isolated in %s\n", queue, l)
 		}
+	}
+	if old.IsolatesNew && !now.IsolatesNew && l.EntryQueue("any") != "" {
+		fmt.Fprintf(with.err, "Only %s isolates new queues. %s\n", old.Ladder, commandline.Complete("Run `ladder isolate --all`.", l))
 	}
 	return nil
 }

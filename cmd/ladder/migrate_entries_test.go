@@ -39,6 +39,8 @@ func TestMigrateKeepsQueuesIsolated(t *testing.T) {
 	do, ch := succeeding(t, append(flags, "--levels", "1")), channel(t, address)
 	_, err := ch.QueueDeclare("direct", true, false, false, false, nil)
 	require.NoError(t, err)
+	do("--name old declare")
+	do("--name old isolate --all")
 	do("--name old declare --consumer inbox=a;direct=b;foreign=c")
 	_, err = ch.Consume("foreign", "", true, false, false, false, nil)
 	require.NoError(t, err)
@@ -47,6 +49,7 @@ func TestMigrateKeepsQueuesIsolated(t *testing.T) {
 	r := do("migrate --from-name old")
 	assert.Contains(t, r.err, "inbox is isolated in ladder.1x100ms")
 	assert.Regexp(t, "foreign is isolated only in old.1x100ms.*earlier version.*isolate 'foreign'", r.err)
+	assert.Contains(t, r.err, "Only old.1x100ms isolates new queues")
 	marks := slices.DeleteFunc(exchangesAt(t, address), func(name string) bool { return !strings.HasPrefix(name, "ladder.1x100ms.level-isolated") })
 	assert.Equal(t, []string{"ladder.1x100ms.level-isolated.inbox"}, marks)
 }

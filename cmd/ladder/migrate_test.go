@@ -47,6 +47,7 @@ func TestMigrate(t *testing.T) {
 	t.Parallel()
 	address, in, migrate := migrating(t)
 	brokertest.UseLevels(t, address)
+	in("old", "isolate", "inbox")
 	r := migrate("--switched", "--yes")
 	require.Equal(t, 1, r.code, r.out+r.err)
 	assert.Contains(t, r.err, "ladder-missing: ladder new.13x100ms")

@@ -42,7 +42,7 @@ func TestFaultInspectACluster(t *testing.T) {
 	_, err = ch.QueueDeclare("apart", true, false, false, false, nil)
 	require.NoError(t, err)
 	require.NoError(t, quorum.ladder.Bind(patience.Context(t), ch, "apart", "apart"))
-	require.NoError(t, quorum.operator.Isolate(patience.Context(t), "apart")) // so it is healthy at the end
+	require.NoError(t, isolate(patience.Context(t), quorum.operator, checked, "apart")) // so it is healthy at the end
 
 	require.NoError(t, nodes[2].Stop(patience.Context(t)))
 	if !strings.HasPrefix(nodes[0].Version(), "3.") { // 3.x does not show the queue then

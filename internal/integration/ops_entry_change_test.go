@@ -25,6 +25,7 @@ var hashedQueue = strings.Repeat("q", 65)
 // declareConsumers declares queues with their entries, and binds them to boundDestination.
 func (s *site) declareConsumers(queues ...string) {
 	s.Helper()
+	s.isolatingNew()
 	for _, queue := range queues {
 		require.NoError(s, s.operator.Declare(unhurried(s), ops.ConsumerObjects{Queue: queue, Destinations: []string{boundDestination}}))
 	}
@@ -202,7 +203,7 @@ func TestDefinitionsAndPermissionsForEntries(t *testing.T) {
 			require.NoError(t, s.operator.Declare(ctx, objects), "it finds the mark")
 			check(isolated)
 			// This declares the entry, and fails if that has other arguments.
-			require.NoError(t, s.operator.Isolate(ctx, objects.Queue))
+			require.NoError(t, isolate(ctx, s.operator, checked, objects.Queue))
 			check(true)
 		})
 	}
@@ -211,17 +212,17 @@ func TestDefinitionsAndPermissionsForEntries(t *testing.T) {
 func TestPermissionsSufficeToIsolate(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t, brokertest.For(t).Broker, plus), unhurried(t)
-	check := s.consumeWithLeastPermissions(t, "mailer", false)
+	check := s.isolatingNew().consumeWithLeastPermissions(t, "mailer", false)
 	check(true)
 	with := func(p ops.Permissions) *ops.Operator {
 		return s.newOperator(func(c *ops.Config) { c.Connection = patient(s.user(p)) })
 	}
 	p := ops.OperatorPermissions(s.ladder)
-	require.ErrorIs(t, with(p).UndoIsolation(ctx, "mailer"), ladder.ErrAccessRefused)
+	require.ErrorIs(t, isolate(ctx, with(p), undone, "mailer"), ladder.ErrAccessRefused)
 	check(true)
 	p.Write += "|^mailer$"
-	require.NoError(t, with(p).UndoIsolation(ctx, "mailer"))
+	require.NoError(t, isolate(ctx, with(p), undone, "mailer"))
 	check(false)
-	require.NoError(t, with(p).Isolate(ctx, "mailer"))
+	require.NoError(t, isolate(ctx, with(p), checked, "mailer"))
 	check(true)
 }

@@ -20,7 +20,7 @@ func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 	const queue = "new orders" // its entry has only a hash
 	s := newSite(t, brokertest.For(t).Broker, slow(), func(c *ops.Config) { c.Destinations = []string{"order"} })
 	consumer := ops.ConsumerObjects{Queue: queue, Destinations: []string{"order"}}
-	require.NoError(t, s.operator.Declare(patience.Context(t), consumer))
+	require.NoError(t, s.isolatingNew().operator.Declare(patience.Context(t), consumer))
 	s.healthy()
 	var got []ops.Destination
 	for _, d := range s.inspect().Destinations {
@@ -43,7 +43,7 @@ func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 
 // declareOrders declares the isolated queue orders.
 func declareOrders(s *site) {
-	require.NoError(s, s.operator.Declare(patience.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
+	require.NoError(s, s.isolatingNew().operator.Declare(patience.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
 }
 
 func TestFindingsOfEntries(t *testing.T) {
@@ -68,10 +68,10 @@ func TestFindingsOfEntries(t *testing.T) {
 	assert.Equal(t, ops.Error, s.findsSaying(ops.DestinationDoubled, "queue orders", "for order come twice").Severity)
 	assert.Contains(t, s.finds(ops.DestinationRejects, "queue orders").Remedy, "isolate orders`")
 	s.do(func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclare(prefixed(s, "PREFIX.switching.orders"), "fanout", true, false, true, false, nil)
+		return ch.ExchangeDeclare(prefixed(s, "PREFIX.level-switching.orders"), "fanout", true, false, true, false, nil)
 	})
 	s.finds(ops.IsolationInterrupted, "queue orders")
-	require.NoError(t, s.operator.Isolate(patience.Context(t), "orders"))
+	require.NoError(t, isolate(patience.Context(t), s.operator, checked, "orders"))
 	s.healthy()
 
 	inOrder(deleteQueue("orders"), queueLike("orders", nil))(s)
@@ -106,7 +106,7 @@ func TestFaultInspectAFullQueue(t *testing.T) {
 	}
 	found := s.findsSaying(ops.DeadLettersStuck, "queue "+s.ladder.Level(0), "inbox (full)")
 	assert.Contains(t, found.Remedy, "isolate inbox`")
-	require.NoError(t, s.operator.Isolate(patience.Context(t), boundQueue))
+	require.NoError(t, isolate(patience.Context(t), s.operator, checked, boundQueue))
 	began := time.Now()
 	retryNow(found)
 

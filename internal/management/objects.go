@@ -195,17 +195,6 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 	return get[Exchange](ctx, c, path, needsManagement)
 }
 
-// ExchangesNamed returns the names of a virtual host's exchanges that contain a text.
-func (c *Client) ExchangesNamed(ctx context.Context, vhost, text string) (names []string, err error) {
-	found, err := pages[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), needsManagement, url.Values{
-		"name": {text}, "columns": {"name"}, "disable_stats": {"true"},
-	})
-	for _, e := range found {
-		names = append(names, e.Name)
-	}
-	return names, err
-}
-
 // A Binding routes messages from the exchange Source to Destination.
 type Binding struct {
 	Source      string `json:"source"`
