@@ -49,7 +49,8 @@ func (w *switchover) run(ctx context.Context) error {
 	// Consumers bind no destinations until a switchover has ended.
 	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })
+	defer stop()
 	if err := w.lock(finishing); err != nil {
 		return err
 	}
