@@ -10,7 +10,8 @@ func (l *Ladder) hasEntries() bool {
 }
 
 // EntryQueue returns the name of the entry queue in front of a consumer's queue. Due messages wait
-// there while that queue is full or down, so they delay no others.
+// there while that queue is full or down, so they delay no others. An exchange of the same name
+// leads from there to the queue.
 //
 // It returns "" for classic ladders, ladders of other formats, and ladders whose Name has more than
 // 128 bytes. These have no entry queues.

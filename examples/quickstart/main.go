@@ -228,11 +228,11 @@ func tearDown(conn *amqp.Connection, l *ladder.Ladder, queue string) {
 	defer cancel()
 	ch, err := conn.Channel()
 	if err == nil {
-		_, err = ch.QueueDelete(queue, false, false, false)
-		if err == nil {
-			_, err = ch.QueueDelete(ladder.FailedQueue(queue), false, false, false)
+		err = errors.Join(l.Remove(ctx, ch, ladder.Force()), ch.ExchangeDelete(l.EntryQueue(queue), false, false))
+		for _, name := range []string{l.EntryQueue(queue), queue, ladder.FailedQueue(queue)} {
+			_, failed := ch.QueueDelete(name, false, false, false)
+			err = errors.Join(err, failed)
 		}
-		err = errors.Join(err, l.Remove(ctx, ch, ladder.Force()))
 	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "quickstart: %s was not removed: %v\n", l, err)

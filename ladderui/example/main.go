@@ -120,7 +120,11 @@ func remove(ctx context.Context, operator *ops.Operator, url, queue string) erro
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{queue, ladder.FailedQueue(queue)} {
+	entry := operator.Ladder().EntryQueue(queue) // only the management API would find it
+	if err := ch.ExchangeDelete(entry, false, false); err != nil {
+		return err
+	}
+	for _, name := range []string{entry, queue, ladder.FailedQueue(queue)} {
 		if _, err := ch.QueueDelete(name, false, false, false); err != nil {
 			return err
 		}
