@@ -166,7 +166,11 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	// The publisher must not drop the connection as if the broker had stopped answering.
 	patient, cancelPatient := context.WithTimeout(t.Context(), 12*time.Second)
 	defer cancelPatient()
-	require.ErrorIs(t, p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{}), ladder.ErrBlocked)
+	err = p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{})
+	for err == nil && brokertest.UsesHolding(t, target) { // the next connection takes its first messages
+		err = p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{})
+	}
+	require.ErrorIs(t, err, ladder.ErrBlocked)
 	_, names := o.seen()
 	if brokertest.UsesHolding(t, target) { // a blocked held message ends one connection
 		names = names[slices.Index(names, "lost")+1:]
