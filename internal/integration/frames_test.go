@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/brokertest"
 	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // smallFrames makes a broker offer the smallest frame_max that it supports.
@@ -61,9 +62,18 @@ func TestFaultSmallFrames(t *testing.T) {
 func TestFaultLargestHeadersInSmallFrames(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	frame := smallFrames(t, broker)
-	l, url := mustLadder(t, ladder.Config{Name: "framed", Unit: time.Millisecond, Levels: 13}), broker.VHost(t)
-	ch := declare(t, l, url)
-	declareBound(t, ch, l, "work", "work")
+	for queueType, reserved := range map[ladder.QueueType]int{ladder.Classic: 300, ladder.Quorum: 900} {
+		t.Run(string(queueType), func(t *testing.T) {
+			s := newSite(t, broker, ladder.Config{Name: "framed", Unit: time.Millisecond, Levels: 13, QueueType: queueType})
+			largestHeaders(t, s.isolatingNew(), frame, reserved)
+		})
+	}
+}
+
+func largestHeaders(t *testing.T, s *site, frame, reserved int) {
+	t.Helper()
+	l, url, ch := s.ladder, s.url, channelOn(t, s.conn)
+	require.NoError(t, s.operator.Declare(unhurried(t), ops.ConsumerObjects{Queue: hashedQueue, Destinations: []string{"work"}}))
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	publish := func(destination string, size int) error {
 		return p.PublishDelayed(patience.Context(t), destination, 0, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
@@ -75,8 +85,8 @@ func TestFaultLargestHeadersInSmallFrames(t *testing.T) {
 		}
 		return err != nil
 	})
-	assert.Greater(t, refused, frame-300, "without a delay, nothing is added")
-	got := collect(t, ch, l, "work")
+	assert.Greater(t, refused, frame-reserved, "without a delay, only an entry queue adds headers")
+	got := collect(t, ch, l, hashedQueue)
 	require.NoError(t, publish("work", refused-1))
 	got.waitFor(t, 1)
 
