@@ -3,6 +3,7 @@ package ladderui_test
 import (
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/patience"
@@ -20,4 +21,23 @@ func TestFaultPageNamesAFullQueue(t *testing.T) {
 	s.publish("order", "a", "b", "c")
 	page.sees("Queue orders does not take its messages: 2 waiting in front of it since 20") // by the script
 	s.open("findings", false).sees("queue orders", "It is full", "rabbitmqctl eval")
+}
+
+func TestFaultPageShowsABlockedLevel(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	conn, err := amqp.Dial(s.url)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close()) }()
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, s.operator.Bind(patience.Context(t), "orders", "order"))
+	route, err := s.operator.Ladder().Route(1, "order")
+	require.NoError(t, err)
+	for range 41 {
+		require.NoError(t, ch.Publish(route.Exchange, route.Key, false, false, amqp.Publishing{Expiration: "1"}))
+	}
+	s.open("", true).sees("40 messages are held up")
 }

@@ -77,6 +77,22 @@ func newWaiting(report *ops.Report) waiting {
 
 func stuckQueues(report *ops.Report) string {
 	var b strings.Builder
+	const blocking = 32 // dead letters
+	var due int64
+	count := func(n *int64) {
+		if n != nil && *n >= blocking {
+			due += *n
+		}
+	}
+	for _, l := range report.Levels {
+		count(l.DeadLettering)
+	}
+	for _, q := range report.Holding {
+		count(q.DeadLettering)
+	}
+	if due > 0 {
+		b.WriteString(numberOr(&due) + " messages are held up: the broker is busy, or a queue that is not isolated refuses them. ")
+	}
 	for _, e := range report.Entries {
 		if !e.Stuck {
 			continue

@@ -81,7 +81,8 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 		return err
 	}
 	for _, q := range s.listed {
-		if slices.Contains(s.holding, q.Name) {
+		blocked := q.Held() >= blocking && strings.HasPrefix(q.Name, o.ladder.String()+".level-")
+		if blocked || slices.Contains(s.holding, q.Name) {
 			s.queue[q.Name] = q
 		}
 	}
@@ -92,9 +93,9 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	return o.lookAtFailed(ctx, s)
 }
 
-// listLadders lists the parking, holding and entry queues of all ladders of this library's format.
+// listLadders lists the queues of all ladders of this library's format.
 func (o *Operator) listLadders(ctx context.Context, s *snapshot) (err error) {
-	if s.listed, err = o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.(parking|hold-[0-9]+|level-entry.+)$`); err != nil {
+	if s.listed, err = o.management.Queues(ctx, o.vhost, `\.[0-9]+x[0-9]+(ms|s|m|h)\.(parking|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
 	}
 	s.listedSeen = true
