@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,10 +49,16 @@ func (d *diagnosis) checkStuckEntries() {
 		if !e.Stuck {
 			continue
 		}
-		problem, remedy := "It takes no messages, or was full or down a short time ago.", "If it has a length limit, raise that until all of them fit. If you removed the limit, RabbitMQ 3.10 needs the command below."
-		switch s.whyRefusing(s.queue[e.Target]) {
+		problem, remedy := "It takes no messages, or was full or down a short time ago.", "Make sure that it has room for all of them."
+		switch q := s.queue[e.Target]; s.whyRefusing(q) {
 		case queueFull:
-			problem, remedy = "It is full.", "Raise its limit until all of them fit. With less room, each try delivers only a part."
+			problem, remedy = "It is full.", "Raise the limit in its policy until all of them fit. With less room, each try delivers only a part."
+			if q.Consumers != nil && *q.Consumers == 0 {
+				problem = "It is full, and has no consumer."
+			}
+			if q.Arguments["x-max-length"] != nil || q.Arguments["x-max-length-bytes"] != nil {
+				remedy = "Let its consumers empty it. Its limit is an argument, which cannot be raised, so a large backlog takes several tries."
+			}
 		case queueDown:
 			problem, remedy = "It is down.", "Resolve its other finding first."
 		}
@@ -136,6 +143,9 @@ func erlangBinary(text string) string {
 // commandFor returns a command of ladder for a remedy.
 func commandFor(verb string, arguments ...string) string {
 	words := []string{"ladder", verb}
+	if slices.ContainsFunc(arguments, func(word string) bool { return strings.HasPrefix(word, "-") }) {
+		words = append(words, "--")
+	}
 	for _, word := range arguments {
 		if !plainWord.MatchString(word) {
 			word = commandline.Quote(word)

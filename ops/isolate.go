@@ -93,8 +93,11 @@ func (o *Operator) checkIsolation(config IsolateConfig) error {
 		return fmt.Errorf("%w: the management URL is missing: AMQP does not show bindings", ladder.ErrInvalidConfig)
 	}
 	for _, queue := range config.Queues {
-		if queue == "" || len(queue) > 255 || strings.HasPrefix(queue, o.ladder.String()+".") {
-			return fmt.Errorf("%w: queue name %q: must have 1 to 255 bytes, and not be one of the ladder's", ladder.ErrInvalidConfig, queue)
+		if err := checkQueueName(queue); err != nil {
+			return err
+		}
+		if strings.HasPrefix(queue, o.ladder.String()+".") {
+			return fmt.Errorf("%w: queue %q belongs to the ladder: must be a consumer's queue", ladder.ErrInvalidConfig, queue)
 		}
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 
 // bindArguments are a queue and its destinations, to bind or unbind.
 type bindArguments struct {
-	Queue        string   `arg:"" help:"The queue. It must exist."`
+	Queue        string   `arg:"" help:"The queue. To be bound, it must exist."`
 	Destinations []string `arg:"" help:"The destinations whose messages it gets."`
 }
 

@@ -166,7 +166,7 @@ func printEntries(out io.Writer, r *ops.Report) error {
 	}
 	fmt.Fprintln(out)
 	t := newTable(out, "  ")
-	t.row("in front of", "due", "stuck")
+	t.row("entry queue of", "messages", "stuck")
 	for _, e := range r.Entries {
 		stuck := "-"
 		if e.Since != nil {

@@ -21,6 +21,6 @@ func TestInspectPrintsEntries(t *testing.T) {
 		Destinations: []ops.Destination{{Destination: "order", Target: "orders", Isolated: true}},
 	}))
 	printed := strings.Join(strings.Fields(b.String()), " ")
-	assert.Contains(t, printed, "in front of due stuck orders 40 at least 1m busy 2 -")
+	assert.Contains(t, printed, "entry queue of messages stuck orders 40 at least 1m busy 2 -")
 	assert.Contains(t, printed, "order orders (isolated)")
 }

@@ -31,6 +31,12 @@ Examples:
 
 // Run runs the command.
 func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	switch {
+	case c.All == (len(c.Queues) > 0):
+		return fmt.Errorf("%w: give either queues or --all", errUsage)
+	case flags.ManagementURL == "":
+		return fmt.Errorf("%w: --management-url is missing: AMQP does not show bindings", errUsage)
+	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
@@ -47,7 +53,7 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	}
 	state := "isolated"
 	if c.Undo {
-		state = "not isolated"
+		state = "bound directly, and can delay other queues"
 	}
 	for _, queue := range queues {
 		fmt.Fprintf(with.out, "%s is %s\n", queue, state)

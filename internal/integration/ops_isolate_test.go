@@ -120,6 +120,7 @@ func TestIsolateRefuses(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	ctx, before := unhurried(t), s.exchanges()
 	s.collect()
+	require.ErrorIs(t, s.operator.Unbind(ctx, "", boundDestination), ladder.ErrInvalidConfig)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, boundQueue), ops.ErrOtherConsumers)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, "typo"), ladder.ErrTopologyMissing)
 	require.ErrorIs(t, isolate(ctx, s.beside(slow()).operator, checked, boundQueue), ladder.ErrTopologyMissing)
