@@ -170,8 +170,9 @@ func (l *Ladder) declareEntry(ctx context.Context, on *session.Session, queue st
 	})
 }
 
-// bindDestinations binds destinations to the queue or to its entry. It repeats that if an operator
-// has switched between the two meanwhile.
+// bindDestinations binds destinations to the queue or to its entry. If an operator has switched
+// between the two meanwhile, it corrects its bindings. Otherwise it never unbinds: a call that
+// stalls during a switch would remove the only binding.
 func (in *intake) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
@@ -183,15 +184,16 @@ func (in *intake) bindDestinations(ctx context.Context, on *session.Session, des
 		return l.bindEach(ctx, on, in.queue, destinations)
 	}
 	for switched := false; err == nil; switched = true {
-		var failed error
-		switch {
-		case isolated:
-			failed = l.rebindEach(ctx, on, in.queue, in.names.Queue(), destinations)
-		case switched:
-			failed = l.rebindEach(ctx, on, in.names.Queue(), in.queue, destinations)
-		default:
-			failed = l.bindEach(ctx, on, in.queue, destinations)
+		to, other := in.queue, in.names.Queue()
+		if isolated {
+			to, other = other, to
 		}
+		failed := forEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
+			if err := l.Bind(ctx, ch, to, destination); err != nil || !switched {
+				return err
+			}
+			return l.Unbind(ctx, ch, other, destination)
+		})
 		before := isolated
 		if isolated, err = in.isIsolated(ctx, on); err == nil && isolated == before {
 			return failed
@@ -254,16 +256,6 @@ func (in *intake) isIsolated(ctx context.Context, on *session.Session) (bool, er
 func (l *Ladder) bindEach(ctx context.Context, on *session.Session, queue string, destinations []string) error {
 	return forEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
 		return l.Bind(ctx, ch, queue, destination)
-	})
-}
-
-// rebindEach binds destinations to one queue, and removes their bindings to another.
-func (l *Ladder) rebindEach(ctx context.Context, on *session.Session, from, to string, destinations []string) error {
-	return forEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
-		if err := l.Bind(ctx, ch, to, destination); err != nil {
-			return err
-		}
-		return l.Unbind(ctx, ch, from, destination)
 	})
 }
 

@@ -104,7 +104,7 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
 		}
 	}
 	if len(doubled) > 0 {
-		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+some(doubled)+" come twice: directly and through its entry queue. An earlier version or Ladder.Bind has bound it.",
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+some(doubled)+" come twice: directly and through its entry queue. An earlier version, Ladder.Bind or a consumer that stalled during a switch has bound it.",
 			"If that program stays, run "+commandFor("isolate --undo", queue)+". Otherwise run "+commandFor("isolate", queue)+".")
 	}
 }

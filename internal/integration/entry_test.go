@@ -178,6 +178,8 @@ func TestBindingAnIsolatedQueue(t *testing.T) {
 	s.do(func(ch *amqp.Channel) error { return l.Bind(ctx, ch, "new", "twice") })
 
 	got, _ := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: "new", Destinations: []string{"twice"}})
+	s.finds(ops.DestinationDoubled, "queue new") // only an operator can unbind without a risk
+	require.NoError(t, isolate(ctx, s.operator, checked, "new"))
 	sendMany(t, p, l, 1, "gone", "twice", "again", "added")
 	waitForCount(t, s.url, l.ParkingQueue(), 1)
 	assert.Zero(t, allArrived(t, 6, got))
