@@ -42,10 +42,13 @@ func TestIsolateNeitherLosesNorDoubles(t *testing.T) {
 	start(t, l, config, got.failOnce)
 	stop := keepSending(t, newPublisher(t, l, ladder.PublisherConfig{Connection: c}), boundDestination)
 	before := s.exchanges()
+	proxy, through := brokertest.Proxied(t, s.url)
+	proxy.Slow(brokertest.Upstream, 1500) // messages pass between any two calls
+	operator := s.newOperator(func(c *ops.Config) { c.Connection = patient(through) })
 
 	for i, how := range []ops.IsolateConfig{checked, undone} {
 		done := make(chan error, 1)
-		go func() { done <- isolate(ctx, s.operator, how, boundQueue) }()
+		go func() { done <- isolate(ctx, operator, how, boundQueue) }()
 		s.until("it has begun", func() bool {
 			return len(done) > 0 || slices.Contains(s.exchanges(), string(entry.Of(l.String(), boundQueue).Switching()))
 		})
