@@ -76,7 +76,7 @@ func TestInterruptedIsolateCanBeFinishedOrUndone(t *testing.T) {
 			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: api.Scheme, Host: api.Host})
 			proxy.Transport = &http.Transport{DisableKeepAlives: true}
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				exchanges, err := s.broker.Exchanges(r.Context(), s.vhost)
+				exchanges, err := s.broker.Exchanges(ctx, s.vhost)
 				assert.NoError(t, err)
 				if strings.Contains(r.URL.Path, test.failing) && slices.Contains(exchanges, bypass) {
 					assert.ErrorContains(t, isolate(ctx, s.operator, undone, boundQueue), "another operator")
