@@ -39,6 +39,7 @@ type IsolateConfig struct {
 // Programs can keep running: the switch neither loses nor doubles a message. If it fails halfway,
 // messages still arrive: call it again. While a level is blocked, isolate only the queue that
 // refuses. RabbitMQ routes the blocked messages again, and other queues could get them twice.
+// A consumer that stalls while it binds can leave a second binding; see [DestinationDoubled].
 //
 // Earlier versions and [ladder.Ladder.Bind] bind the queue itself, and each message would then come
 // twice. While a queue has a consumer that may do so, Isolate changes nothing and returns
