@@ -22,10 +22,28 @@ import (
 func (o *Operator) ListFailed(ctx context.Context, queue string, most int) (all []*ladder.Delivery, err error) {
 	err = inFailedQueue(queue, func(queue string) (err error) {
 		all, err = list(ctx, o, queue, most, o.ladder.ParseDelivery)
-		all = slices.DeleteFunc(all, func(d *ladder.Delivery) bool { return !isFailedQueue(queue) && o.origin(queue, d.Delivery) == "" })
+		all = slices.DeleteFunc(all, func(d *ladder.Delivery) bool { return !o.hasFailed(queue, d.Delivery) })
 		return err
 	})
 	return all, err
+}
+
+// ScanFailed calls f with each failed message of a queue, until f returns false. It works like
+// [Operator.ScanParked]. queue is as for [Operator.ListFailed].
+func (o *Operator) ScanFailed(ctx context.Context, queue string, f func(*ladder.Delivery) (more bool)) (result Scan, err error) {
+	err = inFailedQueue(queue, func(queue string) (err error) {
+		result, err = o.scan(ctx, queue, 0, func(raw amqp.Delivery) bool {
+			return !o.hasFailed(queue, raw) || f(o.ladder.ParseDelivery(raw))
+		})
+		return err
+	})
+	return result, err
+}
+
+// hasFailed reports whether a message has failed. A queue with another name than that of a failed
+// queue can also have messages that wait for its consumer.
+func (o *Operator) hasFailed(queue string, raw amqp.Delivery) bool {
+	return isFailedQueue(queue) || o.origin(queue, raw) != ""
 }
 
 // ReplayFailed sends messages of a failed queue back to the queues that they failed in. Their
@@ -43,6 +61,33 @@ func (o *Operator) ListFailed(ctx context.Context, queue string, most int) (all 
 //   - [ladder.ErrInvalidMessage]: nothing reliable names the queue that it failed in. Its headers
 //     may be forged. For parked messages, use [Operator.ReplayParked].
 func (o *Operator) ReplayFailed(ctx context.Context, queue string, choose func(*ladder.Delivery) bool) (result Result, err error) {
+	return o.replayFailed(ctx, queue, func(d *ladder.Delivery) bool { return isChosen(d, choose) })
+}
+
+// CorrectFailed is [Operator.ReplayFailed] for the first message that choose accepts, with another
+// body. The message keeps its identifier, properties and headers, and goes only to the queue that
+// it failed in. Its old body is gone then. The correction is logged at level Warn.
+func (o *Operator) CorrectFailed(ctx context.Context, queue string, choose func(*ladder.Delivery) bool, body []byte) (Result, error) {
+	if choose == nil {
+		return Result{}, fmt.Errorf("%w: choose is nil: it must select the message to correct", ladder.ErrInvalidConfig)
+	}
+	var chosen *ladder.Delivery
+	result, err := o.Until(func() bool { return chosen != nil }).replayFailed(ctx, queue, func(d *ladder.Delivery) bool {
+		if chosen != nil || !isChosen(d, choose) {
+			return false
+		}
+		chosen, d.Body = d, body
+		return true
+	})
+	if result.Done > 0 {
+		o.logger.WarnContext(ctx, "ladder: replayed a message with a corrected body", "ladder", o.ladder.String(),
+			"queue", queue, "message_id", chosen.MessageId, "destination", chosen.Destination, "bytes", len(body))
+	}
+	return result, err
+}
+
+// replayFailed replays the messages that take accepts. take can change them.
+func (o *Operator) replayFailed(ctx context.Context, queue string, take func(*ladder.Delivery) bool) (result Result, err error) {
 	publisher, err := o.publisher(ctx)
 	if err != nil {
 		return result, err
@@ -55,7 +100,7 @@ func (o *Operator) ReplayFailed(ctx context.Context, queue string, choose func(*
 				var origins []string
 				for _, raw := range batch {
 					d := o.ladder.ParseDelivery(raw)
-					if !isChosen(d, choose) {
+					if !take(d) {
 						r.keep(raw)
 						result.Kept++
 						continue
@@ -94,7 +139,7 @@ func (o *Operator) DropFailed(ctx context.Context, queue, note string, choose fu
 		result, err = o.drop(ctx, queue, note, func(raw amqp.Delivery) (string, bool, error) {
 			d := o.ladder.ParseDelivery(raw)
 			chosen := isChosen(d, choose)
-			if chosen && !isFailedQueue(queue) && o.origin(queue, raw) == "" {
+			if chosen && !o.hasFailed(queue, raw) {
 				return "", false, fmt.Errorf("%w: message %s: nothing reliable says that it has failed", ladder.ErrInvalidMessage, d.MessageId)
 			}
 			return d.Destination, chosen, nil

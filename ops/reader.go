@@ -44,12 +44,22 @@ const maxFailures = 100
 // readQueue calls f with a reader of a parking or failed queue, on its own connection.
 func (o *Operator) readQueue(ctx context.Context, queue string, f func(*reader) error) error {
 	return o.connected(ctx, func(s *session.Session) error {
+		settled := false
 		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
 		// panics.
-		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
-		return o.readQueueOn(ctx, s, queue, func(r *reader) error {
-			r.idle = idle
-			return f(r)
+		defer func() {
+			if !settled {
+				session.Linger(context.WithoutCancel(ctx), s.Channel)
+			}
+		}()
+		return o.readQueueOn(ctx, s, queue, func(r *reader) (err error) {
+			r.idle, r.done = idle, o.done
+			if err := f(r); err != nil {
+				return err
+			}
+			back, err := r.giveBackAndWait(ctx)
+			settled = back && r.looking
+			return err
 		})
 	})
 }
@@ -76,38 +86,6 @@ func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue st
 	}
 	return during(ctx, "read "+queue, err)
 }
-
-// list reads a queue, up to most messages, and leaves them there.
-func list[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
-	var all []T
-	err := o.readQueue(ctx, queue, func(r *reader) error {
-		r.most = most
-		for size := 0; len(all) < most && size < listedBytes; {
-			raw, ok, err := r.next(ctx)
-			if err != nil || !ok {
-				return err
-			}
-			all, size = append(all, parse(raw)), size+len(raw.Body)
-			r.keep(raw)
-		}
-		if o.cut != nil && r.length > len(all) {
-			o.cut(r.length - len(all))
-		}
-		return nil
-	})
-	return all, err
-}
-
-// OnCut returns an operator that calls f when [Operator.ListParked] or [Operator.ListFailed] stops
-// before the end of the queue. f gets the number of messages that were not read.
-func (o *Operator) OnCut(f func(unlisted int)) *Operator {
-	other := *o
-	other.cut = f
-	return &other
-}
-
-// listedBytes is the total size of bodies at which a list ends. The whole list is in memory.
-const listedBytes = 64 << 20
 
 // drop deletes the messages of a queue for which look returns chosen. look also returns the
 // destination for the log, or an error if the message must stay.
@@ -153,7 +131,9 @@ type reader struct {
 	most    int // 0: all
 	left    int
 	kept    []keptMessage
-	size    int // moving average of the bodies, in bytes
+	size    int         // moving average of the bodies, in bytes
+	done    func() bool // ends the reading early; can be nil
+	looking bool        // it keeps all messages
 
 	idle        time.Duration // how long a prefetcher waits for a message
 	prefetcher  *prefetcher   // can be nil
@@ -163,7 +143,7 @@ type reader struct {
 // next returns the next message. found is false once the reader has read all messages that were
 // there when it began.
 func (r *reader) next(ctx context.Context) (raw amqp.Delivery, found bool, err error) {
-	if r.length > 0 && r.left == 0 {
+	if r.length > 0 && r.left == 0 || r.done != nil && r.done() {
 		return raw, false, nil
 	}
 	if r.prefetcher != nil {
@@ -294,5 +274,30 @@ func (r *reader) giveBack(ctx context.Context) error {
 			return err
 		}
 	}
+	r.kept = nil
 	return nil
+}
+
+// giveBackAndWait is giveBack, and waits while the messages return to the queue. The next reader
+// would miss those still on their way. back is true if all have arrived.
+func (r *reader) giveBackAndWait(ctx context.Context) (back bool, err error) {
+	if err := r.stop(ctx); err != nil || len(r.kept) == 0 {
+		return err == nil, err
+	}
+	depth, unknown := depthOf(ctx, r.session, r.queue)
+	wanted := depth + int64(len(r.kept))
+	if err := r.giveBack(ctx); err != nil {
+		return false, err
+	}
+	// Others can take messages meanwhile, so it waits only while the queue grows.
+	for grown := time.Now(); unknown == nil && depth < wanted && time.Since(grown) < idle/2; {
+		before := depth
+		if depth, unknown = depthOf(ctx, r.session, r.queue); depth > before {
+			grown = time.Now()
+		}
+		if depth < wanted {
+			time.Sleep(5 * time.Millisecond)
+		}
+	}
+	return depth >= wanted, nil
 }

@@ -1,0 +1,71 @@
+package ops
+
+import (
+	"context"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// A Scan says how much of a queue [Operator.ScanFailed] or [Operator.ScanParked] has seen.
+type Scan struct {
+	// Read is the number of messages that were read.
+	Read int
+	// Unread is the number of further messages that the queue had at the beginning.
+	Unread int
+	// Shared is true if another reader had messages, which both numbers can then lack.
+	Shared bool
+}
+
+// scan calls f with the messages of a queue, up to most unless that is 0, and leaves them there.
+func (o *Operator) scan(ctx context.Context, queue string, most int, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
+	err = o.readQueue(ctx, queue, func(r *reader) error {
+		if most > 0 {
+			r.most = most
+		}
+		r.looking = true
+		// A quorum queue counts a reader as a consumer until its messages are back.
+		state, _, _ := declarePassively(ctx, r.session, queue) // reading reports any error
+		result.Shared = state.Consumers > 0
+		defer func() { result.Unread = r.length - result.Read }()
+		for more := true; more; {
+			raw, ok, err := r.next(ctx)
+			if err != nil || !ok {
+				return err
+			}
+			r.keep(raw)
+			result.Read++
+			raw.Acknowledger = nil
+			// The prefetch suits the messages so far, but the next ones can be far larger.
+			lift := r.session.Throttle(batchBytes / 2)
+			more = f(raw)
+			lift()
+		}
+		return nil
+	})
+	return result, err
+}
+
+// list reads a queue, up to most messages, and leaves them there.
+func list[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
+	var all []T
+	size := 0
+	seen, err := o.Until(func() bool { return len(all) >= most || size >= listedBytes }).scan(ctx, queue, most, func(raw amqp.Delivery) bool {
+		all, size = append(all, parse(raw)), size+len(raw.Body)
+		return true
+	})
+	if err == nil && o.cut != nil && seen.Unread > 0 {
+		o.cut(seen.Unread)
+	}
+	return all, err
+}
+
+// OnCut returns an operator that calls f when [Operator.ListParked] or [Operator.ListFailed] stops
+// before the end of the queue. f gets the number of messages that were not read.
+func (o *Operator) OnCut(f func(unlisted int)) *Operator {
+	other := *o
+	other.cut = f
+	return &other
+}
+
+// listedBytes is the total size of bodies at which a list ends. The whole list is in memory.
+const listedBytes = 64 << 20
