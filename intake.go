@@ -70,16 +70,10 @@ func rejects(arguments map[string]any) bool {
 
 // isMissing reports whether the queue certainly does not exist.
 func (in *intake) isMissing(ctx context.Context, on *session.Session) bool {
-	return canLookFor(in.queue, on.VHost()) && errors.Is(session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
+	return entry.CanLookFor(in.queue, on.VHost()) && errors.Is(session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclarePassive(in.queue, true, false, false, false, nil)
 		return err
 	})), ErrTopologyMissing)
-}
-
-// canLookFor reports whether a passive declaration is safe. RabbitMQ 4.3.6 closes the connection if
-// it has to cut a character in two to shorten its error.
-func canLookFor(queue, vhost string) bool {
-	return len(queue)+len(vhost) <= 200 || isASCII(queue+vhost)
 }
 
 func (in *intake) lookForEntry(ctx context.Context, on *session.Session) error {

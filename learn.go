@@ -13,33 +13,54 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// learnArguments returns the arguments of the consumer's queue, which others may have declared. It
-// returns nil if it cannot find out, for example because the consumer is passive.
+// queueFacts are what AMQP reveals about a queue that others may have declared.
+type queueFacts struct {
+	arguments amqp.Table // nil if unknown
+	// temporary is true if the queue is known to be auto-delete, to expire, or not to be durable.
+	temporary bool
+}
+
+// learn returns the facts of the consumer's queue. A passive consumer learns nothing.
+func (c *Consumer) learn(ctx context.Context, on *session.Session) queueFacts {
+	if c.config.Passive {
+		return queueFacts{}
+	}
+	facts, mute := queueFacts{}, c.mute.Load()
+	if !mute {
+		facts, mute = learnQueue(ctx, on, c.config.Queue, maps.Clone(c.config.QueueArguments))
+		c.mute.Store(mute)
+	}
+	if facts.arguments == nil && c.config.QueueArguments["x-expires"] != nil {
+		facts.temporary = true
+	}
+	return facts
+}
+
+// learnQueue returns the facts of a queue. It begins with a guess of the arguments, and changes
+// that. mute is true if the broker does not tell.
 //
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.
-func (c *Consumer) learnArguments(ctx context.Context, on *session.Session) amqp.Table {
+func learnQueue(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (facts queueFacts, mute bool) {
 	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
-	if c.config.Passive || !isASCII(c.config.Queue) || c.mute.Load() {
-		return nil
+	if !isASCII(queue) {
+		return facts, false
 	}
-	arguments := maps.Clone(c.config.QueueArguments)
 	for range 32 { // a queue has fewer arguments
 		arguments[onlyForStreams] = true
 		err := on.Do(ctx, func(ch *amqp.Channel) error {
-			return declareQueue(ch, Queue{Name: c.config.Queue, Arguments: arguments})
+			return declareQueue(ch, Queue{Name: queue, Arguments: arguments})
 		})
 		delete(arguments, onlyForStreams)
 		if err == nil {
-			return arguments
+			return queueFacts{arguments: arguments, temporary: arguments["x-expires"] != nil}, false
 		}
 		differs, ok := errors.AsType[*TopologyMismatchError](err)
 		switch {
 		case !ok:
-			c.mute.Store(true) // whatever it was, the consumer can do without
-			return nil
+			return facts, true // whatever it was, the consumer can do without
 		case differs.Got == "" || !strings.HasPrefix(differs.Argument, "x-"):
-			return nil
+			return queueFacts{temporary: differs.Argument == "auto_delete" || differs.Argument == "durable"}, false
 		case differs.Argument == "x-queue-type":
 			arguments = map[string]any{} // the other arguments may be invalid for this type
 		}
@@ -49,7 +70,7 @@ func (c *Consumer) learnArguments(ctx context.Context, on *session.Session) amqp
 			arguments[differs.Argument] = argumentOf(differs)
 		}
 	}
-	return nil
+	return facts, false
 }
 
 func isASCII(s string) bool {

@@ -37,6 +37,10 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.EntryObjects = (*Ladder).entryObjects
 	seam.DeclareEntry = (*Ladder).declareEntry
 	seam.IsRetry = isRetry
+	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) bool {
+		facts, _ := learnQueue(ctx, on, queue, map[string]any{})
+		return facts.temporary
+	}
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
 		in := newIntake(l, queue, logger)
 		return seam.Intake{Prepare: in.prepare, Bind: in.bind, Unbind: in.unbind, LookForEntry: in.lookForEntry}

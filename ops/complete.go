@@ -57,6 +57,8 @@ var (
 	ownObject = regexp.MustCompile(anyGeometry)
 	// foreignUnroutable matches the exchange of a [ParkingPolicy].
 	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
+	// foreignPause matches the marks of a pause in a ladder of another format.
+	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
 // internalArguments returns the arguments of a ladder's internal exchange, or false if no ladder has
@@ -75,7 +77,7 @@ func internalArguments(name string) (arguments map[string]any, ours bool) {
 			return nil, true
 		}
 	}
-	return nil, foreignUnroutable.MatchString(name)
+	return nil, foreignUnroutable.MatchString(name) || foreignPause.MatchString(name)
 }
 
 // A reference names an exchange or a queue in an export.

@@ -113,6 +113,8 @@ const (
 	ParkingNotEmpty Code = "parking-not-empty"
 	// FailedNotEmpty is a failed queue with messages.
 	FailedNotEmpty Code = "failed-not-empty"
+	// QueuePaused is a queue whose consumers were told to take no messages; see [Operator.Pause].
+	QueuePaused Code = "queue-paused"
 	// BrokerRestarted is a broker that was restarted while messages waited. Some of them can be
 	// late.
 	BrokerRestarted Code = "broker-restarted"

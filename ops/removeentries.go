@@ -24,7 +24,7 @@ func (o *Operator) HasEntries(ctx context.Context) (bool, error) {
 
 // listEntries returns the ladder's entry queues, and their exchanges, marks and bypasses.
 func (o *Operator) listEntries(ctx context.Context) (queues, exchanges []string, err error) {
-	if o.ladder.Config().Format != ladder.FormatLadder {
+	if !o.format.prefixed && o.management == nil {
 		return nil, nil, nil
 	}
 	if o.management == nil {
@@ -37,7 +37,9 @@ func (o *Operator) listEntries(ctx context.Context) (queues, exchanges []string,
 		return o.management.Names(ctx, kind, o.vhost, regexp.MustCompile(anyOf(prefixes...)+"([.-]|$)"))
 	}
 	all := entry.Names{Ladder: o.ladder.String()}
-	if exchanges, err = list("exchanges", all.Queue(), string(all.Isolated()), string(all.Switching()), all.Bypass()); err != nil {
+	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
+		string(all.Isolated()), string(all.Switching()), string(all.Paused()), string(all.PauseHint()))
+	if err != nil {
 		return nil, nil, err
 	}
 	if queues, err = list("queues", all.Queue()); err != nil {

@@ -48,7 +48,7 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 		o.optional("memory and disk alarms", o.lookAtAlarms),
 		o.optional("which nodes run, and since when", o.lookAtNodes),
 		o.optional("policies", o.lookAtPolicies),
-		o.lookAtOtherLadders, o.lookAtFailed,
+		o.lookAtOtherLadders, o.lookAtFailed, o.lookAtConsumerQueues,
 		o.optional("quorum queues without a leader", o.lookAtLeaders),
 		o.lookAtDeadLetters, o.lookForCrashes, o.sampleDeadLetters,
 	)
@@ -99,7 +99,7 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	}
 	s.siblings = o.siblingsIn(s)
 	o.glanceAtLeaders(ctx, s)
-	err = s.take(ctx, o.lookAtDeadLetters, o.glanceAtEntries, o.lookAtFailed)
+	err = s.take(ctx, o.lookAtDeadLetters, o.glanceAtEntries, o.lookAtFailed, o.lookAtConsumerQueues)
 	s.judgeDeadLetters(o.ladder, noCause)
 	return err
 }

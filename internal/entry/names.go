@@ -1,5 +1,5 @@
 // Package entry names the objects in front of a consumer's queue, and reads and sets the marks that
-// say where its destinations lead.
+// say where its destinations lead and whether it is paused.
 package entry
 
 import (
@@ -39,7 +39,7 @@ const (
 var (
 	plain      = regexp.MustCompile(`^` + plainName + `$`)
 	ofEntry    = regexp.MustCompile(`^(.+?)` + regexp.QuoteMeta(Infix) + anyID + `$`)
-	ofExchange = regexp.MustCompile(`^\.(?:level-entry|level-isolated|level-switching|bypass)` + anyID + `$`)
+	ofExchange = regexp.MustCompile(`^\.(?:level-entry|level-isolated|level-switching|level-paused|echo-paused|bypass)` + anyID + `$`)
 	ofAddress  = regexp.MustCompile(`^` + regexp.QuoteMeta(addressPrefix) + anyID + addressSuffix + `$`)
 )
 

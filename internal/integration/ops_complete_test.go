@@ -25,7 +25,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	const unusual = "a queue with spaces"
 	require.NoError(t, s.operator.Declare(unhurried(t), ops.ConsumerObjects{Queue: unusual}, ops.ConsumerObjects{Queue: "deleted"}))
 	names := entry.Of(s.ladder.String(), unusual)
-	for _, mark := range []entry.Mark{names.Isolated(), names.Switching(), entry.AllIsolated(names.Ladder)} {
+	for _, mark := range []entry.Mark{names.Isolated(), names.Switching(), names.Paused(), names.PauseHint(), entry.AllIsolated(names.Ladder)} {
 		s.mark(mark)
 	}
 	s.do(func(ch *amqp.Channel) error {

@@ -1,0 +1,41 @@
+package entry
+
+import (
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+const (
+	pausedInfix = ".level-paused"
+	hintInfix   = ".echo-paused"
+)
+
+var ofPaused = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + anyID + `$`)
+
+// Paused exists while the queue's consumers must take no messages.
+func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
+
+// PauseHint is set after [Names.Paused], and cleared before it. Passive users have configure
+// permission for "echo-", so they can look for the hint without an error in the broker's log.
+func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
+
+// ParsePaused is the inverse of [Names.Paused].
+func ParsePaused(ladder, exchange string) (Names, bool) {
+	rest, ok := strings.CutPrefix(exchange, ladder)
+	if found := ofPaused.FindStringSubmatch(rest); ok && found != nil {
+		return Names{ladder, found[1]}, true
+	}
+	return Names{}, false
+}
+
+// CanPause reports whether the marks of a pause have names that work in a virtual host.
+func (n Names) CanPause(vhost string) bool {
+	return len(n.Paused()) <= 255 && CanLookFor(string(n.Paused()), vhost)
+}
+
+// CanLookFor reports whether a passive declaration is safe. RabbitMQ 4.3.6 closes the connection if
+// it has to cut a character in two to shorten its error.
+func CanLookFor(name, vhost string) bool {
+	return len(name)+len(vhost) <= 200 || !strings.ContainsFunc(name+vhost, func(r rune) bool { return r > unicode.MaxASCII })
+}

@@ -1,0 +1,61 @@
+package ops
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/management"
+)
+
+// checkPaused reports each paused queue, so that no pause is forgotten.
+func (d *diagnosis) checkPaused() {
+	for names, q := range d.snapshot.paused {
+		name := cmp.Or(q.Name, names.Target())
+		if name == "" {
+			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
+				"It pauses a queue that does not exist. A new queue with that name would be paused, too.",
+				"Run `ladder resume` with the queue's name, or delete this exchange and "+string(names.PauseHint())+".")
+			continue
+		}
+		problem := "It is paused, but does not exist. A new queue with this name would be paused, too."
+		if q.Name != "" {
+			problem = "It is paused. " + pausedState(q) + d.pauseRisks(q)
+		}
+		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
+	}
+}
+
+func pausedState(q management.Queue) string {
+	waiting := "Its number of messages is unknown"
+	if q.Ready != nil {
+		waiting = messages(*q.Ready + orZero(q.Unacknowledged))
+	}
+	const why = " A consumer needs up to 20 seconds and the time to finish its messages. Earlier versions and other libraries ignore a pause."
+	switch {
+	case q.Consumers == nil:
+		return waiting + "."
+	case *q.Consumers == 0:
+		return waiting + ", and no consumer is subscribed."
+	case *q.Consumers == 1:
+		return waiting + ", and 1 consumer is still subscribed." + why
+	}
+	return fmt.Sprintf("%s, and %d consumers are still subscribed.%s", waiting, *q.Consumers, why)
+}
+
+// pauseRisks says how a queue can lose the messages that wait in it.
+func (d *diagnosis) pauseRisks(q management.Queue) (risks string) {
+	s := d.snapshot
+	if ttl, ok := s.ttl(q); ok {
+		risks += fmt.Sprintf(" Its messages expire after %s, also during a pause.", ttl)
+	}
+	for _, key := range []string{"max-length", "max-length-bytes"} {
+		if limit := s.setting(q, key); limit != nil && !s.rejects(q) {
+			risks += fmt.Sprintf(" It drops its oldest messages when it is full (%s %s).", key, plain(limit))
+		}
+	}
+	if expires := s.setting(q, "expires"); expires != nil {
+		risks += fmt.Sprintf(" RabbitMQ deletes it with its messages after %s ms without consumers (expires).", plain(expires))
+	}
+	return risks
+}

@@ -1,0 +1,201 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// Pause tells all consumers of a queue to take no more messages until [Operator.Resume]. It returns
+// at once. Consumers notice the pause within 20 seconds, and finish the messages that they have.
+// Due messages and retries wait in the queue. The pause survives restarts of programs and of the
+// broker. Pausing a paused queue changes nothing.
+//
+// Earlier versions, other libraries and consumers of other ladders ignore a pause; see
+// [Operator.AwaitPause].
+//
+// The error wraps [ladder.ErrTopologyMissing] if the queue does not exist. It wraps
+// [ladder.ErrInvalidConfig] for the ladder's queues, and for temporary queues, which RabbitMQ
+// deletes with their messages when they have no consumers. Without the management API, Pause sees
+// no policies, and sees that a queue is temporary only with configure permission for it.
+func (o *Operator) Pause(ctx context.Context, queue string) error {
+	names := entry.Of(o.ladder.String(), queue)
+	switch err := checkQueueName(queue); {
+	case err != nil:
+		return err
+	case o.ownsQueue(queue):
+		return fmt.Errorf("%w: queue %q belongs to the ladder: must be a consumer's queue", ladder.ErrInvalidConfig, queue)
+	case !names.CanPause(o.vhost):
+		return fmt.Errorf("%w: queue %q cannot be paused: the name %q must have at most 255 bytes, or 200 with the virtual host unless both are ASCII",
+			ladder.ErrInvalidConfig, queue, names.Paused())
+	}
+	return o.connected(ctx, func(s *session.Session) error {
+		if err := o.requirePausable(ctx, s, queue); err != nil {
+			return err
+		}
+		if err := names.Paused().Set(ctx, s); err != nil {
+			return err
+		}
+		if err := names.PauseHint().Set(ctx, s); err != nil {
+			return fmt.Errorf("%w (running consumers may miss the pause: try again)", err)
+		}
+		return nil
+	})
+}
+
+// Resume ends the pause of a queue, and returns at once. Consumers notice that within five seconds.
+// It is no error if the queue is not paused, or does not exist.
+func (o *Operator) Resume(ctx context.Context, queue string) error {
+	names := entry.Of(o.ladder.String(), queue)
+	if err := checkQueueName(queue); err != nil || !names.CanPause(o.vhost) {
+		return err
+	}
+	return o.connected(ctx, func(s *session.Session) error {
+		if err := names.PauseHint().Clear(ctx, s); err != nil {
+			return err
+		}
+		return names.Paused().Clear(ctx, s)
+	})
+}
+
+// IsPaused reports whether a queue is paused; see [Operator.Pause].
+func (o *Operator) IsPaused(ctx context.Context, queue string) (paused bool, err error) {
+	names := entry.Of(o.ladder.String(), queue)
+	if err := checkQueueName(queue); err != nil || !names.CanPause(o.vhost) {
+		return false, err
+	}
+	err = o.connected(ctx, func(s *session.Session) (err error) {
+		paused, err = names.Paused().Exists(ctx, s, true)
+		return err
+	})
+	return paused, err
+}
+
+// ownsQueue tells whether a queue is part of the ladder.
+func (o *Operator) ownsQueue(queue string) bool {
+	if strings.HasPrefix(queue, o.ladder.String()+".") {
+		return true
+	}
+	return !o.format.prefixed && (queue == o.ladder.ParkingQueue() || slices.Contains(levelsOf(o.ladder), queue))
+}
+
+// requirePausable returns an error if a queue is missing, or cannot be without consumers.
+func (o *Operator) requirePausable(ctx context.Context, on *session.Session, queue string) error {
+	if o.management != nil {
+		err := o.requirePausableByAPI(ctx, queue)
+		if err == nil || errors.Is(err, ladder.ErrTopologyMissing) || !canContinueWithoutAPI(ctx, err) {
+			return err
+		}
+	}
+	if err := o.requireQueue(ctx, on, queue); err != nil {
+		return err
+	}
+	if isTemporary(ctx, on, queue) {
+		return errTemporary(queue, "auto-delete, x-expires or not durable")
+	}
+	return nil
+}
+
+func (o *Operator) requirePausableByAPI(ctx context.Context, queue string) error {
+	q, err := o.management.Queue(ctx, o.vhost, queue)
+	if err != nil {
+		return missingObject("queue", queue, err)
+	}
+	s := newSnapshot()
+	if err := s.take(ctx, o.lookAtOverview, o.optional("policies", o.lookAtPolicies)); err != nil {
+		return err
+	}
+	switch {
+	case q.AutoDelete:
+		return errTemporary(queue, "auto-delete")
+	case q.Exclusive || !q.Durable:
+		return errTemporary(queue, "not durable")
+	case s.setting(q, "expires") != nil:
+		return errTemporary(queue, "x-expires, or a policy with expires")
+	}
+	return nil
+}
+
+func errTemporary(queue, why string) error {
+	return fmt.Errorf("%w: queue %q is temporary (%s): RabbitMQ could delete it with its messages during a pause", ladder.ErrInvalidConfig, queue, why)
+}
+
+// requireQueue returns an error unless a queue exists. RabbitMQ 4.3 tells that only to users with a
+// permission for the queue. For other users, its entry must exist.
+func (o *Operator) requireQueue(ctx context.Context, on *session.Session, queue string) error {
+	_, _, err := declarePassively(ctx, on, queue)
+	refused, ok := refusal(err)
+	switch {
+	case err == nil, ok && session.NodeDown(refused):
+		return nil
+	case isNotFound(err):
+		return missingObject("queue", queue, management.ErrNotFound)
+	case ok && refused.Code == amqp.AccessRefused && hasEntries(o.ladder) && newIntake(o.ladder, queue, o.logger).LookForEntry(ctx, on) == nil:
+		return nil
+	}
+	return during(ctx, "look for queue "+queue, session.Explain(err))
+}
+
+// AwaitPause waits up to patience until a queue has no consumers, and returns how many it still
+// has. A consumer that has left can still be finishing its messages.
+//
+// On RabbitMQ 4.3 the user needs a permission for the queue, or the management API, whose number is
+// some seconds old.
+func (o *Operator) AwaitPause(ctx context.Context, queue string, patience time.Duration) (consumers int, err error) {
+	if err := checkQueueName(queue); err != nil {
+		return 0, err
+	}
+	err = o.connected(ctx, func(s *session.Session) (err error) {
+		end, byAPI := time.Now().Add(patience), false
+		for {
+			if !byAPI {
+				consumers, err = consumersByAMQP(ctx, s, queue)
+				byAPI = o.management != nil && errors.Is(err, ladder.ErrAccessRefused)
+			}
+			if byAPI {
+				consumers, err = o.consumersByAPI(ctx, queue)
+			}
+			if done := err == nil && consumers == 0; done || err != nil && !errors.Is(err, errNoCount) || time.Now().After(end) {
+				return err
+			}
+			if err := pause(ctx, time.Second/4); err != nil {
+				return err
+			}
+		}
+	})
+	return consumers, err
+}
+
+var errNoCount = errors.New("ladder: the broker does not tell how many consumers the queue has")
+
+func consumersByAMQP(ctx context.Context, s *session.Session, queue string) (int, error) {
+	state, late, err := declarePassively(ctx, s, queue)
+	switch {
+	case err != nil:
+		return 0, during(ctx, "count the consumers of queue "+queue, session.Explain(err))
+	case late && state.Consumers == 0:
+		return 0, errNoCount
+	}
+	return state.Consumers, nil
+}
+
+func (o *Operator) consumersByAPI(ctx context.Context, queue string) (int, error) {
+	q, err := o.management.Queue(ctx, o.vhost, queue)
+	switch {
+	case err != nil:
+		return 0, missingObject("queue", queue, err)
+	case q.Consumers == nil:
+		return 0, errNoCount
+	}
+	return max(int(*q.Consumers), len(q.Subscribers)), nil
+}
