@@ -1,5 +1,5 @@
 // Package commandline writes commands of cmd/ladder into messages for people, and parses and
-// formats durations as that command does.
+// formats durations and times as that command does.
 package commandline
 
 import (

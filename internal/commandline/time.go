@@ -1,0 +1,193 @@
+package commandline
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// ParseTime parses a time as people type it: "2026-12-24 09:00", "24.12.2026 9:00 pm", RFC 3339. A
+// date alone is the start of that day. The time is in zone, unless it ends with an offset such as Z,
+// +01:00 or GMT+1. A time that a clock change skips or repeats is an error.
+func ParseTime(text string, zone *time.Location) (time.Time, error) {
+	typed, err := scanTime(text, zone)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return typed.instant()
+}
+
+// ParsePeriod parses the limits of the period from <= t < to. Each is empty for no limit, a time as
+// for [ParseTime], or a duration before now such as "2h". A date alone as until includes that day.
+func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
+	if from, err = parseLimit(since, zone, now, false); err != nil {
+		return time.Time{}, time.Time{}, fmt.Errorf("since %w", err)
+	}
+	if to, err = parseLimit(until, zone, now, true); err != nil {
+		return time.Time{}, time.Time{}, fmt.Errorf("until %w", err)
+	}
+	if !from.IsZero() && !to.IsZero() && !to.After(from) {
+		return time.Time{}, time.Time{}, fmt.Errorf("until %.100q must be later than since %.100q", until, since)
+	}
+	return from, to, nil
+}
+
+func parseLimit(text string, zone *time.Location, now time.Time, isEnd bool) (time.Time, error) {
+	if tidy(text) == "" {
+		return time.Time{}, nil
+	}
+	if ago, err := ParseDuration(strings.TrimSuffix(tidy(text), " ago")); err == nil {
+		if ago < 0 {
+			return time.Time{}, fmt.Errorf("%.100q is negative: write 2h for two hours ago", text)
+		}
+		return now.Add(-ago), nil
+	}
+	typed, err := scanTime(text, zone)
+	if errors.Is(err, errNoTime) {
+		return time.Time{}, fmt.Errorf("%w, or a duration such as 2h or 7d", err)
+	}
+	if err != nil {
+		return time.Time{}, err
+	}
+	if isEnd && typed.dateAlone {
+		typed.wall = typed.wall.AddDate(0, 0, 1)
+	}
+	return typed.instant()
+}
+
+// tidy leaves one plain space between words, and drops the invisible characters of copied text.
+func tidy(text string) string {
+	return strings.Join(strings.Fields(strings.Map(func(r rune) rune {
+		if unicode.Is(unicode.Cf, r) {
+			return -1
+		}
+		return r
+	}, text)), " ")
+}
+
+const timeExample = "2026-12-24 09:00"
+
+var errNoTime = errors.New("is not a time such as " + timeExample)
+
+// The patterns match tidy text in upper case.
+var (
+	yearFirst     = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
+	dayFirst      = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
+	eitherFirst   = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b`)
+	clockPattern  = regexp.MustCompile(`^(?:T|,? )(\d\d?)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([AP])\.?M\.?)?(.*)$`)
+	offsetPattern = regexp.MustCompile(`^(?:Z|UTC|GMT|(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?)$`)
+)
+
+// A typedTime is a time before its zone is applied.
+type typedTime struct {
+	text      string
+	wall      time.Time // what calendar and clock show, as UTC
+	zone      *time.Location
+	dateAlone bool
+}
+
+func scanTime(text string, zone *time.Location) (typedTime, error) {
+	date, rest, err := scanDate(strings.ToUpper(tidy(text)))
+	typed := typedTime{text: text, wall: date, zone: zone, dateAlone: true}
+	if clock := clockPattern.FindStringSubmatch(rest); err == nil && clock != nil {
+		var sinceMidnight time.Duration
+		sinceMidnight, err = scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
+		typed.wall, typed.dateAlone, rest = date.Add(sinceMidnight), false, clock[6]
+	} else if strings.HasPrefix(strings.TrimSpace(rest), "-") {
+		err = errNoTime // 2026-12-24-09:00 is more likely a time than an offset
+	}
+	if err == nil && rest != "" {
+		typed.zone, err = scanOffset(strings.TrimSpace(rest))
+	}
+	if err != nil {
+		return typedTime{}, fmt.Errorf("%.100q %w", text, err)
+	}
+	return typed, nil
+}
+
+func scanDate(text string) (date time.Time, rest string, err error) {
+	found := yearFirst.FindStringSubmatch(text)
+	if other := dayFirst.FindStringSubmatch(text); other != nil {
+		found = []string{other[0], other[3], other[2], other[1], other[4]}
+	}
+	switch {
+	case found == nil && eitherFirst.MatchString(text):
+		return date, "", errors.New("is ambiguous: write year, month and day, as in " + timeExample)
+	case found == nil:
+		return date, "", errNoTime
+	}
+	if date, err = time.Parse("2006-1-2", strings.Join(found[1:4], "-")); err != nil {
+		return date, "", errors.New("is not in the calendar: write year, month and day, as in " + timeExample)
+	}
+	return date, found[4], nil
+}
+
+// scanClock returns the time since midnight. half is "A" or "P" for a clock with 12 hours.
+func scanClock(hour, minute, second, fraction, half string) (time.Duration, error) {
+	h, m, s := number(hour), number(minute), number(second)
+	if minute == "" && half == "" || h > 23 || m > 59 || s > 59 || half != "" && (h < 1 || h > 12) {
+		return 0, errNoTime
+	}
+	if half != "" {
+		h %= 12
+	}
+	if half == "P" {
+		h += 12
+	}
+	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(number((fraction + "000000000")[:9])), nil
+}
+
+func scanOffset(text string) (*time.Location, error) {
+	found := offsetPattern.FindStringSubmatch(text)
+	if found == nil {
+		return nil, fmt.Errorf("%w or %s +01:00", errNoTime, timeExample)
+	}
+	seconds := number(found[2])*3600 + number(found[3])*60
+	if seconds == 0 {
+		return time.UTC, nil
+	}
+	if found[1] == "-" {
+		seconds = -seconds
+	}
+	return time.FixedZone("", seconds), nil
+}
+
+// number converts up to nine digits. It returns 0 for none.
+func number(digits string) int {
+	n, _ := strconv.Atoi(digits)
+	return n
+}
+
+// instant returns when the clocks of the zone show the time. [time.Date] would guess at a clock
+// change, so instant tries the offsets of the day before and the day after.
+func (t typedTime) instant() (time.Time, error) {
+	before, fitsBefore := t.withOffsetAt(t.wall.Add(-day))
+	after, fitsAfter := t.withOffsetAt(t.wall.Add(day))
+	switch {
+	case fitsBefore && fitsAfter && !before.Equal(after) && !t.dateAlone:
+		const layout = "2006-01-02 15:04:05 -07:00"
+		return time.Time{}, fmt.Errorf("%.100q occurs twice because the clocks go back: add the offset, as in %s or %s",
+			t.text, before.Format(layout), after.Format(layout))
+	case fitsBefore:
+		return before, nil
+	case fitsAfter:
+		return after, nil
+	case t.dateAlone: // the clocks skip midnight, so the day starts with the change
+		start, _ := before.ZoneBounds()
+		return start, nil
+	}
+	return time.Time{}, fmt.Errorf("%.100q does not exist because the clocks go forward: use an earlier or later time", t.text)
+}
+
+// withOffsetAt applies the offset that the zone has at probe. fits reports whether the zone has the
+// same offset at the result.
+func (t typedTime) withOffsetAt(probe time.Time) (result time.Time, fits bool) {
+	_, offset := probe.In(t.zone).Zone()
+	result = t.wall.Add(-time.Duration(offset) * time.Second).In(t.zone)
+	_, actual := result.Zone()
+	return result, actual == offset
+}
