@@ -1,0 +1,81 @@
+package sheet
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// Failed returns a writer for failed messages, with times in zone.
+func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
+	heading := []string{
+		"message_id", "correlation_id", "destination", "queue", "attempts",
+		"first_failure", "first_failure_zone", "last_failure", "last_failure_zone", "reason",
+	}
+	return New(w, append(heading, contentHeading...), func(d *ladder.Delivery) []string {
+		var f ladder.Failure
+		if d.Failure != nil {
+			f = *d.Failure
+		}
+		first, firstZone := Time(f.First, zone)
+		last, lastZone := Time(f.Last, zone)
+		return append([]string{
+			d.MessageId, d.CorrelationId, d.Destination, f.Queue, strconv.Itoa(d.Attempt),
+			first, firstZone, last, lastZone, f.Reason,
+		}, content(d.Headers, d.Body)...)
+	})
+}
+
+// Parked returns a writer for parked messages, with times in zone.
+func Parked(w io.Writer, zone *time.Location) *Writer[ops.Parked] {
+	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
+	return New(w, append(heading, contentHeading...), func(p ops.Parked) []string {
+		due, dueZone := Time(p.NotBefore, zone)
+		return append([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
+			content(p.Message.Headers, p.Message.Body)...)
+	})
+}
+
+var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
+
+// content returns the cells of contentHeading.
+func content(headers amqp.Table, body []byte) []string {
+	start := body[:min(len(body), 4*(cellLimit+1))] // more than fits into a cell
+	cells := []string{strconv.Itoa(len(body)), headersCell(headers)}
+	if utf8.Valid(body) && !bytes.ContainsFunc(body, isBinary) {
+		return append(cells, "text", string(start))
+	}
+	return append(cells, "base64", base64.StdEncoding.EncodeToString(start))
+}
+
+func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' }
+
+// headersCell returns the user's headers as JSON. The ladder's headers have columns.
+func headersCell(headers amqp.Table) string {
+	shown := table.ForJSON(headers)
+	maps.DeleteFunc(shown, func(name string, _ any) bool { return strings.HasPrefix(name, "ladder-") })
+	if len(shown) == 0 {
+		return "{}"
+	}
+	var b strings.Builder
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(shown); err != nil {
+		return fmt.Sprint(shown)
+	}
+	return strings.TrimSuffix(b.String(), "\n")
+}

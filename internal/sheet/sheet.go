@@ -1,0 +1,68 @@
+// Package sheet writes lists as CSV for spreadsheets, one row at a time.
+//
+// A file is UTF-8 with a byte order mark, has commas between cells and ends its lines with CRLF.
+// Publishers control the text of messages, so no cell can be a formula or have control characters.
+package sheet
+
+import (
+	"encoding/csv"
+	"io"
+	"time"
+)
+
+// A Writer writes values as rows. It writes nothing before the first call of Write or Close.
+type Writer[T any] struct {
+	out     io.Writer
+	csv     *csv.Writer // nil until the heading is written
+	heading []string
+	row     func(T) []string
+}
+
+// New returns a writer for any list. row returns a cell for each column of the heading.
+func New[T any](w io.Writer, heading []string, row func(T) []string) *Writer[T] {
+	return &Writer[T]{out: w, heading: heading, row: row}
+}
+
+// Write adds a row.
+func (w *Writer[T]) Write(value T) error {
+	if err := w.begin(); err != nil {
+		return err
+	}
+	cells := w.row(value)
+	for i, cell := range cells {
+		cells[i] = harmless(cell)
+	}
+	return w.csv.Write(cells)
+}
+
+// Close flushes the rows. An empty list gets its heading. Close does not close the [io.Writer].
+func (w *Writer[T]) Close() error {
+	if err := w.begin(); err != nil {
+		return err
+	}
+	w.csv.Flush()
+	return w.csv.Error()
+}
+
+func (w *Writer[T]) begin() error {
+	if w.csv != nil {
+		return nil
+	}
+	// Without the byte order mark, Excel reads the file in the code page of the system.
+	if _, err := io.WriteString(w.out, "\ufeff"); err != nil {
+		return err
+	}
+	w.csv = csv.NewWriter(w.out)
+	w.csv.UseCRLF = true
+	return w.csv.Write(w.heading)
+}
+
+// Time returns the two cells of a time, which are empty for the zero time. Spreadsheets recognize
+// a date only without its offset. The offset tells apart the hours that a clock change repeats.
+func Time(t time.Time, zone *time.Location) (clock, offset string) {
+	if t.IsZero() {
+		return "", ""
+	}
+	t = t.In(zone)
+	return t.Format(time.DateTime), "UTC" + t.Format("-07:00")
+}
