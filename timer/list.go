@@ -5,7 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder"
 )
@@ -14,6 +17,9 @@ import (
 type ListOptions struct {
 	// Prefix selects the timers whose keys begin with it. Defaults to "", which selects all.
 	Prefix string
+	// Contains selects the timers whose keys contain it, as literal text in any letter case. No
+	// index helps with that, so List may read all keys with Prefix. Defaults to "", which selects all.
+	Contains string
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string
 	// Limit is the number of timers on a page. Defaults to 100.
@@ -37,22 +43,57 @@ type Entry struct {
 // Keys are in byte order, so those with the prefix come first, and the last condition drops the
 // rest of the page. An upper bound in their place would need the highest character, which depends
 // on the encoding. WITH TIES keeps a timer on the same page as an older one with its key that is
-// being sent.
-const listSQL = `
+// being sent. %[1]s is the condition of a search.
+const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
     SELECT key, message_id, due, attempts, error FROM (
         SELECT key, message_id, due, 0 AS attempts, NULL AS error FROM ladder.timers
-        WHERE destination = $1::text AND key > $2::text AND key >= $3::text
+        WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
         UNION ALL
         SELECT key, message_id, due, attempts, error FROM ladder.outbox
-        WHERE destination = $1::text AND key > $2::text AND key >= $3::text
+        WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
+
+// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
+var (
+	listSQL        = fmt.Sprintf(listFormat, "")
+	searchASCIISQL = fmt.Sprintf(listFormat, ` AND (strpos(lower(key), $5::text) > 0 OR NOT starts_with(key, $3::text))`)
+	searchSQL      = fmt.Sprintf(listFormat, ` AND (encode(convert_to(key, 'UTF8'), 'hex') ~ $5::text OR NOT starts_with(key, $3::text))`)
+)
+
+// query returns the statement that lists a page, and its arguments.
+func (o ListOptions) query(destination string) (statement string, args []any) {
+	args = []any{destination, o.After, o.Prefix, o.Limit}
+	switch {
+	case o.Contains == "":
+		return listSQL, args
+	case utf8.RuneCountInString(o.Contains) == len(o.Contains):
+		return searchASCIISQL, append(args, strings.ToLower(o.Contains))
+	}
+	return searchSQL, append(args, inAnyCase(o.Contains))
+}
+
+// inAnyCase returns a regular expression that finds a text in hexadecimal UTF-8. In the collation
+// of keys, PostgreSQL knows the cases of ASCII letters only. Hexadecimal digits work in a database
+// whose encoding lacks one case of a letter.
+func inAnyCase(text string) string {
+	var b strings.Builder
+	b.WriteString("^(?:..)*")
+	for _, r := range text {
+		fmt.Fprintf(&b, "(?:%x", string(r))
+		for other := unicode.SimpleFold(r); other != r; other = unicode.SimpleFold(other) {
+			fmt.Fprintf(&b, "|%x", string(other))
+		}
+		b.WriteByte(')')
+	}
+	return b.String()
+}
 
 // List returns a page of the timers of a destination, sorted by key, including those that are being
 // sent. An empty page is the end of the list.
 func (t *Timers) List(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
-	if err := errors.Join(checkDestination(destination), checkKey(options.Prefix), checkKey(options.After)); err != nil {
+	if err := errors.Join(checkDestination(destination), checkKey(options.Prefix), checkKey(options.Contains), checkKey(options.After)); err != nil {
 		return nil, err
 	}
 	if options.Limit < 0 {
@@ -62,7 +103,8 @@ func (t *Timers) List(ctx context.Context, db DB, destination string, options Li
 		options.Limit = defaultLimit
 	}
 	var page string
-	if err := t.queryRow(ctx, db, listSQL, destination, options.After, options.Prefix, options.Limit).Scan(&page); err != nil {
+	statement, args := options.query(destination)
+	if err := t.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
 		return nil, err
 	}
 	var entries []Entry
