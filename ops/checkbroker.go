@@ -41,10 +41,13 @@ func (d *diagnosis) checkBroker() {
 	if d.snapshot.waited {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.version,
 			fmt.Sprintf("It started at %s, and messages that were published before that still wait. After a long outage some of them will be late, even if they are due much later.",
-				d.snapshot.started.Format(time.DateTime)),
+				d.snapshot.started.Format(withOffset)),
 			"Run `ladder realign`. It brings them back on time.")
 	}
 }
+
+// withOffset is the form of times in findings. The page shows such times in the reader's zone.
+const withOffset = time.DateTime + " -07:00"
 
 // checkSharedQueues finds queues that get messages from several environments.
 func (d *diagnosis) checkSharedQueues() {

@@ -1,0 +1,132 @@
+package ladderui
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A message is a failed or parked message.
+type message struct {
+	Key key
+	// Why is the text that the messages of a group share: the reason of their failure, or their
+	// destination.
+	Why, Reason            string
+	MessageID, Destination string
+	Attempts               int
+	First, Last            time.Time
+	Size                   int
+	ContentType            string
+
+	headers amqp.Table
+	body    []byte
+}
+
+// A key identifies a message within its queue, and orders it by time. Identical messages share one.
+// A place in the queue would not do: RabbitMQ can change the order of messages that were read.
+type key struct {
+	at   int64 // ms since 1970
+	hash uint64
+}
+
+func (k key) String() string { return fmt.Sprintf("%d.%x", k.at, k.hash) }
+
+func parseKey(text string) (k key, ok bool) {
+	_, err := fmt.Sscanf(text, "%d.%x", &k.at, &k.hash)
+	return k, err == nil
+}
+
+func (k key) compare(other key) int {
+	return cmp.Or(cmp.Compare(k.at, other.at), cmp.Compare(k.hash, other.hash))
+}
+
+// varying matches the words of a reason that differ between messages: those with digits, and mail
+// addresses.
+var varying = regexp.MustCompile(`[^\s"'(),;=]*[\d@][^\s"'(),;=]*`)
+
+func failed(d *ladder.Delivery) message {
+	m := message{
+		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: d.Timestamp, Last: d.Timestamp,
+		ContentType: d.ContentType, headers: d.Headers, body: d.Body,
+	}
+	if d.Failure != nil {
+		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
+	}
+	m.Why = cmp.Or(varying.ReplaceAllString(m.Reason, "…"), "no reason recorded: RabbitMQ moved them here itself")
+	return m.identified()
+}
+
+func parked(p ops.Parked) message {
+	return message{
+		Why: cmp.Or(p.Destination, "(no destination)"), MessageID: p.MessageID, Destination: p.Destination, First: p.NotBefore, Last: p.NotBefore,
+		ContentType: p.Message.ContentType, headers: p.Message.Headers, body: p.Message.Body,
+	}.identified()
+}
+
+func (m message) identified() message {
+	m.Size, m.Key = len(m.body), key{m.Last.UnixMilli(), hash(m.body, m.MessageID, m.Destination, m.Reason)}
+	return m
+}
+
+func hash(body []byte, parts ...string) uint64 {
+	h := sha256.New()
+	for _, part := range parts {
+		fmt.Fprintf(h, "%d %s", len(part), part)
+	}
+	h.Write(body)
+	return binary.BigEndian.Uint64(h.Sum(nil))
+}
+
+// Name returns what the page calls the message.
+func (m message) Name() string { return cmp.Or(m.MessageID, "message without ID") }
+
+func (m message) isText() bool { return utf8.Valid(m.body) && bytes.IndexByte(m.body, 0) < 0 }
+
+// preview returns the body's first bytes, with JSON indented.
+func (m message) preview(most int) string {
+	if !m.isText() {
+		return "(The body is not text.)"
+	}
+	text := m.body
+	var indented bytes.Buffer
+	if len(text) <= most && depth(text) < 50 && json.Indent(&indented, text, "", "  ") == nil {
+		text = indented.Bytes()
+	}
+	return shorten(string(text[:min(len(text), most+1)]), most)
+}
+
+// shorten returns the first bytes of a text, as valid UTF-8.
+func shorten(text string, most int) string {
+	if len(text) > most {
+		return strings.ToValidUTF8(text[:most], "") + "…"
+	}
+	return strings.ToValidUTF8(text, "\uFFFD")
+}
+
+// depth returns how deeply brackets are nested. Indentation makes the text grow with the square of
+// it.
+func depth(text []byte) (deepest int) {
+	depth := 0
+	for _, c := range text {
+		switch c {
+		case '[', '{':
+			depth++
+			deepest = max(deepest, depth)
+		case ']', '}':
+			depth--
+		}
+	}
+	return deepest
+}
