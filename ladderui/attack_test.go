@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -47,7 +48,7 @@ func TestDecideWhoMayAct(t *testing.T) {
 	guarded.serve(o, func(c *ladderui.Config) {
 		c.Authorize = func(r *http.Request) bool { return r.Header.Get("Authorization") == "admin" }
 	})
-	for _, path := range []string{"", "messages", "explain", "waiting", "page.js"} {
+	for _, path := range []string{"", "messages", "message", "messages.csv", "explain", "waiting", "page.js"} {
 		status, _ := guarded.ask(http.MethodGet, path, nil)
 		require.Equal(t, http.StatusForbidden, status, path)
 	}
@@ -73,7 +74,7 @@ func TestForeignRequestsAndScripts(t *testing.T) {
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
 	_, home := s.ask(http.MethodGet, "", nil)
 	var forms []url.Values
-	for _, link := range strings.Split(home, `href="messages?`)[1:] {
+	for _, link := range strings.Split(home, `<h3><a href="messages?`)[1:] {
 		query, _, _ := strings.Cut(link, `"`)
 		form, err := url.ParseQuery(strings.ReplaceAll(query, "&amp;", "&"))
 		require.NoError(t, err)
@@ -111,7 +112,7 @@ func TestDeleteAllTakesOnlyWhatThePersonHasSeen(t *testing.T) {
 	s.publish("nowhere", "c", strings.Repeat("[", 5000)+strings.Repeat("]", 5000)) // indented it would have 25 MB
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 4 })
 	page.click(`//summary[.="Delete…"]`)
-	page.click(`//button[.="Delete all"]`)
+	page.click(`//button[.="Delete all 2"]`)
 	page.sees("2 messages deleted.", "\nc\n", "[[[")
 	page.click(`//button[.="Send selected"]`)
 	page.sees("select at least one message first")
@@ -125,9 +126,7 @@ func TestARetryGoesOnWithoutTheBrowser(t *testing.T) {
 		bodies[i] = fmt.Sprint(i)
 	}
 	s.fail("broken", bodies...)
-	_, home := s.ask(http.MethodGet, "", nil)
-	group, _, _ := strings.Cut(strings.SplitAfter(home, `name="group" value="`)[1], `"`)
-	form := url.Values{"queue": {ladder.FailedQueue(queue)}, "group": {group}, "do": {"retry all"}}
+	form := url.Values{"queue": {ladder.FailedQueue(queue)}, "do": {"retry all"}}
 	response, err := http.PostForm(s.server.URL+"/admin/ladder/messages", form)
 	require.NoError(t, err)
 	s.until(func(r *ops.Report) bool { return r.FailedQueues[0].Ready < int64(len(bodies)) }) // the retry has begun
@@ -137,19 +136,32 @@ func TestARetryGoesOnWithoutTheBrowser(t *testing.T) {
 	require.Empty(t, s.arrived, "none came twice")
 }
 
-func TestManyFailedMessages(t *testing.T) {
+func TestDeleteAllRefusesOtherMessagesThanTheCountedOnes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	const all = 3000
-	bodies := make([]string, all)
-	for i := range bodies {
-		bodies[i] = fmt.Sprint(i)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	page := s.open("messages?queue=mailer.failed", false)
+	page.sees("3 messages")
+	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.MessageId = "from a clock that is behind" })
+	page.click(`//summary[.="Delete…"]`)
+	page.click(`//button[.="Delete all 3"]`)
+	page.sees("nothing was deleted", "4 messages")
+}
+
+func TestBadSelectionsChangeNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	for query, want := range map[string]string{
+		"since=yesteryear":                    "yesteryear",
+		"since=2026-12-24&until=2026-12-01":   "2026-12-01",
+		"zone=Mars/Olympus":                   "not a time zone",
+		"search=100%":                         "malformed",
+		"search=" + strings.Repeat("a", 1001): "at most 1,000",
+	} {
+		_, text := s.ask(http.MethodPost, "messages?queue=mailer.failed&"+query, url.Values{"do": {"retry all"}})
+		require.Contains(t, text, want)
 	}
-	s.fail("no customer 17", bodies...)
-	page := s.open("", false)
-	page.sees("1,000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
-	page.click(`//a[.="no customer …"]`)
-	page.sees("These are the first 100 of 1,000 messages.")
-	page.click(`//button[.="Retry all"]`)
-	page.sees("3,000 messages sent back to their queue.")
+	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
+	require.Contains(t, text, "id-0")
 }

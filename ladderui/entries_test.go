@@ -21,18 +21,15 @@ func TestFaultPageNamesAFullQueue(t *testing.T) {
 	page := s.open("", true)
 	s.publish("order", "a", "b", "c")
 	page.sees("Queue orders does not take its messages: 2 waiting in front of it since 20") // by the script
-	s.open("findings", false).sees("queue orders", "It is full", "rabbitmqctl eval")
+	page.sees("Messages are stuck.")
+	s.open("", false).sees("error: entry-stuck", "It is full", "rabbitmqctl eval", "no consumer")
 }
 
 func TestFaultPageShowsABlockedLevel(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	conn, err := amqp.Dial(s.url)
-	require.NoError(t, err)
-	defer func() { require.NoError(t, conn.Close()) }()
-	ch, err := conn.Channel()
-	require.NoError(t, err)
-	_, err = ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	ch := s.channel()
+	_, err := ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 	require.NoError(t, err)
 	require.NoError(t, s.operator.Bind(patience.Context(t), "orders", "order"))
 	route, err := s.operator.Ladder().Route(1, "order")

@@ -2,7 +2,6 @@ package ladderui
 
 import (
 	"cmp"
-	"net/http"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -27,7 +26,7 @@ type step struct {
 	On    bool
 }
 
-func (h *handler) explain(r *http.Request, _ func(string)) (any, error) {
+func (h *handler) explain(r *request) (any, error) {
 	l := h.Operator.Ladder()
 	e := explanation{Asked: cmp.Or(r.FormValue("delay"), "42s"), Destination: "email.welcome", Ladder: l}
 	delay, err := commandline.ParseDuration(e.Asked)

@@ -3,6 +3,8 @@ package ladderui_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -36,24 +38,41 @@ type site struct {
 	operator  *ops.Operator
 	publisher *ladder.Publisher
 	server    *httptest.Server
-	failure   atomic.Pointer[error] // the error that the handler returns
-	arrived   chan string           // bodies of messages that the handler takes
-	failed    int                   // how many messages have failed
+	failure   atomic.Pointer[error]           // the error that the handler returns
+	arrived   chan string                     // bodies of messages that the handler takes
+	failed    int                             // how many messages have failed
+	last      atomic.Pointer[ladder.Delivery] // the last message that the handler took
+	late      lateLog
 }
 
-func newSite(t *testing.T, change func(*ladderui.Config)) *site {
-	t.Helper()
-	s := &site{TB: t, url: brokertest.VHost(t), arrived: make(chan string, 10_000)}
-	brokertest.UseLevels(t, s.url)
+// A lateLog collects the lines of a log that are about late messages.
+type lateLog struct{ last atomic.Pointer[string] }
+
+func (l *lateLog) Write(line []byte) (int, error) {
+	if text := string(line); strings.Contains(text, "message is late") {
+		l.last.Store(&text)
+	}
+	return len(line), nil
+}
+
+func newSite(tb testing.TB, change func(*ladderui.Config)) *site {
+	tb.Helper()
+	return newSiteOn(tb, brokertest.For(tb).Broker, change)
+}
+
+func newSiteOn(tb testing.TB, broker *brokertest.Broker, change func(*ladderui.Config)) *site {
+	tb.Helper()
+	s := &site{TB: tb, url: broker.VHost(tb), arrived: make(chan string, 10_000)}
+	brokertest.UseLevels(tb, s.url)
 	s.failure.Store(new(error))
 	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 3})
-	require.NoError(t, err)
-	rabbit := &ladder.Connection{URLs: []string{s.url}}
+	require.NoError(tb, err)
+	rabbit := &ladder.Connection{URLs: []string{s.url}, Logger: slog.New(slog.NewTextHandler(&s.late, nil))}
 	s.publisher, err = ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, s.publisher.Close(context.Background())) })
+	require.NoError(tb, err)
+	tb.Cleanup(func() { require.NoError(tb, s.publisher.Close(context.Background())) })
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: queue, Destinations: []string{destination}})
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
@@ -61,18 +80,19 @@ func newSite(t *testing.T, change func(*ladderui.Config)) *site {
 			if failure := *s.failure.Load(); failure != nil {
 				return ladder.Permanent(failure)
 			}
+			s.last.Store(d)
 			s.arrived <- string(d.Body)
 			return nil
 		})
 	}()
-	t.Cleanup(func() {
+	tb.Cleanup(func() {
 		cancel()
-		require.NoError(t, <-done)
+		require.NoError(tb, <-done)
 	})
 	<-consumer.Ready()
-	s.operator, err = ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: brokertest.For(t).Broker.ManagementURL()})
-	require.NoError(t, err)
-	t.Cleanup(s.operator.Close)
+	s.operator, err = ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: broker.ManagementURL()})
+	require.NoError(tb, err)
+	tb.Cleanup(s.operator.Close)
 	s.serve(s.operator, change)
 	return s
 }
@@ -103,6 +123,39 @@ func (s *site) fail(reason string, bodies ...string) {
 		return len(r.FailedQueues) == 1 && r.FailedQueues[0].Ready == int64(s.failed)
 	})
 	s.failure.Store(new(error))
+}
+
+// store puts n messages into a failed queue, as a consumer would have. change completes each.
+func (s *site) store(queue string, n int, change func(int, *amqp.Publishing)) {
+	s.Helper()
+	ch := s.channel()
+	require.NoError(s, ch.Confirm(false))
+	var last *amqp.DeferredConfirmation
+	for i := range n {
+		at := christmas.Add(time.Duration(i) * time.Second).UnixMilli()
+		m := amqp.Publishing{MessageId: fmt.Sprint("id-", i), Headers: amqp.Table{
+			ladder.HeaderDestination: destination, ladder.HeaderAttempt: int64(10), ladder.HeaderFailureQueue: queue,
+			ladder.HeaderFailureReason: "smtp: connection refused", ladder.HeaderFailureFirst: at, ladder.HeaderFailureLast: at,
+		}}
+		change(i, &m)
+		var err error
+		last, err = ch.PublishWithDeferredConfirm("", ladder.FailedQueue(queue), false, false, m)
+		require.NoError(s, err)
+	}
+	require.True(s, last.Wait())
+}
+
+// christmas is when the first message of store failed. In Berlin it was nine o'clock.
+var christmas = time.Date(2025, 12, 24, 8, 0, 0, 0, time.UTC)
+
+func (s *site) channel() *amqp.Channel {
+	s.Helper()
+	conn, err := amqp.Dial(s.url)
+	require.NoError(s, err)
+	s.Cleanup(func() { _ = conn.Close() })
+	ch, err := conn.Channel()
+	require.NoError(s, err)
+	return ch
 }
 
 func (s *site) until(holds func(*ops.Report) bool) {
@@ -165,7 +218,7 @@ type tab struct {
 	ctx context.Context
 }
 
-// open opens the page in a tab, with scripts or without.
+// open opens the page in a tab in Berlin, with scripts or without.
 func (s *site) open(path string, scripts bool) *tab {
 	s.Helper()
 	return s.openURL(s.server.URL+"/admin/ladder/"+path, scripts)
@@ -181,6 +234,8 @@ func (s *site) openURL(url string, scripts bool) *tab {
 	ctx, cancel := chromedp.NewContext(browser.ctx)
 	s.Cleanup(cancel)
 	_, err := chromedp.Call(ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: !scripts})
+	require.NoError(s, err)
+	_, err = chromedp.Call(ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Europe/Berlin"})
 	require.NoError(s, err)
 	t := &tab{s, ctx}
 	t.do(chromedp.Navigate(url))
@@ -210,6 +265,12 @@ func (t *tab) click(path string) {
 	t.do(chromedp.Click(path))
 }
 
+// fill sets the value of the field with a label.
+func (t *tab) fill(label, value string) {
+	t.Helper()
+	t.do(chromedp.SetValue(fmt.Sprintf(`//label[starts-with(., %q)]/*`, label), value))
+}
+
 // sees waits until the page contains all texts.
 func (t *tab) sees(texts ...string) {
 	t.Helper()
@@ -224,10 +285,23 @@ func (t *tab) until(text string, has bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, patience.Limit)
 	defer cancel()
 	for ; ; time.Sleep(50 * time.Millisecond) {
-		all, err := chromedp.Run(ctx, chromedp.Evaluate[string](`document.body.innerText`)) // it fails while a page loads
+		all, err := chromedp.Run(ctx, chromedp.Evaluate[string](`(document.readyState === "complete" ? document.body : null).innerText`)) // it fails while a page loads
 		if err == nil && strings.Contains(all, text) == has {
 			return
 		}
 		require.NoError(t, ctx.Err(), "%q on the page must be %t: %v\n%s", text, has, err, all)
+	}
+}
+
+// reloadUntil opens the start page again until it contains a text.
+func (t *tab) reloadUntil(text string) {
+	t.Helper()
+	for ctx := patience.Context(t); ; time.Sleep(500 * time.Millisecond) {
+		t.do(chromedp.Navigate(eval[string](t, `new URL("./", location).href`)))
+		all := eval[string](t, `document.body.innerText`)
+		if strings.Contains(all, text) {
+			return
+		}
+		require.NoError(t, ctx.Err(), "%q is not on the page:\n%s", text, all)
 	}
 }

@@ -1,5 +1,5 @@
-// Package ladderui is a web page for operators of a ladder. It shows waiting, failed and parked
-// messages, and can retry, send and delete the latter two.
+// Package ladderui is a web page for operators of a ladder. It shows findings, queues and messages.
+// It can pause a queue, and search, retry, correct, export and delete failed and parked messages.
 //
 //	page, err := ladderui.New(ladderui.Config{Operator: operator, Authorize: isAdministrator})
 //	mux.Handle("/admin/ladder/", page)
@@ -9,8 +9,8 @@ package ladderui
 
 import (
 	"bytes"
+	"context"
 	"embed"
-	"errors"
 	"fmt"
 	"html"
 	"html/template"
@@ -35,7 +35,12 @@ type Config struct {
 	// of messages.
 	Authorize func(*http.Request) bool
 
-	// ReadOnly disables all changes. Defaults to false.
+	// MayChange reports whether the user of a request may also change things. The others get a
+	// read-only page. It is called for every request that Authorize has allowed. Defaults to nil:
+	// all may.
+	MayChange func(*http.Request) bool
+
+	// ReadOnly disables all changes, whatever MayChange reports. Defaults to false.
 	ReadOnly bool
 
 	// Timers and Database add a page with the timers. Database is a *pgxpool.Pool, for example. Set
@@ -55,14 +60,41 @@ func New(config Config) (http.Handler, error) {
 	case (config.Timers == nil) != (config.Database == nil):
 		return nil, fmt.Errorf("%w: Timers and Database: only one is set, the page with timers needs both", ladder.ErrInvalidConfig)
 	}
-	return &handler{Config: config, reading: make(chan struct{}, 1)}, nil
+	return &handler{Config: config}, nil
 }
 
 type handler struct {
 	Config
 	origins http.CrossOriginProtection
-	reading chan struct{} // holds a token while a request reads messages, see alone
-	glanced *ops.Report   // the last result of glance; guarded by reading
+	turns   turns // to read a queue
+	tasks   turns // to glance, and to read the levels
+	glances glances
+}
+
+// A request is an authorized request for a page.
+type request struct {
+	*http.Request
+	mayChange bool
+	tell      func(progress string)
+}
+
+func (r *request) isPost() bool { return r.Method == http.MethodPost }
+
+// lasting returns the context of a change. It outlives the request, because stopping halfway could
+// duplicate messages.
+func (r *request) lasting() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(r.Context()), time.Hour)
+}
+
+// counter returns a function that reports a growing number of messages, once a second at most.
+func (r *request) counter(verb string) func(n int) {
+	told := time.Now()
+	return func(n int) {
+		if time.Since(told) > time.Second {
+			told = time.Now()
+			r.tell(verb + " " + count(n, "message") + ".")
+		}
+	}
 }
 
 // headers forbid inline scripts and styles, and embedding in other sites.
@@ -74,22 +106,23 @@ var headers = map[string]string{
 	"Content-Type":            "text/html; charset=utf-8",
 }
 
-//go:embed page.html page.css page.js
+//go:embed *.html page.css page.js
 var files embed.FS
 
 // assets has the files that the page loads, with their types.
 var assets = map[string]string{"page.css": "text/css", "page.js": "text/javascript"}
 
-var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "page.html"))
+var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "*.html"))
 
 // pages has the pages by the last part of the path.
 var pages = map[string]struct {
 	title string
-	// show returns the data for the page's template. It can report progress with its last argument.
-	show func(*handler, *http.Request, func(string)) (any, error)
+	// show returns the data for the page's template.
+	show func(*handler, *request) (any, error)
 }{
-	"":         {"Messages", (*handler).home},
-	"messages": {"Message group", (*handler).group},
+	"":         {"Overview", (*handler).home},
+	"messages": {"Messages", (*handler).list},
+	"message":  {"Message", (*handler).single},
 	"timers":   {"Timers", (*handler).timers},
 	"findings": {"Findings", (*handler).findings},
 	"explain":  {"Explain a delay", (*handler).explain},
@@ -100,30 +133,41 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range headers {
 		w.Header().Set(name, value)
 	}
+	if err := h.origins.Check(r); err != nil {
+		refuse(w, http.StatusForbidden, "This request comes from another site. If the page is behind a proxy, open it over HTTPS.")
+		return
+	}
+	if h.Authorize != nil && !h.Authorize(r) {
+		refuse(w, http.StatusForbidden, "You are not allowed to see this page.")
+		return
+	}
+	h.route(w, &request{Request: r, mayChange: !h.ReadOnly && (h.MayChange == nil || h.MayChange(r)), tell: func(string) {}})
+}
+
+func (h *handler) route(w http.ResponseWriter, r *request) {
 	path := r.URL.Path
 	if path == "" { // http.StripPrefix removed the whole path
 		path, _, _ = strings.Cut(r.RequestURI, "?")
 	}
 	name := path[strings.LastIndexByte(path, '/')+1:]
-	page, known := pages[name]
-	post := r.Method == http.MethodPost
-	switch err := h.origins.Check(r); {
-	case err != nil:
-		refuse(w, http.StatusForbidden, "This request comes from another site. If the page is behind a proxy, open it over HTTPS.")
-	case h.Authorize != nil && !h.Authorize(r):
-		refuse(w, http.StatusForbidden, "You are not allowed to see this page.")
-	case post && h.ReadOnly:
-		refuse(w, http.StatusForbidden, "This page is read-only.")
-	case !post && r.Method != http.MethodGet && r.Method != http.MethodHead:
+	_, known := pages[name]
+	switch {
+	case r.isPost() && !r.mayChange:
+		refuse(w, http.StatusForbidden, "This page is read-only for you.")
+	case !r.isPost() && r.Method != http.MethodGet && r.Method != http.MethodHead:
 		refuse(w, http.StatusMethodNotAllowed, "This page accepts only GET and POST.")
+	case r.ParseForm() != nil: // a part of a search could match more than the whole
+		refuse(w, http.StatusBadRequest, "Nothing was done: the address or the form is malformed, or the form has over 10 MB.")
 	case assets[name] != "":
 		w.Header().Set("Content-Type", assets[name])
 		text, _ := files.ReadFile(name)
 		_, _ = w.Write(text) //nolint:gosec // G705: an embedded file
 	case name == "waiting":
 		h.answerWaiting(w, r)
+	case name == "messages.csv":
+		h.download(w, r)
 	case known && (name != "timers" || h.Timers != nil):
-		h.answer(w, r, name, page.title, page.show)
+		h.answer(w, r, name)
 	default:
 		refuse(w, http.StatusNotFound, "Page not found. The address of the start page ends with a slash.")
 	}
@@ -138,6 +182,7 @@ func refuse(w http.ResponseWriter, status int, why string) {
 type frame struct {
 	Title, Ladder string
 	Links         []link
+	ReadOnly      bool
 }
 
 type link struct{ Name, Title string }
@@ -152,16 +197,15 @@ func (h *handler) links() (links []link) {
 }
 
 // answer writes the head of the page first, because the rest can take a while.
-func (h *handler) answer(w http.ResponseWriter, r *http.Request, name, title string, show func(*handler, *http.Request, func(string)) (any, error)) {
-	_ = r.ParseForm() // the body cannot be read after the first write
-	control := http.NewResponseController(w)
-	_ = control.SetWriteDeadline(time.Time{}) // the server's timeout may be too short
+func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
+	out := patient{w}
 	write := func(part string, data any) {
-		_, _ = w.Write(execute(part, data)) // if the browser disconnects, the request's context ends
-		_ = control.Flush()
+		_, _ = out.Write(execute(part, data)) // if the browser disconnects, the request's context ends
+		_ = http.NewResponseController(w).Flush()
 	}
-	write("top", frame{title, h.Operator.Ladder().String(), h.links()})
-	content, err := show(h, r, func(progress string) { write("progress", progress) })
+	write("top", frame{pages[name].title, h.Operator.Ladder().String(), h.links(), !r.mayChange})
+	r.tell = func(progress string) { write("progress", progress) }
+	content, err := pages[name].show(h, r)
 	if err != nil {
 		write("error", err)
 	}
@@ -179,31 +223,11 @@ func execute(name string, data any) []byte {
 	return b.Bytes()
 }
 
-// glance returns the depths of the queues, at most a second old. Call it only within alone.
-func (h *handler) glance(r *http.Request) (*ops.Report, error) {
-	if h.glanced != nil && time.Since(h.glanced.Taken) < time.Second {
-		return h.glanced, nil
-	}
-	report, err := h.Operator.Glance(r.Context())
-	if err != nil {
-		return nil, err
-	}
-	h.glanced = report
-	return report, nil
-}
+// A patient writer gives each write a minute. The server's timeout may be too short for a long
+// queue, and without any a stalled browser would keep messages from other readers.
+type patient struct{ http.ResponseWriter }
 
-var errBusy = errors.New("another request is processing these messages: try again in a few seconds")
-
-// alone calls f while no other request reads messages. Messages that another request is reading
-// would be missing for f.
-func (h *handler) alone(r *http.Request, f func() error) error {
-	select {
-	case h.reading <- struct{}{}:
-		defer func() { <-h.reading }()
-		return f()
-	case <-r.Context().Done():
-		return r.Context().Err()
-	case <-time.After(10 * time.Second):
-		return errBusy
-	}
+func (p patient) Write(b []byte) (int, error) {
+	_ = http.NewResponseController(p.ResponseWriter).SetWriteDeadline(time.Now().Add(time.Minute))
+	return p.ResponseWriter.Write(b)
 }

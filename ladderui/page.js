@@ -1,22 +1,45 @@
-// The page works without this script. It refreshes the numbers of waiting messages, and updates the
-// explanation while you type or drag a delay.
+// The page works without this script. It shows times in the reader's zone, refreshes the numbers,
+// and updates the explanation while you type or drag a delay.
 "use strict";
 
 const at = (id) => document.getElementById(id);
 
-async function renew() {
-  if (!document.hidden) {
-    const answer = await fetch("waiting").catch(() => null);
-    const text = answer?.ok ? await answer.text().catch(() => "") : "";
-    if (!text) at("sum").textContent = "These numbers are out of date: the server does not answer.";
-    for (const part of new DOMParser().parseFromString(text, "text/html").querySelectorAll("[id]")) {
-      if (part.tagName === "rect") at(part.id)?.setAttribute("width", part.getAttribute("width"));
-      else if (!part.children.length) at(part.id)?.replaceChildren(part.textContent);
-    }
+// localize rewrites times in a form that the page also accepts as input.
+function localize(root) {
+  for (const time of root.querySelectorAll("time")) {
+    const instant = new Date(time.dateTime.replace(" ", "T")), ahead = -instant.getTimezoneOffset() * 60000;
+    if (!ahead) continue;
+    const clock = new Date(+instant + ahead).toISOString().slice(0, 19).replace("T", " ");
+    time.textContent = clock + (ahead > 0 ? " +" : " -") + new Date(Math.abs(ahead)).toISOString().slice(11, 16);
   }
-  setTimeout(renew, 3000);
 }
-if (at("ladder")) setTimeout(renew, 3000);
+localize(document);
+const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+if (zone && zone !== "Etc/Unknown") {
+  for (const field of document.querySelectorAll("[name=zone]")) field.value ||= zone;
+  for (const name of document.querySelectorAll(".zone")) name.textContent = zone;
+}
+
+// update leaves equal parts alone, so that they keep the focus and screen readers do not repeat them.
+function update(part, fresh) {
+  if (part && fresh && part.innerHTML !== fresh.innerHTML) part.replaceChildren(...fresh.childNodes);
+}
+
+const title = document.title;
+async function renew() {
+  const news = at("news"), stale = "This page is out of date: the server does not answer.";
+  const answer = await fetch(news.dataset.refresh).catch(() => null);
+  const text = answer?.ok ? await answer.text().catch(() => "") : "";
+  if (!text && news.textContent !== stale) news.textContent = stale;
+  const fresh = new DOMParser().parseFromString(text, "text/html");
+  localize(fresh);
+  for (const bar of fresh.querySelectorAll("rect")) at(bar.id)?.setAttribute("width", bar.getAttribute("width"));
+  for (const part of fresh.querySelectorAll("[data-live]")) update(at(part.id), part);
+  for (const row of fresh.querySelectorAll("[data-cells]")) [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));
+  document.title = (news.textContent ? "(!) " : "") + title;
+  setTimeout(renew, document.hidden ? 30000 : 3000);
+}
+if (at("news")) setTimeout(renew, 3000);
 
 // Delays are nanoseconds in BigInts, because a Number has too few bits.
 const second = 10n ** 9n;

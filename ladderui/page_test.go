@@ -1,8 +1,6 @@
 package ladderui_test
 
 import (
-	"context"
-	crypto "crypto/rand"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -18,17 +16,13 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
-	"github.com/jackc/pgx/v5/pgxpool"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/patience"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
-	"github.com/rabbitladder/ladder/timer"
 )
 
 func TestFailedMessages(t *testing.T) {
@@ -43,7 +37,7 @@ func TestFailedMessages(t *testing.T) {
 	page.sees("2 messages sent back to their queue.", "This group has no messages left.")
 	s.arrives("first", "second")
 
-	page.click(`//a[.="Back to all messages"]`)
+	page.click(`//a[.="Back to the overview"]`)
 	page.click(`//a[.="no customer …"]`)
 	page.sees("no customer 17", "no customer 18", "{\n  \"customer\": 17\n}")
 	page.click(`//article[contains(., "no customer 17")]//summary`)
@@ -66,12 +60,17 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
 	page.sees("1 failed, 1 parked, 1 waiting, the last one until 20") // by the script
+	require.Equal(t, "More messages have failed. More messages are parked. See what is new", eval[string](page, `document.querySelector("[role=status]").textContent`))
+	require.Regexp(t, `until [-\d]+ [:\d]+ \+0[12]:00 at most`, eval[string](page, `document.body.innerText`))
 	require.Equal(t, []string{"1", "0", "0"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
 	page.click(`//a[.="Findings"]`)
 	page.sees("warning: parking-not-empty")
+	page.click(`//button[@aria-label="Replay all of mailer.failed"]`)
+	page.sees("1 message sent back to their queue.", "This queue has no messages left.")
+	s.arrives("a")
 }
 
-func TestParkedMessages(t *testing.T) {
+func TestMisspeltDestination(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.publish("email.welcom", "first", "second", "third")
@@ -89,7 +88,7 @@ func TestParkedMessages(t *testing.T) {
 	page.click(`//article[contains(., "second")]//button[.="Delete this message"]`)
 	page.sees("1 message deleted.")
 	page.do(chromedp.SetValue(to, destination))
-	page.click(`//button[.="Send all"]`)
+	page.click(`//button[.="Send all 1"]`)
 	page.sees("1 message sent on.", "This group has no messages left.")
 	s.arrives("third")
 }
@@ -110,58 +109,9 @@ func TestParkedMessagesOfASibling(t *testing.T) {
 	page.sees("In ladder.3x1m: 2 parked, 0 waiting.", "ladder --unit 1m0s --levels 4 migrate --from-levels 3")
 	page.click(`//a[.="email.welcom"]`)
 	page.sees("first", "second")
-	require.Zero(t, eval[int](page, `document.querySelectorAll("button").length`))
-	eval[bool](page, `document.forms[0].submit() === undefined`)
+	require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button").length`))
+	eval[bool](page, `document.querySelector("[method=post]").submit() === undefined`)
 	page.sees("belongs to another ladder")
-}
-
-func TestTimers(t *testing.T) {
-	t.Parallel()
-	pool, err := pgxpool.New(t.Context(), postgrestest.URL(t))
-	require.NoError(t, err)
-	t.Cleanup(pool.Close)
-	schema := "test_" + strings.ToLower(crypto.Text())
-	timers, err := timer.New(timer.Config{Schema: schema})
-	require.NoError(t, err)
-	require.NoError(t, timers.Migrate(patience.Context(t), pool))
-	t.Cleanup(func() {
-		_, err := pool.Exec(context.Background(), `DROP SCHEMA `+schema+` CASCADE`)
-		require.NoError(t, err)
-	})
-	due := time.Now().Add(72 * time.Hour)
-	for _, key := range []string{"trial:1", "trial:2", "trial:3", "other\nline"} {
-		_, err := timers.Schedule(patience.Context(t), pool, timer.Timer{Destination: destination, Key: key, At: due})
-		require.NoError(t, err)
-	}
-	s := newSite(t, func(c *ladderui.Config) { c.Timers, c.Database = timers, pool })
-	page := s.open("", false)
-	most := time.Until(due)
-	page.click(`//a[.="Timers"]`)
-	page.sees("trial:1", "other", "due in ")
-	shown := regexp.MustCompile(`due (in \S+)`).FindStringSubmatch(eval[string](page, `document.body.innerText`))
-	require.NotNil(t, shown)
-	require.Contains(t, []string{commandline.FromNow(most), commandline.FromNow(time.Until(due))}, shown[1])
-	page.click(`//article[contains(., "other")]//summary`)
-	page.click(`//article[contains(., "other")]//button[.="Never send this message"]`)
-	page.sees("other line is cancelled")
-	page.do(chromedp.SetValue(`//input[@name="prefix"]`, "trial:2"))
-	page.click(`//button[.="Search"]`)
-	page.until("trial:1", false)
-	page.click(`//article[contains(., "trial:2")]//summary`)
-	page.click(`//article[contains(., "trial:2")]//button[.="Never send this message"]`)
-	page.sees("trial:2 is cancelled", "There are no such timers")
-	page.do(chromedp.SetValue(`//input[@name="prefix"]`, ""))
-	page.click(`//button[.="Search"]`)
-	page.do(chromedp.SetValue(`//article[contains(., "trial:3")]//input[@name="due"]`, "30d"))
-	page.click(`//article[contains(., "trial:3")]//button[.="Move"]`)
-	page.sees("trial:3 is due in 30d.")
-	page.do(chromedp.SetValue(`//article[contains(., "trial:1")]//input[@name="due"]`, "soon"))
-	page.click(`//article[contains(., "trial:1")]//button[.="Move"]`)
-	page.sees(`"soon" is neither a delay such as 3h or 7d, nor a time`)
-	left, err := timers.List(patience.Context(t), pool, destination, timer.ListOptions{Prefix: "trial:"})
-	require.NoError(t, err)
-	require.Len(t, left, 2)
-	require.WithinDuration(t, time.Now().Add(30*24*time.Hour), left[1].Due, patience.Limit)
 }
 
 func TestExplain(t *testing.T) {

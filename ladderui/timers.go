@@ -1,9 +1,10 @@
 package ladderui
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"net/http"
+	"html/template"
 	"net/url"
 	"strings"
 	"time"
@@ -16,34 +17,29 @@ import (
 const timersPerPage = 100
 
 type timerPage struct {
-	Destinations              []string
-	Destination, Prefix, Next string
-	CanAct                    bool
-	Entries                   []timer.Entry
-	Done                      string
+	Destinations        []string
+	Destination, Search string // Destination is "" for all
+	CanAct              bool
+	Timers              []listedTimer
+	Here, Next          template.URL
+	Done                string
 }
 
-// timers shows the timers of a destination, after cancelling or moving one for a POST.
-func (h *handler) timers(r *http.Request, _ func(string)) (any, error) {
-	ctx := r.Context()
-	page := timerPage{Destination: r.FormValue("destination"), Prefix: r.FormValue("prefix"), CanAct: !h.ReadOnly}
-	var err error
-	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
-		return nil, err
-	}
-	if page.Destination == "" && len(page.Destinations) > 0 {
-		page.Destination = page.Destinations[0]
-	}
-	if page.Destination == "" {
-		return page, nil
-	}
-	var failure error
-	if r.Method == http.MethodPost {
+type listedTimer struct {
+	timer.Entry
+	Destination string
+}
+
+// timers shows timers, after cancelling or moving one for a POST.
+func (h *handler) timers(r *request) (any, error) {
+	query := r.URL.Query() // the form has the destination of one timer
+	page := &timerPage{Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange}
+	var failure, err error
+	if r.isPost() {
 		page.Done, failure = h.change(r)
 	}
-	page.Entries, err = h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix, After: r.FormValue("after"), Limit: timersPerPage})
-	if len(page.Entries) >= timersPerPage {
-		page.Next = page.Entries[len(page.Entries)-1].Key
+	if page.Destinations, err = h.Timers.Destinations(r.Context(), h.Database); err == nil {
+		err = h.listTimers(r.Context(), page, query.Get("from"), query.Get("after"))
 	}
 	if err != nil {
 		return nil, errors.Join(failure, err)
@@ -51,8 +47,41 @@ func (h *handler) timers(r *http.Request, _ func(string)) (any, error) {
 	return page, failure
 }
 
+// listTimers fills a page with the timers that follow a key of the destination from.
+func (h *handler) listTimers(ctx context.Context, page *timerPage, from, after string) error {
+	link := func(from, after string) template.URL {
+		return address("timers", "destination", page.Destination, "search", page.Search, "from", from, "after", after)
+	}
+	page.Here = link(from, after)
+	destinations := page.Destinations
+	if page.Destination != "" {
+		destinations = []string{page.Destination}
+	}
+	for _, destination := range destinations {
+		if destination < from {
+			continue
+		}
+		options := timer.ListOptions{Contains: page.Search, Limit: timersPerPage - len(page.Timers)}
+		if destination == from {
+			options.After = after
+		}
+		entries, err := h.Timers.List(ctx, h.Database, destination, options)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			page.Timers = append(page.Timers, listedTimer{e, destination})
+		}
+		if len(page.Timers) >= timersPerPage {
+			page.Next = link(destination, entries[len(entries)-1].Key)
+			break
+		}
+	}
+	return nil
+}
+
 // change cancels or moves the timer that a form names.
-func (h *handler) change(r *http.Request) (string, error) {
+func (h *handler) change(r *request) (string, error) {
 	destination := r.PostForm.Get("destination")
 	key, err := url.QueryUnescape(r.PostForm.Get("key"))
 	if err != nil {
@@ -66,13 +95,13 @@ func (h *handler) change(r *http.Request) (string, error) {
 		done = "is cancelled: its message will not be sent."
 	case "move":
 		var due time.Time
-		if due, err = instant(r.PostForm.Get("due"), time.Now()); err != nil {
+		if due, err = instant(r.PostForm.Get("due"), r.PostForm.Get("zone"), time.Now()); err != nil {
 			return "", err
 		}
 		verdict, err = h.Timers.Move(r.Context(), h.Database, destination, key, due)
-		done = "is due " + commandline.FromNow(time.Until(due)) + "."
+		done = "is due " + commandline.FromNow(time.Until(due)) + ", at " + utc(due) + " UTC."
 	default:
-		return "", fmt.Errorf("nothing was done: unknown action %q", r.PostForm.Get("do"))
+		return "", errUnknown(r)
 	}
 	switch verdict {
 	case timer.TooLate:
@@ -87,16 +116,16 @@ func (h *handler) change(r *http.Request) (string, error) {
 	return key + " " + done, nil
 }
 
-// instant parses a delay from now, or a time in UTC.
-func instant(text string, now time.Time) (time.Time, error) {
-	text = strings.TrimSpace(text)
-	due, err := time.Parse(time.DateTime, text)
+// instant parses a delay from now, or a time in a zone.
+func instant(text, zoneName string, now time.Time) (due time.Time, err error) {
+	zone, err := parseZone(zoneName)
 	if err != nil {
-		delay, err := commandline.ParseDuration(text)
-		if err != nil {
-			return due, fmt.Errorf("%q is neither a delay such as 3h or 7d, nor a time such as 2027-01-02 15:04:05 in UTC", text)
-		}
+		return due, err
+	}
+	if delay, err := commandline.ParseDuration(strings.TrimSpace(text)); err == nil {
 		due = now.Add(delay)
+	} else if due, err = commandline.ParseTime(text, zone); err != nil {
+		return due, fmt.Errorf("%w; a delay such as 3h or 7d works, too", err)
 	}
 	if due.Before(now) {
 		return due, fmt.Errorf("%q is in the past: use 0s to send the message now", text)

@@ -23,10 +23,9 @@ func TestSilentQueuesAreNeitherEmptyNorRead(t *testing.T) {
 	}
 	assert.Equal(t, "? failed, ? parked, at least 0 waiting.", newWaiting(report).Sum)
 	assert.Contains(t, newWaiting(report).Stuck, "do not answer: 3")
-	queues := h.queues(report)
-	h.look(t.Context(), queues)
-	require.Len(t, queues, 2)
-	for _, q := range queues {
-		assert.ErrorContains(t, q.Err, "may hold messages")
+	samples := h.sample(t.Context(), h.queues(report, true))
+	require.Len(t, samples, 2)
+	for _, s := range samples {
+		assert.ErrorContains(t, s.Queue.Err, "may hold messages")
 	}
 }

@@ -3,7 +3,6 @@ package ladderui
 import (
 	"cmp"
 	"math/bits"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// waiting has the numbers that page.js refreshes.
+// waiting has the numbers of waiting messages, and the sum of all.
 type waiting struct {
 	Sum     string
 	Stuck   string   // names the queues that do not take their messages
@@ -139,24 +138,4 @@ func heldFor(report *ops.Report) (longest time.Duration, known bool) {
 		}
 	}
 	return longest, true
-}
-
-// answerWaiting writes the part of the page that page.js refreshes.
-func (h *handler) answerWaiting(w http.ResponseWriter, r *http.Request) {
-	var report *ops.Report
-	if err := h.alone(r, func() (err error) { report, err = h.glance(r); return err }); err != nil {
-		w.WriteHeader(http.StatusServiceUnavailable)
-		return
-	}
-	_, _ = w.Write(execute("waiting", newWaiting(report)))
-}
-
-// findings inspects the ladder.
-func (h *handler) findings(r *http.Request, tell func(string)) (any, error) {
-	tell("This takes up to 15 seconds.")
-	report, err := h.Operator.Inspect(r.Context())
-	if err != nil {
-		return nil, err
-	}
-	return report, nil
 }

@@ -3,6 +3,7 @@ package ladderui
 import (
 	"html/template"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -15,13 +16,32 @@ var functions = template.FuncMap{
 	"words":  commandline.InWords,
 	"count":  count,
 	"number": number[int],
+	"known":  numberOr,
 	"when":   func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
 	"utc":    utc,
 	"plain":  plain,
 	"escape": url.QueryEscape, // browsers change line breaks in form values
-	// code splits a text so that the parts in backquotes have odd indexes.
-	"code": func(text string) []string { return strings.Split(text, "`") },
-	"odd":  func(i int) bool { return i%2 == 1 },
+	"parts":  parts,
+}
+
+// A part is a piece of a text for people: plain, a command, or a time that page.js shows in the
+// reader's zone.
+type part struct {
+	Text string
+	Code bool
+	Time time.Time
+}
+
+var special = regexp.MustCompile("`[^`]*`|" + `\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
+
+func parts(text string) (all []part) {
+	end := 0
+	for _, at := range special.FindAllStringIndex(text, -1) {
+		found := text[at[0]:at[1]]
+		t, _ := commandline.ParseTime(found, time.UTC) // zero for a command
+		all, end = append(all, part{Text: text[end:at[0]]}, part{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
+	}
+	return append(all, part{Text: text[end:]})
 }
 
 func utc(t time.Time) string { return t.UTC().Format(time.DateTime) }

@@ -1,0 +1,212 @@
+package ladderui_test
+
+import (
+	"encoding/csv"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	cdpbrowser "github.com/chromedp/cdproto/browser"
+	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// mails stores 3,000 failed mails, and returns those 2,800 that are not for an expired offer.
+func (s *site) mails() (wanted []string) {
+	s.Helper()
+	s.store(queue, 3000, func(i int, m *amqp.Publishing) {
+		m.Body = fmt.Appendf(nil, `{"customer":%d,"mail":"expired offer"}`, i)
+		if i%15 != 7 {
+			m.Body = fmt.Appendf(nil, `{"customer":%d,"mail":"welcome"}`, i)
+			wanted = append(wanted, string(m.Body))
+		}
+	})
+	return wanted
+}
+
+func TestMailProviderWasDown(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	wanted := s.mails()
+	page := s.open("", false)
+	page.sees("It holds 3000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
+	page.click(`//a[.="smtp: connection refused"]`)
+	page.sees("1 to 50 of 3,000")
+	page.fill("Contains", `"mail": "Expired`)
+	page.click(`//button[.="Search"]`)
+	page.sees("200 messages found")
+	page.click(`//summary[.="Delete…"]`)
+	page.click(`//button[.="Delete all 200"]`)
+	page.sees("200 messages deleted.", "None of the 2,800 messages in mailer.failed matches.")
+	page.click(`//a[.="Back to the overview"]`)
+	page.click(`//button[.="Retry all"]`)
+	page.sees("2,800 messages sent back to their queue.")
+	s.arrives(wanted...)
+}
+
+func TestRetryAllButSome(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	wanted := s.mails()
+	page := s.open("messages?queue=mailer.failed", false)
+	page.fill("Does not contain", "expired")
+	page.click(`//button[.="Search"]`)
+	page.click(`//button[.="Retry all 2,800"]`)
+	page.sees("2,800 messages sent back to their queue.", "None of the 200 messages")
+	s.arrives(wanted...)
+}
+
+func TestOneBadBodyAmongMany(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 5000, func(i int, m *amqp.Publishing) {
+		m.Body, m.ContentType = []byte(`{"amount":1}`), "application/json"
+		if i == 4321 {
+			m.Body, m.Headers["tenant"] = []byte("\n{\"amount\":\n12,50}"), "Müller & Söhne"
+		}
+	})
+	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "audit", Destinations: []string{destination}}))
+	page := s.open("", false)
+	page.click(`//a[.="mailer.failed"]`)
+	page.fill("Contains", "MÜLLER")
+	page.click(`//button[.="Search"]`)
+	page.sees("1 message found")
+	page.click(`//a[.="Open or correct"]`)
+	page.sees("id-4321", "tenant\tMüller & Söhne")
+	page.click(`//button[.="Send corrected message"]`)
+	page.sees("nothing was sent: the body must be JSON, but line 3 has an error")
+	page.fill("Body", strings.Replace(eval[string](page, `document.querySelector("textarea").value`), "12,50", "12.50", 1))
+	page.click(`//button[.="Send corrected message"]`)
+	page.sees("id-4321 was corrected")
+	s.arrives("\n{\"amount\":\n12.50}")
+	d := s.last.Load()
+	assert.Equal(t, []any{"id-4321", "Müller & Söhne", "application/json", destination}, []any{d.MessageId, d.Headers["tenant"], d.ContentType, d.Destination})
+	for name, want := range map[string]int{"audit": 0, ladder.FailedQueue(queue): 4999} {
+		state, err := s.channel().QueueDeclarePassive(name, true, false, false, false, nil)
+		require.NoError(t, err)
+		assert.Equal(t, want, state.Messages, name)
+	}
+}
+
+func TestFaultOutage(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Private(t)
+	s := newSiteOn(t, broker, nil)
+	page := s.open("", true)
+	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), destination, 6*time.Minute+time.Second, amqp.Publishing{}))
+	published := time.Now()
+	page.sees("No problems found", "1 waiting")
+	require.NoError(t, broker.Stop(patience.Context(t)))
+	page.sees("This page is out of date")
+	time.Sleep(time.Until(published.Add(15 * time.Second))) // the outage; a shorter one is no finding
+	require.NoError(t, broker.Start(patience.Context(t)))
+	page.until("This page is out of date", false)
+	page.reloadUntil("warning: broker-restarted")
+	page.click(`//button[.="Realign"]`)
+	page.sees("back on time.", "1 waiting")
+	page.until("broker-restarted", false)
+}
+
+// pause pauses the queue, and waits until its consumer has stopped.
+func (t *tab) pause() {
+	t.Helper()
+	t.click(`//button[@aria-label="Pause mailer"]`)
+	t.sees("mailer is paused.", "warning: queue-paused")
+	t.reloadUntil("mailer\t0\t0\t0\tpaused\t")
+}
+
+func TestFaultStopForAnHour(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.open("", false)
+	page.reloadUntil("mailer\t0\t0\t1\trunning")
+	watcher := s.open("", true)
+	page.pause()
+	s.publish(destination, "a", "b")
+	watcher.sees("A queue was paused.", "mailer\t2\t0\t0\tpaused\tResume")
+	require.Empty(t, s.arrived)
+	page.click(`//article//button[.="Resume"]`)
+	page.sees("mailer is resumed.")
+	s.arrives("a", "b")
+	watcher.sees("running\tPause")
+}
+
+func TestFaultLateMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.open("", true)
+	page.pause()
+	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(-time.Hour).UnixMilli()}
+	require.NoError(t, s.channel().Publish("", queue, false, false, amqp.Publishing{MessageId: "order-17", Headers: due, Body: []byte("late")}))
+	page.sees("mailer\t1\t0\t0\tpaused") // the page shows why it has not come
+	page.click(`//td/button[.="Resume"]`)
+	s.arrives("late")
+	require.Eventually(t, func() bool { return s.late.last.Load() != nil }, patience.Limit, 10*time.Millisecond)
+	assert.Regexp(t, `queue=mailer .*message_id=order-17 .*=1h\d+m`, *s.late.last.Load())
+}
+
+func TestReadOnlyForSomeUsers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *ladderui.Config) {
+		c.MayChange = func(r *http.Request) bool { return r.Header.Get("Role") == "admin" }
+	})
+	s.fail("broken", "secret")
+	page := s.open("", true)
+	for _, link := range []string{"Findings", "See them", "Open", "Back to the messages", "Overview"} {
+		page.click(`//a[.="` + link + `"]`)
+		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Waiting messages"}[link])
+		require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button, textarea").length`), link)
+	}
+	_, live := s.ask(http.MethodGet, "waiting", nil)
+	require.NotContains(t, live, "<button")
+	for path, do := range map[string]string{"": "pause mailer", "messages?queue=mailer.failed": "retry all", "message": "", "timers": "cancel"} {
+		status, _ := s.ask(http.MethodPost, path, url.Values{"do": {do}})
+		require.Equal(t, http.StatusForbidden, status, path)
+	}
+	_, text := s.ask(http.MethodPost, "messages?queue=mailer.failed", url.Values{"do": {"retry all"}}, "Role", "admin")
+	require.Contains(t, text, "1 message sent back")
+}
+
+func TestListForAnAuditor(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1300, func(i int, m *amqp.Publishing) { m.Body = []byte([]string{"=1+1", "Grüße,\n\"Jörg\""}[i%2]) })
+	page := s.open("messages?queue=mailer.failed", true)
+	page.sees("2025-12-24 09:00:00 +01:00")
+	folder := t.TempDir()
+	_, err := chromedp.Call(page.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: folder})
+	require.NoError(t, err)
+	page.fill("From", "2025-12-24 09:01")
+	page.fill("Until", "24.12.2025 9:21")
+	page.click(`//button[.="Download CSV"]`)
+	var file []byte
+	require.Eventually(t, func() bool {
+		file, err = os.ReadFile(filepath.Join(folder, "mailer.failed.csv"))
+		return err == nil && len(file) > 0
+	}, patience.Limit, 50*time.Millisecond)
+
+	text, marked := strings.CutPrefix(string(file), "\ufeff")
+	require.True(t, marked, "Excel needs the mark for umlauts")
+	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	require.NoError(t, err)
+	require.Len(t, rows, 1+1200)
+	byID := map[string][]string{}
+	for _, row := range rows {
+		byID[row[0]] = row
+	}
+	assert.Subset(t, byID["id-60"], []string{"'=1+1", "2025-12-24 09:01:00", "UTC+01:00"})
+	assert.Subset(t, byID["id-1259"], []string{"Grüße,\n\"Jörg\"", "2025-12-24 09:20:59"})
+}

@@ -1,0 +1,161 @@
+package ladderui
+
+import (
+	"errors"
+	"fmt"
+	"html/template"
+	"slices"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+const (
+	perPage      = 50
+	previewBytes = 4000
+	groupsInList = 10
+	// Without a search, a list stops here once its page is full.
+	listedMessages = 10_000
+	listedBytes    = 256 << 20
+)
+
+// A listPage is a page of the selected messages of a queue, oldest first.
+type listPage struct {
+	Done      string
+	Live      *live
+	Queue     queue
+	Selection selection
+	// Listed is true if the rest is valid.
+	Listed bool
+	Scan   ops.Scan
+	summary
+	Shown []shown
+	// From and To are the numbers of the first and the last shown message.
+	From, To       int
+	Previous, Next template.URL
+	Seen           fingerprint
+	all, after     string // the parameters of the page
+}
+
+// A shown message has a preview in place of its body.
+type shown struct {
+	message
+	Preview string
+}
+
+// Link returns the address of this page. more is as for [selection.Link].
+func (p *listPage) Link(more ...string) template.URL {
+	return p.Selection.Link("messages", append([]string{"all", p.all, "after", p.after}, more...)...)
+}
+
+// Complete reports whether the page has counted all messages of the selection.
+func (p *listPage) Complete() bool { return p.Scan.Unread == 0 && !p.Scan.Shared }
+
+// list shows messages, after retrying, sending or deleting some for a POST.
+func (h *handler) list(r *request) (any, error) {
+	q, end, err := h.open(r)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	page := &listPage{Queue: q, all: r.FormValue("all"), after: r.FormValue("after")}
+	if page.Selection, err = parseSelection(r); err != nil {
+		return page, err
+	}
+	var failure error
+	if r.isPost() {
+		page.Done, failure = h.act(r, q, page.Selection)
+	}
+	err = h.read(r, page)
+	h.glances.forget()
+	if report, err := h.glance(r.Context()); err == nil {
+		page.Live = new(newLive(report, r.mayChange))
+	}
+	return page, errors.Join(failure, err)
+}
+
+// read fills a page. Of the messages that it does not show, it keeps only the keys.
+func (h *handler) read(r *request, page *listPage) (err error) {
+	after, paged := parseKey(page.after)
+	whole := page.all != "" || page.Selection.Searches()
+	all, progress := groups{}, r.counter("Read")
+	var keys []key
+	var first []shown // of the list, in case nothing follows the key
+	read, size := 0, 0
+	page.Scan, err = page.Queue.scan(r.Context(), h.Operator, page.Selection, func(m message, selected bool) bool {
+		read, size = read+1, size+m.Size
+		progress(read)
+		if selected {
+			all.add(m)
+			keys, first = append(keys, m.Key), keepOldest(first, m)
+			if paged && m.Key.compare(after) > 0 {
+				page.Shown = keepOldest(page.Shown, m)
+			}
+		}
+		return whole || len(keys) < perPage || read < listedMessages && size < listedBytes
+	})
+	if err != nil {
+		return err
+	}
+	if len(page.Shown) == 0 {
+		page.Shown, page.after = first, ""
+	}
+	page.Listed, page.summary = true, all.largest(groupsInList, len(keys), page.Queue, page.Selection)
+	page.number(keys)
+	return nil
+}
+
+// keepOldest adds a message to a page if it is among the oldest.
+func keepOldest(page []shown, m message) []shown {
+	at, _ := slices.BinarySearchFunc(page, m.Key, func(s shown, k key) int { return s.Key.compare(k) })
+	if at == perPage {
+		return page
+	}
+	s := shown{m, m.preview(previewBytes)}
+	s.body, s.headers = nil, nil
+	page = slices.Insert(page, at, s)
+	return page[:min(len(page), perPage)]
+}
+
+// number finds the place of the page among the keys of all selected messages.
+func (p *listPage) number(keys []key) {
+	if len(keys) == 0 {
+		return
+	}
+	slices.SortFunc(keys, key.compare)
+	p.Seen = fingerprintOf(keys, keys[len(keys)-1].at)
+	before, _ := slices.BinarySearchFunc(keys, p.Shown[0].Key, key.compare)
+	p.From, p.To = before+1, before+len(p.Shown)
+	if before > perPage {
+		p.Previous = p.Link("after", keys[before-perPage-1].String())
+	} else if before > 0 {
+		p.Previous = p.Link("after", "")
+	}
+	if last := p.Shown[len(p.Shown)-1].Key; last != keys[len(keys)-1] {
+		p.Next = p.Link("after", last.String())
+	}
+}
+
+// A fingerprint stands for the messages that a page has counted, however many they are.
+type fingerprint struct {
+	newest int64 // the time of the last one
+	count  int
+	sum    uint64
+}
+
+// fingerprintOf returns the fingerprint of the messages up to a time.
+func fingerprintOf(keys []key, newest int64) fingerprint {
+	f := fingerprint{newest: newest}
+	for _, k := range keys {
+		if k.at <= newest {
+			f.count, f.sum = f.count+1, f.sum+k.hash
+		}
+	}
+	return f
+}
+
+func (f fingerprint) String() string { return fmt.Sprintf("%d.%d.%x", f.newest, f.count, f.sum) }
+
+func parseFingerprint(text string) (f fingerprint, ok bool) {
+	_, err := fmt.Sscanf(text, "%d.%d.%x", &f.newest, &f.count, &f.sum)
+	return f, err == nil
+}

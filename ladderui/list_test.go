@@ -1,0 +1,174 @@
+package ladderui_test
+
+import (
+	"fmt"
+	"html"
+	"net/http"
+	"regexp"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// found returns the first group of each match of a pattern in a page.
+func found(page, pattern string) (all []string) {
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1) {
+		all = append(all, html.UnescapeString(match[1]))
+	}
+	return all
+}
+
+func TestPagesShowEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	var want []string
+	s.store(queue, 160, func(i int, m *amqp.Publishing) { // the queue has the newest first
+		m.Headers[ladder.HeaderFailureLast] = christmas.UnixMilli() - int64(i)
+		want = append(want, m.MessageId)
+	})
+	slices.Reverse(want)
+	walk := func(link, rel string) (pages [][]string, last string) {
+		for next := []string{link}; len(next) > 0; {
+			last = next[0]
+			_, text := s.ask(http.MethodGet, last, nil)
+			pages, next = append(pages, found(text, `> (id-\d+)</label>`)), found(text, `href="([^"]+)" rel="`+rel)
+		}
+		return pages, last
+	}
+	forward, last := walk("messages?queue=mailer.failed", "next")
+	require.Equal(t, want, slices.Concat(forward...))
+	back, _ := walk(last, "prev")
+	slices.Reverse(back)
+	require.Equal(t, forward, back)
+	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&after=9999999999999.0", nil)
+	require.Contains(t, text, "1 to 50 of 160", "a page that has become empty")
+}
+
+func TestManyGroups(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	letters := strings.NewReplacer("0", "a", "1", "b", "2", "c", "3", "d", "4", "e", "5", "f", "6", "g", "7", "h", "8", "i", "9", "j")
+	s.store(queue, 10_100, func(i int, m *amqp.Publishing) {
+		m.Headers[ladder.HeaderFailureReason] = "no user " + letters.Replace(fmt.Sprint(i))
+	})
+	_, home := s.ask(http.MethodGet, "", nil)
+	assert.Contains(t, home, "Other groups have 995 messages.")
+	assert.Less(t, len(home), 20_000)
+	_, list := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
+	assert.Contains(t, list, "covers the first 10,000 messages of the queue, which has 100 more")
+	assert.NotContains(t, list, `value="delete all"`)
+	assert.Less(t, len(list), 100_000)
+
+	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&search=id-10099", nil)
+	group := found(text, `group=(\w+)`)[0]
+	_, text = s.ask(http.MethodGet, "messages?queue=mailer.failed&group="+group, nil)
+	assert.Contains(t, text, "id-10099", "a group is found anywhere in the queue")
+}
+
+func TestAGroupThatAnotherReaderHasIsNotEmpty(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	_, home := s.ask(http.MethodGet, "", nil)
+	_, taken, err := s.channel().Get(ladder.FailedQueue(queue), false)
+	require.NoError(t, err)
+	require.True(t, taken)
+	query := "?queue=mailer.failed&group=" + found(home, `group=(\w+)`)[0]
+	_, text := s.ask(http.MethodGet, "messages"+query, nil)
+	assert.Contains(t, text, "Another reader has messages")
+	assert.NotContains(t, text, "no messages left")
+	status, text := s.ask(http.MethodGet, "messages.csv"+query, nil)
+	assert.Equal(t, http.StatusServiceUnavailable, status)
+	assert.Contains(t, text, "the list would be incomplete")
+}
+
+func TestFaultPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures the heap
+	s := newSite(t, nil)
+	body := []byte(strings.Repeat("a", 1<<20))
+	s.store(queue, 150, func(_ int, m *amqp.Publishing) { m.Body = body })
+	defer debug.SetGCPercent(debug.SetGCPercent(20))
+	runtime.GC()
+	for _, path := range []string{"", "messages?queue=mailer.failed"} {
+		var peak uint64
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			_, text := s.ask(http.MethodGet, path, nil)
+			assert.Contains(t, text, "smtp: connection refused")
+		}()
+		for running := true; running; {
+			select {
+			case <-done:
+				running = false
+			case <-time.After(10 * time.Millisecond):
+				var stats runtime.MemStats
+				runtime.GC()
+				runtime.ReadMemStats(&stats)
+				peak = max(peak, stats.HeapAlloc)
+			}
+		}
+		assert.Less(t, peak, uint64(100<<20), path)
+	}
+}
+
+func TestOnAPhone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.Body = []byte(strings.Repeat("a", 500)) })
+	s.publish("nowhere", "a")
+	page := s.open("explain", true)
+	page.do(chromedp.EmulateViewport(340, 700))
+	for _, path := range []string{"", "messages?queue=mailer.failed", "messages?queue=" + s.operator.Ladder().ParkingQueue()} {
+		page.do(chromedp.Navigate(s.server.URL + "/admin/ladder/" + path))
+		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, path)
+		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>
+			label.getClientRects().length === 1 && label.getBoundingClientRect().x === label.control.getBoundingClientRect().x)`), path)
+	}
+}
+
+// BenchmarkStartPage has the default ladder and 50 queues, with no failed messages and with 100,000.
+func BenchmarkStartPage(b *testing.B) {
+	s := newSite(b, nil)
+	l, err := ladder.New(ladder.Config{Name: "default"})
+	require.NoError(b, err)
+	s.operator = s.operator.For(l)
+	s.serve(s.operator, nil)
+	var queues []string
+	for i := range 50 {
+		queues = append(queues, fmt.Sprint("queue-", i))
+		require.NoError(b, s.operator.Declare(patience.Context(b), ops.ConsumerObjects{Queue: queues[i], Destinations: queues[i:]}))
+	}
+	for k, ch := 10, s.channel(); k < l.Config().Levels; k++ {
+		route, err := l.Route(time.Second<<k, queues[0])
+		require.NoError(b, err)
+		require.NoError(b, ch.Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
+	}
+	measure := func(name, want string) {
+		s.until(func(r *ops.Report) bool {
+			return !slices.ContainsFunc(r.Queues, func(q ops.ConsumerQueue) bool { return q.Ready == nil })
+		})
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				_, text := s.ask(http.MethodGet, "", nil)
+				require.Contains(b, text, want)
+			}
+		})
+	}
+	measure("none", "No message has failed.")
+	for _, name := range queues {
+		s.store(name, 2000, func(_ int, m *amqp.Publishing) { m.Body = make([]byte, 500) })
+	}
+	measure("100000", "100,000 failed")
+}

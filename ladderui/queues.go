@@ -1,0 +1,99 @@
+package ladderui
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A queue is a failed queue or a parking queue.
+type queue struct {
+	Name  string
+	Ready int // -1: unknown
+	Taken int // by other readers
+	// Limited is true if RabbitMQ may drop or hide messages that are read. Replay is the command
+	// that sends them back without reading them first.
+	Limited bool
+	Replay  string
+	Err     error
+	// Parks is the ladder of a parking queue. If that is a sibling, the page only shows the
+	// messages. Migrate is then the command that brings them into the page's ladder, or "".
+	Parks   *ladder.Ladder
+	Sibling bool
+	Migrate string
+	CanAct  bool
+}
+
+func (q queue) readable() bool { return !q.Limited && q.Err == nil }
+
+// queues returns the parking queues and the failed queues.
+func (h *handler) queues(report *ops.Report, mayChange bool) []queue {
+	l := h.Operator.Ladder()
+	queues := []queue{parkingQueue(l, report.Parking)}
+	for _, sibling := range report.Siblings {
+		q := parkingQueue(sibling.Ladder, sibling.Parking)
+		q.Sibling = true
+		if command, ok := commandline.Migrate(sibling.Ladder, l); ok {
+			q.Migrate = commandline.Complete(command, l)
+		}
+		queues = append(queues, q)
+	}
+	for _, q := range report.FailedQueues {
+		replay := commandline.Complete(commandline.For("failed replay", q.Queue), l)
+		queues = append(queues, queue{Name: q.Queue, Ready: int(q.Ready), Taken: int(q.Unacknowledged), Limited: q.Limited, Replay: replay})
+	}
+	for i := range queues {
+		q := &queues[i]
+		if slices.Contains(report.Uncounted, q.Name) {
+			q.Err, q.Limited = fmt.Errorf("queue %s does not answer, and may hold messages", q.Name), false
+		}
+		q.CanAct = mayChange && !q.Sibling && q.readable()
+	}
+	return queues
+}
+
+func parkingQueue(l *ladder.Ladder, parking ops.Parking) queue {
+	q := queue{Name: parking.Queue, Parks: l, Limited: parking.Limited, Replay: commandline.Complete("`ladder parking replay`", l), Ready: -1, Taken: int(parking.Unacknowledged)}
+	if parking.Ready != nil {
+		q.Ready = int(*parking.Ready)
+	}
+	return q
+}
+
+// open returns the queue that a request names, when it is that request's turn to read it. Call end
+// afterwards. Other queues are refused, because reading them would count against delivery limits.
+func (h *handler) open(r *request) (q queue, end func(), err error) {
+	name := r.FormValue("queue")
+	if end, err = h.turns.take(r.Context(), name, longWait); err != nil {
+		return q, nil, err
+	}
+	report, err := h.glance(r.Context())
+	if err == nil {
+		queues := h.queues(report, r.mayChange)
+		switch at := slices.IndexFunc(queues, func(q queue) bool { return q.Name == name && !q.Limited }); {
+		case at < 0:
+			err = fmt.Errorf("there is no queue %q with failed or parked messages to show", name)
+		case r.isPost() && queues[at].Sibling:
+			err = fmt.Errorf("nothing was done: %s belongs to another ladder", name)
+		default:
+			q, err = queues[at], queues[at].Err
+		}
+	}
+	if err != nil {
+		end()
+	}
+	return q, end, err
+}
+
+// scan calls f with each message of the queue and with whether a selection has it, until f returns
+// false.
+func (q queue) scan(ctx context.Context, o *ops.Operator, s selection, f func(m message, selected bool) (more bool)) (ops.Scan, error) {
+	if q.Parks != nil {
+		return o.For(q.Parks).ScanParked(ctx, func(p ops.Parked) bool { return f(s.parked(p)) })
+	}
+	return o.ScanFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return f(s.failed(d)) })
+}

@@ -1,0 +1,91 @@
+package ladderui
+
+import (
+	"cmp"
+	"fmt"
+	"html/template"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	_ "time/tzdata" // containers often have no time zones
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A selection is the messages of a queue that an address names. Lists, downloads and buttons all
+// use it, so they mean the same messages.
+type selection struct {
+	Queue, Group string
+	// The search, as it was typed.
+	Text, Except, Since, Until, Zone string
+
+	filter ops.Filter
+	zone   *time.Location
+}
+
+const maxSearch = 1000 // bytes
+
+// parseSelection returns the selection of a request. It has the typed texts even after an error.
+func parseSelection(r *request) (s selection, err error) {
+	typed := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
+	s = selection{
+		Queue: r.FormValue("queue"), Group: r.FormValue("group"),
+		Text: typed("search"), Except: typed("except"), Since: typed("since"), Until: typed("until"), Zone: typed("zone"),
+	}
+	if n := max(len(s.Text), len(s.Except)); n > maxSearch {
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", count(n, "byte"), number(maxSearch))
+	}
+	if s.zone, err = parseZone(s.Zone); err != nil {
+		return s, err
+	}
+	s.filter = ops.Filter{Text: s.Text, Except: s.Except}
+	s.filter.Since, s.filter.Until, err = commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
+	return s, err
+}
+
+// parseZone returns the time zone that page.js has put into a form, or UTC.
+func parseZone(name string) (*time.Location, error) {
+	zone, err := time.LoadLocation(cmp.Or(name, "UTC"))
+	if err != nil {
+		return nil, fmt.Errorf("%q is not a time zone such as Europe/Berlin", name)
+	}
+	return zone, nil
+}
+
+// Searches reports whether the selection has a text or a period.
+func (s selection) Searches() bool { return s.Text+s.Except+s.Since+s.Until != "" }
+
+// Link returns the address of a page with the selection. more has pairs of names and values that
+// are added or replaced.
+func (s selection) Link(page string, more ...string) template.URL {
+	pairs := []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
+	return address(page, append(pairs, more...)...)
+}
+
+// address returns a relative address with pairs of names and values. It omits empty values.
+func address(page string, pairs ...string) template.URL {
+	query := url.Values{}
+	for i := 0; i < len(pairs); i += 2 {
+		if query.Del(pairs[i]); pairs[i+1] != "" {
+			query.Set(pairs[i], pairs[i+1])
+		}
+	}
+	return template.URL(page + "?" + query.Encode()) //nolint:gosec // G203: page is a constant, and the rest is escaped
+}
+
+func (s selection) failed(d *ladder.Delivery) (m message, selected bool) {
+	m = failed(d)
+	return m, s.inGroup(m) && s.filter.Failed(d)
+}
+
+func (s selection) parked(p ops.Parked) (m message, selected bool) {
+	m = parked(p)
+	return m, s.inGroup(m) && s.filter.Parked(p)
+}
+
+func (s selection) inGroup(m message) bool { return s.Group == "" || s.Group == groupID(m) }
+
+func groupID(m message) string { return strconv.FormatUint(hash(nil, m.Why), 16) }

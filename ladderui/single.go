@@ -1,0 +1,122 @@
+package ladderui
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// editedBytes is the largest body that the page shows whole.
+const editedBytes = 1 << 20
+
+type singlePage struct {
+	Done      string
+	Queue     queue
+	Selection selection
+	Message   *message // nil if it is gone
+	Headers   [][2]string
+	Body      string
+	Editable  bool
+}
+
+// single shows a message with its headers. For a POST it sends it back with another body.
+func (h *handler) single(r *request) (any, error) {
+	q, end, err := h.open(r)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	page := &singlePage{Queue: q}
+	if page.Selection, err = parseSelection(r); err != nil {
+		return nil, err
+	}
+	m, err := h.find(r, q)
+	if err != nil {
+		return page, err
+	}
+	page.show(m)
+	switch {
+	case !r.isPost():
+		return page, nil
+	case !page.Editable || !r.PostForm.Has("body"):
+		return page, errUnknown(r)
+	}
+	page.Body = r.PostForm.Get("body") // after an error, the work is not lost
+	if err := h.correct(r, q, m, page.Body); err != nil {
+		return page, err
+	}
+	page.Done, page.Message = m.Name()+" was corrected and sent back to its queue.", nil
+	return page, nil
+}
+
+// find returns the message that a request names.
+func (h *handler) find(r *request, q queue) (found *message, err error) {
+	wanted, _ := parseKey(r.FormValue("id"))
+	read, progress := 0, r.counter("Read")
+	_, err = q.scan(r.Context(), h.Operator, selection{}, func(m message, _ bool) bool {
+		read++
+		progress(read)
+		if m.Key == wanted {
+			found = &m
+		}
+		return found == nil
+	})
+	if err == nil && found == nil {
+		err = fmt.Errorf("this message is not in %s: it was sent or deleted, or another reader has it", q.Name)
+	}
+	return found, err
+}
+
+func (p *singlePage) show(m *message) {
+	p.Message, p.Body = m, m.preview(editedBytes)
+	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && m.isText() && m.Size <= editedBytes; p.Editable {
+		p.Body = string(m.body)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
+		value := m.headers[name]
+		if text, ok := value.([]byte); ok {
+			value = string(text)
+		}
+		if !strings.HasPrefix(name, "ladder-") { // the page says those in words
+			p.Headers = append(p.Headers, [2]string{shorten(name, 255), shorten(fmt.Sprint(value), previewBytes)})
+		}
+	}
+}
+
+// correct sends a failed message back with the body from a form.
+func (h *handler) correct(r *request, q queue, m *message, typed string) error {
+	if !bytes.Contains(m.body, []byte("\r\n")) { // browsers send each line break like that
+		typed = strings.ReplaceAll(typed, "\r\n", "\n")
+	}
+	if err := checkJSON(m, []byte(typed)); err != nil {
+		return err
+	}
+	ctx, cancel := r.lasting()
+	defer cancel()
+	defer h.glances.forget()
+	result, err := h.Operator.CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return failed(d).Key == m.Key }, []byte(typed))
+	if err = errors.Join(append(result.Errors, err)...); err == nil && result.Done == 0 {
+		return errors.New("nothing was sent: another reader has taken the message")
+	}
+	return err
+}
+
+// checkJSON returns an error if a message is meant to be JSON, and its new body is not.
+func checkJSON(m *message, body []byte) error {
+	kind, _, _ := strings.Cut(strings.ToLower(m.ContentType), ";")
+	declared := kind == "application/json" || strings.HasSuffix(kind, "+json")
+	if !declared && (depth(m.body) == 0 || !json.Valid(m.body)) {
+		return nil
+	}
+	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
+		line := 1 + bytes.Count(body[:wrong.Offset], []byte("\n"))
+		return fmt.Errorf("nothing was sent: the body must be JSON, but line %d has an error: %w", line, wrong)
+	}
+	return nil
+}
