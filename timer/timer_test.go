@@ -201,6 +201,38 @@ func TestTransactionsDecide(t *testing.T) {
 	require.Equal(t, "kept", entries[0].Key)
 }
 
+func TestListContains(t *testing.T) {
+	t.Parallel()
+	keys := []string{"a:Müller", "b:100%", "b:MÜLLER:1", "b:Mueller", "b:a_b", "b:axb", "b:müller:2", `b:x\.ÿ`, "c:müller"}
+	for _, encoding := range []string{"UTF8", "SQL_ASCII", "LATIN1"} {
+		s := newSiteAt(t, newDatabase(t, encoding))
+		for i, key := range keys {
+			s.schedule(timer.Timer{Destination: "mail", Key: key})
+			if i == 2 {
+				s.claim(3)
+			}
+		}
+		list := func(prefix, contains string) (listed []string) {
+			for options := (timer.ListOptions{Prefix: prefix, Contains: contains, Limit: 1}); ; {
+				page := s.list("mail", options)
+				if len(page) == 0 {
+					return listed
+				}
+				listed, options.After = append(listed, page[0].Key), page[0].Key
+			}
+		}
+		require.Equal(t, []string{"a:Müller", "b:MÜLLER:1", "b:müller:2", "c:müller"}, list("", "mÜl"), encoding)
+		require.Equal(t, []string{"b:MÜLLER:1", "b:müller:2"}, list("b:", "müller"), encoding)
+		require.Equal(t, []string{"b:Mueller", "b:MÜLLER:1", "b:müller:2"}, list("b:", "Ller"), encoding)
+		require.Equal(t, []string{"b:100%"}, list("", "%"), encoding)
+		require.Equal(t, []string{"b:a_b"}, list("", "a_b"), encoding)
+		require.Equal(t, []string{`b:x\.ÿ`}, list("", `\.Ÿ`), encoding)
+		require.Empty(t, list("", "ü.*"), encoding)
+		_, err := s.timers.List(t.Context(), s.pool, "mail", timer.ListOptions{Contains: "\x00"})
+		require.ErrorIs(t, err, timer.ErrInvalidKey)
+	}
+}
+
 func TestListPages(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

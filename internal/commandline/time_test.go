@@ -1,0 +1,127 @@
+package commandline_test
+
+import (
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"time"
+	_ "time/tzdata"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+)
+
+func zoneOf(tb testing.TB, name string) *time.Location {
+	tb.Helper()
+	zone, err := time.LoadLocation(name)
+	require.NoError(tb, err)
+	return zone
+}
+
+func inUTC(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.999") }
+
+func TestParseTime(t *testing.T) {
+	t.Parallel()
+	berlin := zoneOf(t, "Europe/Berlin")
+	for want, texts := range map[string][]string{
+		"2026-12-24 08:00:00": {
+			"2026-12-24 09:00", "2026-12-24 9:00", "2026-12-24 09:00:00", "2026-12-24T09:00", "2026-12-24t08:00:00z", "2026-12-24 08:00 UTC",
+			"2026-12-24 10:00+02:00", "2026-12-24 03:00 -0500", "2026-12-24 9:00 GMT+1", "2026-12-24 13:30 UTC+05:30", "24.12.2026 09:00",
+			"24. 12. 2026, 9:00", "2026/12/24 9am", "\u200e 2026-12-24\u00a09:00\u202fa.m.\n",
+		},
+		"2026-12-24 08:00:00.25": {"2026-12-24T08:00:00.25Z"},
+		"2026-12-24 20:00:00":    {"2026-12-24 9:00 pm"},
+		"2026-12-24 11:00:00":    {"2026-12-24 12:00 PM"},
+		"2026-12-23 23:00:00":    {"2026-12-24", "2026/12/24", "24.12.2026", "2026-12-24 12:00 am"},
+		"2026-12-24 00:00:00":    {"2026-12-24 UTC"},
+		"2026-10-25 01:30:00":    {"2026-10-25 02:30 +01:00"},
+	} {
+		for _, text := range texts {
+			got, err := commandline.ParseTime(text, berlin)
+			require.NoError(t, err)
+			assert.Equal(t, want, inUTC(got), text)
+		}
+	}
+	for reason, texts := range map[string][]string{
+		"is ambiguous: write year, month and day, as in 2026-12-24 09:00": {"01/02/2026", "01-02-2026 09:00", "24.12.26"},
+		"is not a time such as 2026-12-24 09:00": {
+			"", "tomorrow", "9:00 pm", "2026-12-24 9", "2026-12-24 24:00", "2026-12-24 9:60", "2026-12-24 13:00 pm",
+			"2026-12-24 09:00 CST", "2026-12-24-09:00", "2026-12-24 09:00 +25:00", "0001-01-01",
+		},
+		"is not in the calendar": {"2026-02-29", "12.24.2026"},
+		"does not exist":         {"2026-03-29 02:30"},
+		"occurs twice because the clocks go back: add the offset, as in 2026-10-25 02:30:00 +02:00 or": {"2026-10-25 02:30"},
+	} {
+		for _, text := range texts {
+			_, err := commandline.ParseTime(text, berlin)
+			require.ErrorContains(t, err, strconv.Quote(text)+" "+reason)
+		}
+	}
+}
+
+func TestParsePeriod(t *testing.T) {
+	t.Parallel()
+	now, none := time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC), inUTC(time.Time{})
+	for _, c := range []struct{ zone, since, until, from, to string }{
+		{"UTC", "", "", none, none},
+		{"UTC", "7d", " 2h ago", "2026-12-17 12:00:00", "2026-12-24 10:00:00"},
+		{"UTC", "", "2026-12-24 00:00", none, "2026-12-24 00:00:00"},
+		{"Europe/Berlin", "2026-10-25", "2026-10-25", "2026-10-24 22:00:00", "2026-10-25 23:00:00"},  // 25 hours
+		{"America/Havana", "2025-03-09", "2025-11-01", "2025-03-09 05:00:00", "2025-11-02 04:00:00"}, // no midnight, and two
+	} {
+		from, to, err := commandline.ParsePeriod(c.since, c.until, zoneOf(t, c.zone), now)
+		require.NoError(t, err)
+		assert.Equal(t, []string{c.from, c.to}, []string{inUTC(from), inUTC(to)}, c)
+	}
+	for reason, limits := range map[string][2]string{
+		`until "2026-12-23" must be later than since "2026-12-24"`: {"2026-12-24", "2026-12-23"},
+		`since "-2h" is negative`:                                  {"-2h", ""},
+		"or a duration such as 2h":                                 {"", "17"},
+	} {
+		_, _, err := commandline.ParsePeriod(limits[0], limits[1], time.UTC, now)
+		require.ErrorContains(t, err, reason)
+	}
+}
+
+func TestEveryTimeIsReadBack(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, name := range []string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe", "Asia/Kathmandu"} {
+		zone := zoneOf(t, name)
+		for range 300 {
+			want := time.Unix(1e9+random.Int64N(1e9), 0).In(zone)
+			if _, change := want.ZoneBounds(); !change.IsZero() && random.IntN(2) == 0 {
+				want = change.Add(time.Duration(random.IntN(4*3600)-2*3600) * time.Second)
+			}
+			for _, layout := range []string{time.RFC3339, time.DateTime, "2.1.2006 15:04:05", "2006/01/02 3:04:05 pm"} {
+				got, err := commandline.ParseTime(want.Format(layout), zone)
+				if err != nil {
+					require.ErrorContains(t, err, "occurs twice")
+					require.ErrorContains(t, err, want.Format(time.DateTime+" -07:00"))
+					continue
+				}
+				require.True(t, want.Equal(got), "%s became %s", want, got)
+			}
+		}
+	}
+}
+
+func FuzzParseTime(f *testing.F) {
+	for _, text := range []string{"2026-12-24 9:00 pm GMT+1", "24.12.2026", "2026-10-25T02:30:00.5-05:00", "7d"} {
+		f.Add(text)
+	}
+	zone := zoneOf(f, "Europe/Berlin")
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _, _ = commandline.ParsePeriod(text, text, zone, time.Unix(2e9, 0))
+		got, err := commandline.ParseTime(text, zone)
+		if err != nil {
+			return
+		}
+		require.False(t, got.IsZero())
+		if standard, err := time.Parse(time.RFC3339, text); err == nil {
+			require.True(t, standard.Equal(got), "%s is not %s", got, standard)
+		}
+	})
+}

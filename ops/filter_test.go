@@ -1,0 +1,84 @@
+package ops_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func failedOrder() *ladder.Delivery {
+	return &ladder.Delivery{
+		Destination: "email.delivery", Failure: &ladder.Failure{Reason: "No such mailbox"},
+		Delivery: amqp.Delivery{
+			MessageId: "first", CorrelationId: "second",
+			Body: []byte(`{"customer":17,"name": "M\u00fcller","path":"a\/b","mood":"\ud83d\ude00","town":"ΟΔΟΣ"} C:\new`),
+			Headers: amqp.Table{
+				"Tenant": "acme", "raw": []byte("bytes"), "outer": amqp.Table{"ids": []any{int32(4711), 25000000.0}},
+				ladder.HeaderFailureLast: int64(1999), ladder.HeaderFailureReason: "No such mailbox",
+			},
+		},
+	}
+}
+
+func TestFilterText(t *testing.T) {
+	t.Parallel()
+	d := failedOrder()
+	p := ops.Parked{MessageID: d.MessageId, Destination: d.Destination, Message: amqp.Publishing{CorrelationId: d.CorrelationId, Headers: d.Headers, Body: d.Body}}
+	for found, texts := range map[bool][]string{
+		true: {
+			"FIRST", "second", "email.", "such MAILBOX", `"customer": 17`, "{\n  \"customer\" : 17,", " 17 ", `"name":"müller"`, `M\u00fc`,
+			"a/b", "😀", "οδος", `c:\new`, "tenant", "tenant: ACME", "tenant:acme", "bytes", "outer", "ids: 4711", "25000000",
+		},
+		false: {"1999", "ladder-", "firstsecond", "first second", "suchmailbox", "muller", `"customer": 1,`, " 7", "e.*l", "acme raw"},
+	} {
+		for _, text := range texts {
+			assert.Equal(t, found, ops.Filter{Text: text}.Failed(d), text)
+			assert.Equal(t, found, ops.Filter{Text: text}.Parked(p), text)
+			assert.Equal(t, !found, ops.Filter{Except: text}.Failed(d), text)
+		}
+	}
+	assert.True(t, ops.Filter{}.Failed(&ladder.Delivery{}))
+	assert.False(t, ops.Filter{Text: "first", Except: "acme"}.Failed(d))
+	assert.False(t, ops.Filter{Text: " "}.Failed(d))
+	assert.False(t, ops.Filter{Except: "\u00a0"}.Failed(&ladder.Delivery{}))
+}
+
+func TestFilterFindsEveryPartOfABody(t *testing.T) {
+	t.Parallel()
+	part := rapid.StringOf(rapid.RuneFrom([]rune("aAüÜσΣ😀 \n:,{]\"\\ud830/")))
+	rapid.Check(t, func(t *rapid.T) {
+		text := part.Draw(t, "text")
+		d := &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(part.Draw(t, "before") + text + part.Draw(t, "after"))}}
+		require.Equal(t, text == "" || strings.TrimSpace(text) != "", ops.Filter{Text: strings.ToUpper(text)}.Failed(d))
+	})
+}
+
+func TestFilterPeriod(t *testing.T) {
+	t.Parallel()
+	since := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC)
+	f := ops.Filter{Since: since, Until: since.Add(time.Hour)}
+	for at, want := range map[time.Time]bool{since.Add(-1): false, since: true, f.Until.Add(-1): true, f.Until: false} {
+		assert.Equal(t, want, f.Failed(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: since}, Failure: &ladder.Failure{Last: at}}), at)
+		assert.Equal(t, want, f.Failed(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: at}, Failure: &ladder.Failure{}}), at)
+		assert.Equal(t, want, f.Parked(ops.Parked{NotBefore: at}), at)
+	}
+	assert.False(t, ops.Filter{Until: since}.Failed(&ladder.Delivery{}))
+	assert.False(t, ops.Filter{Until: since}.Parked(ops.Parked{}))
+}
+
+func BenchmarkFilter(b *testing.B) {
+	d := failedOrder()
+	d.Body = []byte(strings.Repeat(string(d.Body), 11)) // 1 KiB
+	b.ReportAllocs()
+	for b.Loop() {
+		ops.Filter{Text: `"customer": 18`}.Failed(d)
+	}
+}
