@@ -3,12 +3,17 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
+	"iter"
 	"time"
 
+	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/jsontime"
+	"github.com/rabbitladder/ladder/internal/sheet"
+	tables "github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -25,81 +30,107 @@ type failedQueue struct {
 
 type failedListCommand struct {
 	failedQueue
-	Most int `help:"The most messages to list. A list also ends after 64 MiB of bodies." default:"20"`
+	listFlags
+}
+
+// Help is what kong adds to the command's help.
+func (failedListCommand) Help() string {
+	return `Examples:
+  ladder failed list mailer --search '"customer": 17'
+  ladder failed list mailer --since 2026-12-01 --until 2026-12-24 -o csv > failed.csv`
 }
 
 // Run runs the command.
-func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	if c.Most < 1 {
-		return fmt.Errorf("%w: --most %d: must be at least 1", errUsage, c.Most)
+func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+	return queueList[*ladder.Delivery]{
+		listFlags: c.listFlags, matches: ops.Filter.Failed,
+		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
+			return o.ScanFailed(ctx, c.Queue, f)
+		},
+		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) error { return c.print(out, flags, list) },
+	}.run(flags, parsed, with)
+}
+
+func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) error {
+	none := "There are no failed messages."
+	switch {
+	case flags.json():
+		return writeJSONList(out, list, newFailedInJSON)
+	case flags.csv():
+		return writeCSV(sheet.Failed(raw(out), time.Local), list)
+	case c.isSet():
+		none = "No failed message matches."
 	}
-	o, _, err := flags.operator()
-	if err != nil {
-		return err
-	}
-	defer o.Close()
-	var rest cut
-	listed, err := o.OnCut(rest.set).ListFailed(ctx, c.Queue, c.Most)
-	if err != nil {
-		return err
-	}
-	defer rest.report(with.err, len(listed), c.Most)
-	if flags.json() {
-		type shown struct {
-			MessageID   string     `json:"message_id"`
-			Destination string     `json:"destination"`
-			Queue       string     `json:"queue"`
-			Attempts    int        `json:"attempts"`
-			Reason      string     `json:"reason"`
-			First       time.Time  `json:"first_failure,omitzero"`
-			Last        time.Time  `json:"last_failure,omitzero"`
-			Headers     amqp.Table `json:"headers"`
-			bodyInJSON
-		}
-		return writeJSONList(with.out, listed, func(d *ladder.Delivery) shown {
-			s := shown{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: headersInJSON(d.Headers), bodyInJSON: newBodyInJSON(d.Body)}
-			if f := d.Failure; f != nil {
-				s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
-			}
-			return s
-		})
-	}
-	if len(listed) == 0 {
-		_, err := fmt.Fprintln(with.out, "There are no failed messages.")
-		return err
-	}
-	t := newTable(with.out, "")
-	t.row("message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body")
-	for _, d := range listed {
+	heading := []any{"message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body"}
+	return writeTable(newTable(out, ""), list, none, heading, func(d *ladder.Delivery) []any {
 		queue, last, reason := "?", "?", "?"
 		if f := d.Failure; f != nil {
 			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
 		}
-		t.row(d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.Body))
-	}
-	return t.Flush()
+		return []any{d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.Body)}
+	})
 }
 
-// chosenFailed are the argument and the flag that choose failed messages.
+type failedInJSON struct {
+	MessageID   string     `json:"message_id"`
+	Destination string     `json:"destination"`
+	Queue       string     `json:"queue"`
+	Attempts    int        `json:"attempts"`
+	Reason      string     `json:"reason"`
+	First       time.Time  `json:"first_failure,omitzero"`
+	Last        time.Time  `json:"last_failure,omitzero"`
+	Headers     amqp.Table `json:"headers"`
+	bodyInJSON
+}
+
+func newFailedInJSON(d *ladder.Delivery) failedInJSON {
+	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.Body)}
+	if f := d.Failure; f != nil {
+		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
+	}
+	return s
+}
+
+// chosenFailed are the argument and the flags that choose failed messages.
 type chosenFailed struct {
 	failedQueue
 	MessageID string `help:"Only the message with this identifier."`
+	filterFlags
 }
 
-func (c chosenFailed) takes(d *ladder.Delivery) bool {
-	return c.MessageID == "" || d.MessageId == c.MessageID
+func (c chosenFailed) takes(filter ops.Filter) func(*ladder.Delivery) bool {
+	return func(d *ladder.Delivery) bool {
+		return (c.MessageID == "" || d.MessageId == c.MessageID) && filter.Failed(d)
+	}
 }
 
-type failedReplayCommand struct{ chosenFailed }
+type failedReplayCommand struct {
+	chosenFailed
+	Body *string `help:"Replace the body of the message of --message-id with this file, or with the standard input for -. The old body is lost." placeholder:"FILE"`
+}
+
+// Help is what kong adds to the command's help.
+func (failedReplayCommand) Help() string {
+	return `Examples:
+  ladder failed replay mailer --since 2h --except "no such mailbox"
+  ladder failed replay mailer --message-id order-17 --body corrected.json`
+}
 
 // Run runs the command.
 func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	filter, err := c.filter()
+	if err != nil {
+		return err
+	}
+	if c.Body != nil {
+		return c.correct(ctx, flags, with, c.takes(filter))
+	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	result, err := o.ReplayFailed(ctx, c.Queue, c.takes)
+	result, err := o.ReplayFailed(ctx, c.Queue, c.takes(filter))
 	return finished(with, flags, "replayed", result, err)
 }
 
@@ -110,6 +141,10 @@ type failedDropCommand struct {
 
 // Run runs the command.
 func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	filter, err := c.filter()
+	if err != nil {
+		return err
+	}
 	o, _, err := flags.operator(logTo(with.err))
 	if err != nil {
 		return err
@@ -119,7 +154,7 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	if c.MessageID != "" {
 		what += fmt.Sprintf(" with the identifier %q", c.MessageID)
 	}
-	return dropping(ctx, flags, with, c.dropFlags, what, "failed", c.takes,
+	return dropping(ctx, flags, with, c.dropFlags, what+filterInWords(filter), "failed", c.takes(filter),
 		func(ctx context.Context, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
 			return o.DropFailed(ctx, c.Queue, reason, choose)
 		})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -46,7 +47,7 @@ type ladderFlags struct {
 	Database string `help:"URL of the PostgreSQL database that has the timers, with user and password." placeholder:"URL" env:"LADDER_DATABASE" group:"Timers"`
 	Schema   string `help:"The schema of the timers' tables." default:"ladder" env:"LADDER_SCHEMA" group:"Timers"`
 
-	Output string `help:"The output format: ${enum}." enum:"text,json" default:"text" short:"o" env:"LADDER_OUTPUT" group:"Output"`
+	Output string `help:"The output format: ${enum}. Only lists of messages and timers have csv." enum:"text,json,csv" default:"text" short:"o" env:"LADDER_OUTPUT" group:"Output"`
 
 	// configured has the flags from the environment and the file. It is set if the command line
 	// names a ladder of another format.
@@ -205,6 +206,20 @@ func (f *ladderFlags) within(ctx context.Context) (context.Context, context.Canc
 
 func (f *ladderFlags) json() bool { return f.Output == "json" }
 
+func (f *ladderFlags) csv() bool { return f.Output == "csv" }
+
+// checkOutput returns an error if the command does not have the output format.
+func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
+	switch parsed.Selected().Target.Interface().(type) {
+	case failedListCommand, parkingListCommand, timersListCommand:
+	default:
+		if f.csv() {
+			return errors.New(`--output csv: only "failed list", "parking list" and "timers list" have this format: use text or json`)
+		}
+	}
+	return nil
+}
+
 // otherFlags describe the other ladder of a command.
 type otherFlags struct {
 	Format        string    `help:"The other ladder's format: ladder, nservicebus-v2 or celery. This and the next flags default to those of this ladder. If the formats differ, they default to what is configured for the other format, or to its defaults." placeholder:"FORMAT"`
@@ -250,6 +265,19 @@ func (d *duration) UnmarshalText(text []byte) error {
 func (d duration) String() string { return inWords(time.Duration(d)) }
 
 func inWords(d time.Duration) string { return commandline.InWords(d) }
+
+// A moment is a flag that accepts a time as people type it, in this machine's zone.
+type moment time.Time
+
+// UnmarshalText parses a time.
+func (m *moment) UnmarshalText(text []byte) error {
+	parsed, err := time.Parse(time.RFC3339, string(text))
+	if err != nil {
+		parsed, err = commandline.ParseTime(string(text), time.Local)
+	}
+	*m = moment(parsed)
+	return err
+}
 
 // versionFlag prints the version.
 type versionFlag bool

@@ -1,36 +1,128 @@
 package main
 
 import (
+	"bufio"
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"math"
+	"os"
+	"os/signal"
 	"slices"
-	"time"
+	"syscall"
 
-	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/alecthomas/kong"
+
+	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/ops"
 )
 
-// A cut is how many messages a list leaves out.
-type cut int
+// listFlags are the flags of commands that list failed or parked messages.
+type listFlags struct {
+	filterFlags
+	Most int `help:"The most messages to list. With -o csv, the default is all." default:"20"`
+}
 
-func (c *cut) set(unlisted int) { *c = cut(unlisted) }
-
-// report says why a list with a limit of most has ended early.
-func (c *cut) report(out io.Writer, listed, most int) {
-	why := "raise --most"
-	if listed < most {
-		why = "a list ends after 64 MiB of bodies"
+// limitOf returns the most rows of a list. CSV has no limit unless the command line sets one.
+func limitOf(most int, flags *ladderFlags, parsed *kong.Context) (int, error) {
+	if most < 1 {
+		return 0, fmt.Errorf("%w: --most %d: must be at least 1", errUsage, most)
 	}
-	if *c > 0 {
-		fmt.Fprintf(out, "%s not listed: %s.\n", countOf(int(*c), "more message"), why)
+	if flags.csv() && !slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" }) {
+		return math.MaxInt, nil
+	}
+	return most, nil
+}
+
+// A queueList lists the messages of a queue that match.
+type queueList[T any] struct {
+	listFlags
+	scan    func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
+	matches func(ops.Filter, T) bool
+	print   func(io.Writer, iter.Seq[T]) error
+}
+
+func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, with streams) error {
+	most, err := limitOf(l.Most, flags, parsed)
+	if err != nil {
+		return err
+	}
+	filter, err := l.filter()
+	if err != nil {
+		return err
+	}
+	o, _, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	if !l.isSet() {
+		o = o.First(most) // or it would take more messages than it lists
+	}
+	var seen ops.Scan
+	err = printList(with.out, l.print, func(yield func(T) bool) (err error) {
+		seen, err = l.scan(o, func(message T) bool {
+			if !l.matches(filter, message) {
+				return true
+			}
+			most--
+			return yield(message) && most > 0
+		})
+		return err
+	})
+	if err == nil {
+		reportUnseen(with.err, seen, l.isSet())
+	}
+	return err
+}
+
+// reportUnseen says why a list may be incomplete.
+func reportUnseen(out io.Writer, seen ops.Scan, searched bool) {
+	switch {
+	case seen.Unread > 0 && searched:
+		fmt.Fprintf(out, "%s not searched, so there may be more matches: raise --most.\n", countOf(seen.Unread, "more message"))
+	case seen.Unread > 0:
+		fmt.Fprintf(out, "%s not listed: raise --most.\n", countOf(seen.Unread, "more message"))
+	}
+	if seen.Shared {
+		fmt.Fprintln(out, "Another reader held messages of the queue, so there may be more: try again when it has finished.")
 	}
 }
 
-// writeJSONList is writeJSON for a list of messages. It converts one at a time, to save memory.
-func writeJSONList[T, Shown any](out io.Writer, list []T, show func(T) Shown) error {
+// listBuffer is how much output waits for the end of its list. A pager can block the output for
+// hours, and messages are hidden from others until the list ends.
+const listBuffer = 8 << 20
+
+// printList prints the values that read yields. After an error, it drops the buffered output.
+func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
+	buffer := bufio.NewWriterSize(raw(out), listBuffer)
+	var readErr error
+	hidden := struct{ io.Writer }{buffer} // package csv would adopt a bufio.Writer, and flush it
+	writeErr := write(shield{hidden}, func(yield func(T) bool) {
+		// A closed pipe would end the process before it has put the messages back in order.
+		broken := make(chan os.Signal, 1)
+		signal.Notify(broken, syscall.SIGPIPE)
+		defer signal.Stop(broken)
+		readErr = read(yield)
+	})
+	err := cmp.Or(readErr, writeErr)
+	if err == nil {
+		err = buffer.Flush()
+	}
+	if readErr == nil && errors.Is(err, syscall.EPIPE) {
+		return errors.Join(err, errReported) // as after `| head`
+	}
+	return err
+}
+
+// writeJSONList is writeJSON for a list. It converts one value at a time, to save memory.
+func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) Shown) error {
 	before, end := "[", "[]\n"
-	for _, message := range list {
-		text, err := json.MarshalIndent(show(message), "  ", "  ")
+	for value := range list {
+		text, err := json.MarshalIndent(show(value), "  ", "  ")
 		if err != nil {
 			return err
 		}
@@ -43,33 +135,34 @@ func writeJSONList[T, Shown any](out io.Writer, list []T, show func(T) Shown) er
 	return err
 }
 
-// headersInJSON returns a copy of headers in which text replaces the values that JSON cannot have.
-func headersInJSON(headers amqp.Table) amqp.Table {
-	if headers == nil {
-		return nil
+// writeCSV writes a list to a sheet. A sheet escapes control characters itself, and needs the raw
+// stream for its line endings.
+func writeCSV[T any](to *sheet.Writer[T], list iter.Seq[T]) error {
+	for value := range list {
+		if err := to.Write(value); err != nil {
+			return err
+		}
 	}
-	shown := amqp.Table{}
-	for name, value := range headers {
-		shown[name] = headerInJSON(value)
-	}
-	return shown
+	return to.Close()
 }
 
-func headerInJSON(value any) any {
-	switch value := value.(type) {
-	case amqp.Table:
-		return headersInJSON(value)
-	case []any:
-		shown := slices.Clone(value)
-		for i, element := range value {
-			shown[i] = headerInJSON(element)
+// writeTable writes a list as a table, or the line none if it is empty.
+func writeTable[T any](t table, list iter.Seq[T], none string, heading []any, row func(T) []any) error {
+	const aligned = 10_000 // rows at a time, because a table keeps them in memory
+	rows := 0
+	for value := range list {
+		if rows == 0 {
+			t.row(heading...)
 		}
-		return shown
-	case time.Time:
-		return value.Format(time.RFC3339Nano)
+		t.row(row(value)...)
+		if rows++; rows%aligned == 0 {
+			if err := t.Flush(); err != nil {
+				return err
+			}
+		}
 	}
-	if _, err := json.Marshal(value); err != nil {
-		return fmt.Sprint(value) // NaN or infinite
+	if rows == 0 {
+		t.row(none)
 	}
-	return value
+	return t.Flush()
 }

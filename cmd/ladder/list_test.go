@@ -2,9 +2,7 @@ package main
 
 import (
 	"encoding/json"
-	"math"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -70,18 +68,6 @@ func TestNoMessageBreaksJSON(t *testing.T) {
 		return len(report.Parking.Sample) == 3
 	})
 	assert.Contains(t, do("parking", "replay", "--to", "mail", "--management-url=").out, "replayed 2, kept 1", "one is not due for ages")
-}
-
-func TestNumbersThatJSONLacks(t *testing.T) {
-	t.Parallel()
-	assert.Equal(t, []any{"NaN", "+Inf", 1.5}, headerInJSON([]any{math.NaN(), float32(math.Inf(1)), 1.5}))
-}
-
-func TestAListOfLargeMessagesNamesItsLimit(t *testing.T) {
-	t.Parallel()
-	var out strings.Builder
-	new(cut(284)).report(&out, 16, 300)
-	assert.Equal(t, "284 more messages not listed: a list ends after 64 MiB of bodies.\n", out.String())
 }
 
 func TestACutListSaysSo(t *testing.T) {

@@ -113,7 +113,7 @@ func run(ctx context.Context, arguments []string, with streams) (code int) {
 	kongplete.Complete(parser, kongplete.WithExitFunc(func(code int) { panic(exited(code)) }))
 	parsed, err := parser.Parse(arguments)
 	if err == nil {
-		err = line.separate(parsed)
+		err = errors.Join(line.separate(parsed), line.checkOutput(parsed))
 	}
 	if err != nil {
 		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", withoutPasswords(err.Error(), true))

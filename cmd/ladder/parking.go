@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"time"
 
+	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/sheet"
+	tables "github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -22,10 +26,13 @@ type parkingCommands struct {
 type chosen struct {
 	Destination string `help:"Only messages for this destination."`
 	MessageID   string `help:"Only the message with this identifier."`
+	filterFlags
 }
 
-func (c chosen) takes(p ops.Parked) bool {
-	return (c.Destination == "" || p.Destination == c.Destination) && (c.MessageID == "" || p.MessageID == c.MessageID)
+func (c chosen) takes(filter ops.Filter) func(ops.Parked) bool {
+	return func(p ops.Parked) bool {
+		return (c.Destination == "" || p.Destination == c.Destination) && (c.MessageID == "" || p.MessageID == c.MessageID) && filter.Parked(p)
+	}
 }
 
 func (c chosen) String() string {
@@ -39,55 +46,56 @@ func (c chosen) String() string {
 	return text
 }
 
-type parkingListCommand struct {
-	Most int `help:"The most messages to list. A list also ends after 64 MiB of bodies." default:"20"`
-}
+type parkingListCommand struct{ listFlags }
 
 // Run runs the command.
-func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	if c.Most < 1 {
-		return fmt.Errorf("%w: --most %d: must be at least 1", errUsage, c.Most)
-	}
-	o, _, err := flags.operator()
-	if err != nil {
-		return err
-	}
-	defer o.Close()
-	var rest cut
-	listed, err := o.OnCut(rest.set).ListParked(ctx, c.Most)
-	if err != nil {
-		return err
-	}
-	defer rest.report(with.err, len(listed), c.Most)
-	if flags.json() {
-		type shown struct {
-			ops.Parked
-			Headers amqp.Table `json:"headers"`
-			bodyInJSON
-		}
-		return writeJSONList(with.out, listed, func(p ops.Parked) shown {
-			return shown{p, headersInJSON(p.Message.Headers), newBodyInJSON(p.Message.Body)}
+func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+	return queueList[ops.Parked]{
+		listFlags: c.listFlags, matches: ops.Filter.Parked,
+		scan:  func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
+		print: func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
+	}.run(flags, parsed, with)
+}
+
+func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Parked]) error {
+	none := "Nothing is parked."
+	switch {
+	case flags.json():
+		return writeJSONList(out, list, func(p ops.Parked) parkedInJSON {
+			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.Body)}
 		})
+	case flags.csv():
+		return writeCSV(sheet.Parked(raw(out), time.Local), list)
+	case c.isSet():
+		none = "No parked message matches."
 	}
-	if len(listed) == 0 {
-		_, err := fmt.Fprintln(with.out, "Nothing is parked.")
-		return err
-	}
-	return printParked(with.out, listed, "")
+	return writeTable(newTable(out, ""), list, none, parkedHeading, parkedRow)
+}
+
+type parkedInJSON struct {
+	ops.Parked
+	Headers amqp.Table `json:"headers"`
+	bodyInJSON
 }
 
 // printParked prints parked messages as a table.
 func printParked(out io.Writer, listed []ops.Parked, indent string) error {
 	t := newTable(out, indent)
-	t.row("message", "destination", "was due", "bytes", "not routed by", "body")
+	t.row(parkedHeading...)
 	for _, p := range listed {
-		due := "?"
-		if !p.NotBefore.IsZero() {
-			due = p.NotBefore.Format(time.DateTime)
-		}
-		t.row(p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.Body))
+		t.row(parkedRow(p)...)
 	}
 	return t.Flush()
+}
+
+var parkedHeading = []any{"message", "destination", "was due", "bytes", "not routed by", "body"}
+
+func parkedRow(p ops.Parked) []any {
+	due := "?"
+	if !p.NotBefore.IsZero() {
+		due = p.NotBefore.Format(time.DateTime)
+	}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.Body)}
 }
 
 type parkingReplayCommand struct {
@@ -109,15 +117,20 @@ Examples:
 
 // Run runs the command.
 func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	filter, err := c.filter()
+	if err != nil {
+		return err
+	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
+	takes := c.takes(filter)
 	show, end := progress(with.err, "replayed")
 	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {
 		switch {
-		case !c.takes(p):
+		case !takes(p):
 			return ""
 		case c.To != "":
 			return c.To
@@ -135,13 +148,17 @@ type parkingDropCommand struct {
 
 // Run runs the command.
 func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	filter, err := c.filter()
+	if err != nil {
+		return err
+	}
 	o, l, err := flags.operator(logTo(with.err))
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	what := fmt.Sprintf("Delete %s of %s", c.chosen, l.ParkingQueue())
-	return dropping(ctx, flags, with, c.dropFlags, what, "parked", c.takes, o.DropParked)
+	what := fmt.Sprintf("Delete %s of %s%s", c.chosen, l.ParkingQueue(), filterInWords(filter))
+	return dropping(ctx, flags, with, c.dropFlags, what, "parked", c.takes(filter), o.DropParked)
 }
 
 type parkingPolicyCommand struct {

@@ -5,15 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/sheet"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -88,57 +93,80 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 }
 
 type timersListCommand struct {
-	Destination string `arg:"" optional:"" help:"The destination. Default: list the destinations that have timers."`
-	Prefix      string `help:"Only timers whose keys begin with this."`
-	Most        int    `help:"The most timers to list." default:"100"`
+	Destination string  `arg:"" optional:"" help:"The destination. Default: list the destinations that have timers."`
+	Prefix      string  `help:"Only timers whose keys begin with this."`
+	Search      *string `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
+	Most        int     `help:"The most timers to list. With -o csv, the default is all." default:"100"`
 }
 
 // Run runs the command.
-func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	if c.Most < 1 {
-		return fmt.Errorf("%w: --most %d: must be at least 1", errUsage, c.Most)
-	}
-	if c.Destination == "" {
+func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+	most, err := limitOf(c.Most, flags, parsed)
+	switch err = cmp.Or(err, checkNotBlank("search", c.Search)); {
+	case err != nil:
+		return err
+	case c.Destination == "" && c.Search != nil:
+		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)
+	case c.Destination == "":
 		return listDestinations(ctx, flags, with)
 	}
-	listed := []timer.Entry{}
-	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
-		options := timer.ListOptions{Prefix: c.Prefix}
-		for len(listed) <= c.Most { // one more than is shown, to see whether there are more
-			options.Limit = min(c.Most-len(listed), 999) + 1
-			page, err := timers.List(ctx, db, c.Destination, options)
-			if err != nil || len(page) == 0 {
-				return err
-			}
-			listed = append(listed, page...)
-			options.After = page[len(page)-1].Key
-		}
-		return nil
-	})
-	if err != nil {
+	var more bool
+	write := func(out io.Writer, list iter.Seq[timer.Entry]) error { return c.print(out, flags, list) }
+	err = printList(with.out, write, func(yield func(timer.Entry) bool) (err error) {
+		more, err = c.read(ctx, flags, most, yield)
 		return err
+	})
+	if err == nil && more {
+		fmt.Fprintf(with.err, "There are more than these %d timers. Use --most to list them.\n", most)
 	}
-	if len(listed) > c.Most {
-		listed = listed[:c.Most]
-		fmt.Fprintf(with.err, "There are more than these %d timers. Use --most to list them.\n", c.Most)
+	return err
+}
+
+// read yields up to most timers. Each page has its own connection and --timeout, so that the output
+// can block.
+func (c *timersListCommand) read(ctx context.Context, flags *ladderFlags, most int, yield func(timer.Entry) bool) (more bool, err error) {
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search)}
+	for {
+		options.Limit = min(most, timersPage-1) + 1 // one more than is shown, to see whether there are more
+		var page []timer.Entry
+		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
+			page, err = timers.List(ctx, db, c.Destination, options)
+			return err
+		})
+		for _, entry := range page {
+			if most == 0 || !yield(entry) {
+				return true, nil
+			}
+			most--
+		}
+		if err != nil || len(page) < options.Limit {
+			return false, err
+		}
+		options.After = page[len(page)-1].Key
 	}
+}
+
+const timersPage = 10_000
+
+func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[timer.Entry]) error {
 	switch {
 	case flags.json():
-		return writeJSON(with.out, listed)
-	case len(listed) == 0:
-		_, err := fmt.Fprintf(with.out, "There are no such timers for %s.\n", c.Destination)
-		return err
+		return writeJSONList(out, list, func(e timer.Entry) timer.Entry { return e })
+	case flags.csv():
+		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error"}
+		return writeCSV(sheet.New(raw(out), heading, func(e timer.Entry) []string {
+			due, zone := sheet.Time(e.Due, time.Local)
+			return []string{c.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error}
+		}), list)
 	}
-	t := newTable(with.out, "")
-	t.row("key", "due", "", "message", "attempts", "error")
-	for _, e := range listed {
+	none := fmt.Sprintf("There are no such timers for %s.", c.Destination)
+	return writeTable(newTable(out, ""), list, none, []any{"key", "due", "", "message", "attempts", "error"}, func(e timer.Entry) []any {
 		failure := "-"
 		if e.Error != "" {
 			failure = fmt.Sprintf("%.200q", e.Error)
 		}
-		t.row(e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure)
-	}
-	return t.Flush()
+		return []any{e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure}
+	})
 }
 
 func listDestinations(ctx context.Context, flags *ladderFlags, with streams) error {
@@ -152,6 +180,8 @@ func listDestinations(ctx context.Context, flags *ladderFlags, with streams) err
 		return err
 	case flags.json():
 		return writeJSON(with.out, destinations)
+	case flags.csv():
+		return writeCSV(sheet.New(raw(with.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
 	case len(destinations) == 0:
 		_, err = fmt.Fprintln(with.out, "There are no timers.")
 		return err
@@ -202,7 +232,7 @@ type timersMoveCommand struct {
 	Destination string    `arg:"" help:"The destination of the timer."`
 	Key         string    `arg:"" help:"The key of the timer."`
 	Delay       *duration `help:"The new delay from now, such as 3h or 7d." xor:"when"`
-	At          time.Time `help:"The new time, such as 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
+	At          moment    `help:"The new time, such as \"2027-01-02 15:04\" in this machine's zone, or 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
 }
 
 // Help is what kong adds to the command's help.
@@ -217,7 +247,7 @@ Examples:
 // Run runs the command.
 func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
 	now := time.Now()
-	due := c.At
+	due := time.Time(c.At)
 	if c.Delay != nil {
 		due = now.Add(time.Duration(*c.Delay))
 	}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// maxCorrected is the most bytes of a corrected body. It is the default limit of a publisher.
+const maxCorrected = 16 << 20
+
+// correct replays one message with the body of --body.
+func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, with streams, takes func(*ladder.Delivery) bool) error {
+	if c.MessageID == "" {
+		return fmt.Errorf("%w: --body needs --message-id, because it corrects one message", errUsage)
+	}
+	body, err := readCorrected(*c.Body, with.in)
+	if err != nil {
+		return fmt.Errorf("%w: --body %q: %w", errUsage, *c.Body, err)
+	}
+	o, _, err := flags.operator(logTo(with.err))
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	result, err := o.CorrectFailed(ctx, c.Queue, takes, body)
+	if err == nil && result.Done == 0 && len(result.Errors) == 0 {
+		fmt.Fprintf(with.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID)
+		return errors.Join(errFindings, errReported)
+	}
+	return finished(with, flags, "replayed", result, err)
+}
+
+// readCorrected reads a file, or the standard input if path is "-".
+func readCorrected(path string, in io.Reader) ([]byte, error) {
+	if path != "-" {
+		file, err := os.Open(path) //nolint:gosec // G304: the user says which
+		if err != nil {
+			return nil, fmt.Errorf("must be a file, or - for the standard input: %w", err)
+		}
+		defer func() { _ = file.Close() }()
+		in = file
+	}
+	body, err := io.ReadAll(io.LimitReader(in, maxCorrected+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(body) > maxCorrected:
+		return nil, fmt.Errorf("must have at most %d MiB", maxCorrected>>20)
+	case len(body) == 0: // as after a failed command in a pipe
+		return nil, errors.New("must not be empty, because the old body would be lost")
+	}
+	return body, nil
+}

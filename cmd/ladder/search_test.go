@@ -1,0 +1,251 @@
+package main
+
+import (
+	"bytes"
+	"encoding/csv"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A failedSite has a ladder, the queue mailer and its failed queue.
+type failedSite struct {
+	*testing.T
+	flags []string
+	ch    *amqp.Channel
+}
+
+// firstFailure is when message 0 of a failedSite failed. The others follow a minute apart.
+var firstFailure = time.Date(2026, 1, 14, 9, 0, 0, 0, time.Local)
+
+func newFailedSite(t *testing.T, count int, body func(i int) string) failedSite {
+	t.Helper()
+	flags, address := at(t)
+	s := failedSite{t, append(flags, "--levels=1", "--queue-type=classic"), channel(t, address)}
+	require.Zero(t, s.do("declare").code)
+	for _, queue := range []string{"mailer", "mailer.failed"} {
+		_, err := s.ch.QueueDeclare(queue, true, false, false, false, nil)
+		require.NoError(t, err)
+	}
+	for i := range count {
+		require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{
+			MessageId: fmt.Sprint("m", i), ContentType: "application/json", Body: []byte(body(i)), Headers: amqp.Table{
+				"tenant": "acme", ladder.HeaderDestination: "mail", ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: "provider down",
+				ladder.HeaderFailureLast: firstFailure.Add(time.Duration(i) * time.Minute).UnixMilli(),
+			},
+		}))
+	}
+	s.await("mailer.failed", count)
+	return s
+}
+
+func (s failedSite) do(arguments ...string) ran {
+	s.Helper()
+	return command(s.T, slices.Concat(s.flags, arguments)...)
+}
+
+// await waits until a queue has count messages and no reader.
+func (s failedSite) await(queue string, count int) {
+	s.Helper()
+	eventually(s.T, func() bool {
+		state, err := s.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		require.NoError(s, err)
+		return state.Messages == count && state.Consumers == 0
+	})
+}
+
+// rowsOf reads the CSV of a command. Each row has its cells by heading.
+func rowsOf(t *testing.T, r ran) (rows []map[string]string) {
+	t.Helper()
+	require.Zero(t, r.code, r.err)
+	text, marked := strings.CutPrefix(r.out, "\ufeff")
+	require.True(t, marked && strings.HasSuffix(text, "\r\n"), "%.200q", r.out)
+	records, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	require.NoError(t, err)
+	for _, record := range records[1:] {
+		row := map[string]string{}
+		for i, name := range records[0] {
+			row[name] = record[i]
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func TestDropSomeAndReplayTheRest(t *testing.T) {
+	t.Parallel()
+	s := newFailedSite(t, 3000, func(i int) string {
+		if i%15 == 0 {
+			return `{"name":"M\u00fcller"}`
+		}
+		return `{"name":"Meier"}`
+	})
+	r := s.do("failed", "list", "mailer", "--search", "müller", "--most=2")
+	assert.Regexp(t, `^message .*\nm0 .*\nm15 .*\n$`, r.out)
+	assert.Equal(t, "2984 more messages not searched, so there may be more matches: raise --most.\n", r.err)
+	assert.Equal(t, "No failed message matches.\n", s.do("failed", "list", "mailer", "--search", "Schulz").out)
+
+	drop := slices.Concat(s.flags, []string{"failed", "drop", "mailer", "--note=opted out", "--search", `"name": "MÜLLER"`})
+	r = onTerminal(t, func() string { return "drop" }, drop...)
+	assert.Contains(t, r.err, `Delete all failed messages of mailer, with the text "\"name\": \"MÜLLER\""`)
+	assert.Contains(t, r.err, "200 of 3000 failed messages")
+	assert.Equal(t, "dropped 200, kept 2800\n", r.out)
+	assert.Equal(t, "replayed 0, kept 2800\n", s.do("failed", "replay", "mailer", "--except", "tenant: acme").out)
+	assert.Equal(t, "replayed 2800, kept 0\n", s.do("failed", "replay", "mailer", "--search", "meier").out)
+	s.await("mailer", 2800)
+	s.await("mailer.failed", 0)
+}
+
+func TestFailedAsCSV(t *testing.T) {
+	t.Parallel()
+	bodies := []string{"=1+1", "Grüße,\n\"Jörg\"", "\x1b[2J"}
+	s := newFailedSite(t, 30, func(i int) string { return bodies[i%3] })
+	list := func(more ...string) []map[string]string {
+		return rowsOf(t, s.do(append([]string{"failed", "list", "mailer", "-o", "csv"}, more...)...))
+	}
+	assert.Len(t, list(), 30)
+	assert.Len(t, list("--most=20"), 20)
+	assert.Empty(t, list("--until", "2026-01-13"))
+	rows := list("--since", "14.01.2026 9:03", "--until", "2026-01-14 09:06")
+	require.Len(t, rows, 3)
+	assert.Subset(t, rows[0], map[string]string{
+		"message_id": "m3", "last_failure": "2026-01-14 09:03:00", "reason": "provider down", "headers": `{"tenant":"acme"}`, "body": "'=1+1",
+	})
+	assert.Equal(t, bodies[1], rows[1]["body"])
+	assert.Subset(t, rows[2], map[string]string{"body_encoding": "base64", "body": "G1sySg=="})
+
+	r := s.do("failed", "list", "missing", "-o", "csv")
+	assert.NotZero(t, r.code)
+	assert.Empty(t, r.out)
+}
+
+func TestSearchParked(t *testing.T) {
+	t.Parallel()
+	do := withListed(t, amqp.Publishing{MessageId: "a", Body: []byte("spam")}, amqp.Publishing{MessageId: "b", Body: []byte("invoice")})
+	rows := rowsOf(t, do("parking", "list", "--except", "SPAM", "-o", "csv"))
+	require.Len(t, rows, 1)
+	assert.Equal(t, "b", rows[0]["message_id"])
+	assert.Equal(t, "No parked message matches.\n", do("parking", "list", "--since", "7d").out)
+	assert.Contains(t, do("parking", "drop", "--note=spam", "--search=spam", "--until=2026-01-14T00:00Z").err,
+		`, with the text "spam", before 2026-01-14 00:00:00 +00:00: pass --yes`)
+	assert.Contains(t, do("parking", "replay", "--to=mail", "--search=receipt").out, "replayed 0, kept 2\n")
+	assert.Equal(t, "dropped 1, kept 1\n", do("parking", "drop", "--note=spam", "--search=spam", "--yes").out)
+}
+
+func TestCorrectABody(t *testing.T) {
+	t.Parallel()
+	s := newFailedSite(t, 3, func(int) string { return "broken" })
+	file := filepath.Join(t.TempDir(), "body.json")
+	require.NoError(t, os.WriteFile(file, []byte("from a file"), 0o600))
+	r := s.do("failed", "replay", "mailer", "--message-id=m9", "--body", file)
+	assert.Equal(t, exitFindings, r.code)
+	assert.Contains(t, r.err, `"m9"`)
+	require.Zero(t, s.do("failed", "replay", "mailer", "--message-id=m1", "--body", file).code)
+	r = commandWith(t, "from a pipe", append(s.flags, "failed", "replay", "mailer", "--message-id=m2", "--body", "-")...)
+	require.Zero(t, r.code, r.err)
+	s.await("mailer", 2)
+	s.await("mailer.failed", 1)
+	for _, want := range [][]string{{"m1", "from a file"}, {"m2", "from a pipe"}} {
+		d, _, err := s.ch.Get("mailer", true)
+		require.NoError(t, err)
+		assert.Equal(t, want, []string{d.MessageId, string(d.Body)})
+		assert.Equal(t, "application/json", d.ContentType)
+		assert.Equal(t, "acme", d.Headers["tenant"])
+	}
+}
+
+func TestAListLosesNothingToItsReader(t *testing.T) {
+	t.Parallel()
+	const count = 12 // with more output than listBuffer
+	s := newFailedSite(t, count, func(int) string { return strings.Repeat("x", listBuffer/8) })
+	list := exec.CommandContext(t.Context(), os.Args[0], append(s.flags, "failed", "list", "mailer", "-o", "json")...)
+	var failure bytes.Buffer
+	list.Env, list.Stderr = append(os.Environ(), "AS_COMMAND=1"), &failure
+	out, err := list.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, list.Start())
+	_, err = io.ReadFull(out, make([]byte, 100))
+	require.NoError(t, err)
+	require.NoError(t, out.Close())
+	require.Error(t, list.Wait())
+	assert.Equal(t, exitFailed, list.ProcessState.ExitCode())
+	assert.Empty(t, failure.String())
+	s.await("mailer.failed", count)
+}
+
+func TestAListThatFailsHalfway(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	write := func(out io.Writer, list iter.Seq[int]) error { return writeJSONList(out, list, strconv.Itoa) }
+	err := printList(&out, write, func(yield func(int) bool) error {
+		yield(1)
+		return ladder.ErrNotConnected
+	})
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	assert.Empty(t, out.String())
+}
+
+func TestAListNamesAnotherReader(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	reportUnseen(&out, ops.Scan{Shared: true}, false)
+	assert.Contains(t, out.String(), "Another reader held messages")
+}
+
+func TestSearchesThatAreRefused(t *testing.T) {
+	t.Parallel()
+	broker := "--url=amqp://" + silentAddress(t)
+	for line, reason := range map[string]string{
+		"failed drop q --note=n --yes --search=":          `--search "": must not be empty`,
+		"parking drop --note=n --yes --except=\t":         `--except "\t": must not be empty`,
+		"failed replay q --since=":                        `--since "": must not be empty`,
+		"parking replay --until=01/02/2026":               `--until "01/02/2026" is ambiguous`,
+		"failed list q --since=1h --until=2h":             `--until "2h" must be later than since "1h"`,
+		"failed replay q --body=-":                        "--body needs --message-id",
+		"failed replay q --message-id=m --body=":          `--body "": must be a file`,
+		"failed replay q --message-id=m --body=-":         "must not be empty",
+		"failed replay q --message-id=m --body=/dev/zero": "at most 16 MiB",
+		"timers list reminders --search=":                 `--search "": must not be empty`,
+		"timers list --search=17":                         "--search needs a destination",
+		"failed drop q --note=n --yes -o csv":             "--output csv: only",
+		"explain 42s -o csv":                              "--output csv: only",
+	} {
+		r := command(t, append(strings.Split(line, " "), broker, "--timeout=1s")...)
+		assert.Equal(t, exitUsage, r.code, line)
+		assert.Contains(t, r.err, reason, line)
+		assert.Empty(t, r.out, line)
+	}
+}
+
+func TestTimersSearchAndCSV(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	_, err := s.pool.Exec(t.Context(), `INSERT INTO `+s.schema+`.timers
+		SELECT 'reminders', 'other:' || n, now(), gen_random_uuid(), '', '{}', '' FROM generate_series(1, $1::int) n`, timersPage)
+	require.NoError(t, err)
+	s.schedule(s.pool, "trial:Müller:42", time.Hour, "")
+	year := time.Now().Year() + 1
+	r := s.do("move", "reminders", "trial:Müller:42", "--at", fmt.Sprintf("14.1.%d 9:00 pm", year))
+	require.Zero(t, r.code, r.err)
+
+	assert.Len(t, rowsOf(t, s.do("list", "reminders", "-o", "csv")), timersPage+1)
+	rows := rowsOf(t, s.do("list", "reminders", "--search", "MÜLLER", "-o", "csv"))
+	require.Len(t, rows, 1)
+	assert.Subset(t, rows[0], map[string]string{"key": "trial:Müller:42", "due": fmt.Sprint(year, "-01-14 21:00:00")})
+	assert.Equal(t, []map[string]string{{"destination": "reminders"}}, rowsOf(t, s.do("list", "-o", "csv")))
+}
