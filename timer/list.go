@@ -43,15 +43,18 @@ type Entry struct {
 // Keys are in byte order, so those with the prefix come first, and the last condition drops the
 // rest of the page. An upper bound in their place would need the highest character, which depends
 // on the encoding. WITH TIES keeps a timer on the same page as an older one with its key that is
-// being sent. %[1]s is the condition of a search.
+// being sent. Without a limit for each table, PostgreSQL reads all timers of the destination.
+// %[1]s is the condition of a search.
 const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
     SELECT key, message_id, due, attempts, error FROM (
-        SELECT key, message_id, due, 0 AS attempts, NULL AS error FROM ladder.timers
+        (SELECT key, message_id, due, 0 AS attempts, NULL AS error FROM ladder.timers
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
+        ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
         UNION ALL
-        SELECT key, message_id, due, attempts, error FROM ladder.outbox
+        (SELECT key, message_id, due, attempts, error FROM ladder.outbox
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
+        ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
 
