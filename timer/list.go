@@ -18,7 +18,8 @@ type ListOptions struct {
 	// Prefix selects the timers whose keys begin with it. Defaults to "", which selects all.
 	Prefix string
 	// Contains selects the timers whose keys contain it, as literal text in any letter case. No
-	// index helps with that, so List may read all keys with Prefix. Defaults to "", which selects all.
+	// index helps with that, so List may read all keys with Prefix. Defaults to "", which selects
+	// all.
 	Contains string
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string

@@ -11,8 +11,8 @@ import (
 )
 
 // ParseTime parses a time as people type it: "2026-12-24 09:00", "24.12.2026 9:00 pm", RFC 3339. A
-// date alone is the start of that day. The time is in zone, unless it ends with an offset such as Z,
-// +01:00 or GMT+1. A time that a clock change skips or repeats is an error.
+// date alone is the start of that day. The time is in zone, unless it ends with an offset such as
+// Z, +01:00 or GMT+1. A time that a clock change skips or repeats is an error.
 func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	typed, err := scanTime(text, zone)
 	if err != nil {
