@@ -61,6 +61,8 @@ type commandLine struct {
 	Bind        bindCommand        `cmd:"" help:"Bind a queue to destinations."`
 	Unbind      unbindCommand      `cmd:"" help:"Remove bindings of a queue to destinations."`
 	Isolate     isolateCommand     `cmd:"" help:"Keep a queue that is full or down from delaying other queues."`
+	Pause       pauseCommand       `cmd:"" help:"Make all consumers of a queue stop taking messages."`
+	Resume      resumeCommand      `cmd:"" help:"End the pause of a queue."`
 	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`
 	Failed      failedCommands     `cmd:"" help:"List, replay or drop messages that a consumer gave up on."`
 	Timers      timersCommands     `cmd:"" help:"List, cancel or move timers in PostgreSQL."`

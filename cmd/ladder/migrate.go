@@ -26,6 +26,7 @@ the new ladder, and says what to deploy. After the deployment, call it with --sw
 waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
 Messages in holding queues cannot be moved. The old ladder stays to deliver them: call it again then.
 The same holds for messages in entry queues. Isolated queues are isolated in the new ladder, too.
+The first call also pauses the paused queues there.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
@@ -99,6 +100,9 @@ func boundIn(report *ops.Report, old, l *ladder.Ladder) []string {
 // begin declares and tests the new ladder, and says what to do next.
 func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladderFlags, with streams) error {
 	if err := to.Declare(ctx); err != nil {
+		return err
+	}
+	if err := keepPaused(ctx, to, old, with); err != nil {
 		return err
 	}
 	report, err := to.Survey(ctx)
@@ -205,6 +209,7 @@ func (c *migrateCommand) finish(
 	if err := keepIsolated(ctx, to, report, now, with); err != nil {
 		return err
 	}
+	warnOfOldPauses(report, now, with)
 	// Move needs all levels, and an interrupted removal may have deleted some.
 	if err := from.Declare(ctx); err != nil {
 		return err

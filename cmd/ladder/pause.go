@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type pauseCommand struct {
+	Queue string        `arg:"" help:"The queue. It must exist."`
+	Wait  time.Duration `default:"20s" help:"How long to wait for the consumers to stop."`
+}
+
+// Help is what kong adds to the command's help.
+func (pauseCommand) Help() string {
+	return `Tells all consumers of a queue to take no more messages. They notice it within 20 seconds, and finish the
+messages that they have. Due messages and retries wait in the queue. The pause survives restarts of programs
+and of the broker, and lasts until you resume the queue.
+
+The command waits until the queue has no consumers. If some remain, the exit code is 1, and the queue stays
+paused. Earlier versions and other libraries ignore a pause.
+
+Examples:
+  ladder pause mailer
+  ladder resume mailer`
+}
+
+// Run runs the command.
+func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	if c.Wait < 0 {
+		return fmt.Errorf("%w: --wait %s: must not be negative", errUsage, c.Wait)
+	}
+	o, l, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	if err := o.Pause(ctx, c.Queue); err != nil {
+		return err
+	}
+	if !flags.json() {
+		fmt.Fprintf(with.out, "%s is paused. %s\n", c.Queue, commandline.Complete("To end the pause, run "+commandline.For("resume", c.Queue)+".", l))
+	}
+	consumers, err := o.AwaitPause(ctx, c.Queue, c.Wait)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s is paused, but its consumers could not be counted: %w", c.Queue, err)
+	case flags.json():
+		err = writeJSON(with.out, map[string]any{"queue": c.Queue, "paused": true, "consumers": consumers})
+	case consumers == 0:
+		fmt.Fprintln(with.out, "No consumer takes messages. Handlers may still be finishing theirs.")
+	default:
+		fmt.Fprintf(with.out, "Still at work: %s. A consumer may be finishing its messages: run the command again to see.\n"+
+			"It ignores the pause if it is of an earlier version, another library or another ladder, or lacks permission.\n",
+			countOf(consumers, "consumer"))
+	}
+	if err == nil && consumers > 0 {
+		return errors.Join(errFindings, errReported)
+	}
+	return err
+}
+
+type resumeCommand struct {
+	Queue string `arg:"" help:"The queue."`
+}
+
+// Run runs the command.
+func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	o, _, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	was, err := o.IsPaused(ctx, c.Queue)
+	if err == nil {
+		err = o.Resume(ctx, c.Queue)
+	}
+	switch {
+	case err != nil:
+		return err
+	case flags.json():
+		return writeJSON(with.out, map[string]any{"queue": c.Queue, "paused": false, "was_paused": was})
+	case was:
+		fmt.Fprintf(with.out, "%s is resumed. Its consumers take messages again within five seconds.\n", c.Queue)
+	default:
+		fmt.Fprintf(with.out, "%s was not paused. %s\n", c.Queue, commandline.Complete("`ladder inspect` lists the paused queues.", o.Ladder()))
+	}
+	return nil
+}
+
+// keepPaused pauses in the new ladder the queues that are paused in the old one. Consumers look only
+// at the ladder that they are deployed with.
+func keepPaused(ctx context.Context, to *ops.Operator, old *ops.Report, with streams) error {
+	if old.Queues == nil {
+		fmt.Fprintf(with.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
+	}
+	for _, q := range old.Queues {
+		if !q.Paused {
+			continue
+		}
+		switch err := to.Pause(ctx, q.Queue); {
+		case errors.Is(err, ladder.ErrTopologyMissing), errors.Is(err, ladder.ErrInvalidConfig):
+			fmt.Fprintf(with.err, "%s is paused only in %s: %v\n", q.Queue, old.Ladder, err)
+		case err != nil:
+			return err
+		default:
+			fmt.Fprintf(with.err, "%s is paused in %s, too. To end the pause, resume it in both ladders.\n", q.Queue, to.Ladder())
+		}
+	}
+	return nil
+}
+
+// warnOfOldPauses names the pauses that end with the old ladder. The consumers use the new one by
+// now, and may have been resumed there, so pausing them again could be wrong.
+func warnOfOldPauses(old, now *ops.Report, with streams) {
+	for _, q := range old.Queues {
+		if q.Paused && !slices.ContainsFunc(now.Queues, func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }) {
+			fmt.Fprintf(with.err, "%s is paused only in %s. Consumers of %s take its messages.\n", q.Queue, old.Ladder, now.Ladder)
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestPauseAndResume(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	flags = append(flags, "--levels", "1")
+	do, ch := succeeding(t, flags), channel(t, address)
+	try := func(arguments ...string) ran { return command(t, slices.Concat(flags, arguments)...) }
+	do("declare --consumer inbox=a")
+	r := try("pause", "inbxo")
+	assert.NotZero(t, r.code)
+	assert.Contains(t, r.err, `queue "inbxo" does not exist`)
+
+	_, err := ch.Consume("inbox", "raw", false, false, false, false, nil)
+	require.NoError(t, err)
+	r = try("pause", "inbox", "--wait", "1s")
+	assert.Equal(t, exitFindings, r.code)
+	assert.Contains(t, r.out, "Still at work: 1 consumer.")
+	assert.JSONEq(t, `{"queue": "inbox", "paused": true, "consumers": 1}`, try("--management-url=", "pause", "inbox", "--wait", "1s", "-o", "json").out)
+	require.NoError(t, ch.Cancel("raw", false))
+	assert.Contains(t, do("pause inbox").out, "No consumer takes messages")
+	assert.Regexp(t, `(?s)queue-paused: queue inbox.*resume\s+inbox`, try("inspect").out)
+
+	assert.JSONEq(t, `{"queue": "inbox", "paused": false, "was_paused": true}`, do("resume inbox -o json").out)
+	assert.Contains(t, do("resume inbox").out, "inbox was not paused")
+}
+
+func TestMigrateKeepsQueuesPaused(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	flags = append(flags, "--levels", "1")
+	do := succeeding(t, flags)
+	do("--name old declare --consumer inbox=a;other=b")
+	do("--name old pause inbox")
+	r := command(t, append(flags, "migrate", "--from-name", "old")...) // no consumer is deployed yet
+	assert.Contains(t, r.err, "inbox is paused in ladder.1x100ms")
+	assert.Subset(t, exchangesAt(t, address), []string{"ladder.1x100ms.level-paused.inbox", "ladder.1x100ms.echo-paused.inbox"})
+	assert.NotContains(t, exchangesAt(t, address), "ladder.1x100ms.level-paused.other")
+}
