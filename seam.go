@@ -37,6 +37,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.EntryObjects = (*Ladder).entryObjects
 	seam.DeclareEntry = (*Ladder).declareEntry
 	seam.IsRetry = isRetry
+	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
 	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) bool {
 		facts, _ := learnQueue(ctx, on, queue, map[string]any{})
 		return facts.temporary

@@ -25,6 +25,8 @@ type subscription struct {
 	// takesTurns is true if the queue has only one active consumer at a time. This one then leaves
 	// after its handlers have finished, or the next one would run beside them.
 	takesTurns bool
+	temporary  bool          // the broker could delete the queue without this subscription
+	impatient  bool          // next returns when no message comes for quietTime
 	timeout    time.Duration // the queue's x-consumer-timeout, or 0
 	overdue    chan struct{} // gets a value when a message has taken longer
 
@@ -35,14 +37,21 @@ type subscription struct {
 	calls        sync.RWMutex // on the channel; locked for writing to set closed
 	closed       bool
 	acknowledged atomic.Bool
+
+	handlers  atomic.Int64   // that run
+	unsettled sync.WaitGroup // the messages that were given to a handler
+	held      heldAcks
+
+	cancelled       atomic.Bool
+	cancel, requeue func() error // each runs once, and later calls wait for that
 }
 
 const singleActive = "x-single-active-consumer"
 
-// newSubscription returns a subscription to a queue with these arguments. If they are nil, which
-// means unknown, the subscription takes turns. That is always correct, but at a shutdown other
-// consumers get the messages later.
-func newSubscription(arguments amqp.Table, version string) *subscription {
+// newSubscription returns a subscription to a queue. If its arguments are unknown, the subscription
+// takes turns. That is always correct, but at a shutdown other consumers get the messages later.
+func newSubscription(facts queueFacts, version string) *subscription {
+	arguments := facts.arguments
 	limit, limited := table.Integer(arguments["x-delivery-limit"])
 	switch {
 	case !limited && !strings.HasPrefix(version, "3."):
@@ -51,18 +60,24 @@ func newSubscription(arguments amqp.Table, version string) *subscription {
 		limit = noDeliveryLimit
 	}
 	timeout, _ := table.Integer(arguments["x-consumer-timeout"])
-	return &subscription{
+	s := &subscription{
+		temporary:  facts.temporary,
 		tag:        "ladder",
 		suspects:   suspects{from: max(limit/2, 1)},
 		takesTurns: arguments == nil || arguments[singleActive] == true,
 		timeout:    time.Duration(timeout) * time.Millisecond,
 		overdue:    make(chan struct{}, 1),
 	}
+	s.cancel, s.requeue = sync.OnceValue(s.sendCancel), sync.OnceValue(s.requeueWaiting)
+	return s
 }
 
 // Ack acknowledges a message.
 func (s *subscription) Ack(tag uint64, multiple bool) error {
 	return s.send(func() error {
+		if !multiple && s.held.add(tag) {
+			return nil
+		}
 		s.acknowledged.Store(true)
 		return s.channel.Ack(tag, multiple)
 	})
@@ -160,13 +175,37 @@ func (s *subscription) limit() (stop func() bool) {
 	}).Stop
 }
 
+// endWithin ends the contexts of the messages towards the end of a shutdown, unless stop is called.
+func (s *subscription) endWithin(timeout time.Duration) (stop func()) {
+	handling := time.AfterFunc(timeout-timeout/5, s.endHandling)
+	sending := time.AfterFunc(timeout-timeout/10, s.endSending)
+	return func() {
+		handling.Stop()
+		sending.Stop()
+	}
+}
+
+// quietTime is how long an impatient subscription waits for a message.
+const quietTime = 100 * time.Millisecond
+
 // next returns the next message to handle, and a function to call when the message is settled. It
-// returns an error if the subscription has ended. If ctx ends first, the function and the error are
-// nil.
+// returns an error if the subscription has ended. The function and the error are nil if ctx ends
+// first, or if a cancelled or impatient subscription has no more messages.
 func (s *subscription) next(ctx context.Context) (raw amqp.Delivery, settled func(), err error) {
-	for ctx.Err() == nil {
+	deliveries := s.deliveries
+	for ctx.Err() == nil && (deliveries != nil || len(s.suspects.waiting) > 0) {
+		var quiet <-chan time.Time
+		if s.impatient && len(s.suspects.waiting) == 0 {
+			quiet = time.After(quietTime)
+		}
 		select {
-		case raw, open := <-s.deliveries:
+		case <-quiet:
+			return raw, nil, nil
+		case raw, open := <-deliveries:
+			if !open && s.cancelled.Load() {
+				deliveries = nil
+				continue
+			}
 			if !open || s.during.channel.Err() != nil {
 				<-s.during.channel.Done()
 				return raw, nil, s.reason
@@ -188,20 +227,26 @@ func (s *subscription) next(ctx context.Context) (raw amqp.Delivery, settled fun
 }
 
 // stop cancels the consumer, and requeues the messages that no handler has started on.
-func (s *subscription) stop(ctx context.Context) error {
-	return await(ctx, func() error {
-		if err := s.send(func() error { return s.channel.Cancel(s.tag, false) }); err != nil {
+func (s *subscription) stop(ctx context.Context) error { return await(ctx, s.requeue) }
+
+// sendCancel stops further deliveries. Those that have arrived stay in s.deliveries.
+func (s *subscription) sendCancel() error {
+	s.cancelled.Store(true)
+	return s.send(func() error { return s.channel.Cancel(s.tag, false) })
+}
+
+func (s *subscription) requeueWaiting() error {
+	if err := s.cancel(); err != nil {
+		return err
+	}
+	waiting := s.suspects.waiting
+	for raw := range s.deliveries {
+		waiting = append(waiting, raw)
+	}
+	for _, raw := range waiting {
+		if err := s.Nack(raw.DeliveryTag, false, true); err != nil {
 			return err
 		}
-		waiting := s.suspects.waiting
-		for raw := range s.deliveries {
-			waiting = append(waiting, raw)
-		}
-		for _, raw := range waiting {
-			if err := s.Nack(raw.DeliveryTag, false, true); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }

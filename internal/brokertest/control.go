@@ -105,3 +105,6 @@ func (b *Broker) tellQueue(ctx context.Context, vhost, queue, function string) e
 		sys:%s(case amqqueue:get_pid(Q) of {Leader, _} -> Leader; Classic -> Classic end).`, vhost, queue, function))
 	return err
 }
+
+// Log returns the last 2,000 bytes of the broker's log, which has only warnings and errors.
+func (b *Broker) Log(ctx context.Context) (string, error) { return b.do(ctx, "log") }

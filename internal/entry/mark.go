@@ -18,7 +18,21 @@ type Mark string
 // AMQP answers questions by refusing a call. A passive declaration is refused for a missing
 // exchange, and a deletion "if unused" for one that has a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	err := on.Do(ctx, func(ch *amqp.Channel) error {
+	exists, err := m.ask(ctx, on.Do, expected)
+	if !expected && errors.Is(err, session.ErrAccessRefused) {
+		return m.ask(ctx, on.Do, true) // that needs no configure permission
+	}
+	return exists, err
+}
+
+// Peek is like Exists, but waits for a slow broker instead of ending the session. Unless the mark
+// is expected, it needs configure permission.
+func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
+	return m.ask(ctx, on.DoAside, expected)
+}
+
+func (m Mark) ask(ctx context.Context, do func(context.Context, func(*amqp.Channel) error) error, expected bool) (bool, error) {
+	err := do(ctx, func(ch *amqp.Channel) error {
 		if expected {
 			return ch.ExchangeDeclarePassive(string(m), "fanout", true, false, true, false, nil)
 		}
@@ -26,9 +40,6 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 	})
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
 		return !expected, nil
-	}
-	if !expected && errors.Is(session.Explain(err), session.ErrAccessRefused) {
-		return m.Exists(ctx, on, true) // that needs no configure permission
 	}
 	return expected && err == nil, m.explain("look for", err)
 }

@@ -109,3 +109,20 @@ func TestPauseRefuses(t *testing.T) {
 	require.ErrorContains(t, s.beside(slow(named(strings.Repeat("n", 235)))).operator.Pause(ctx, boundQueue), "at most 255 bytes")
 	assert.Empty(t, s.pauseMarks())
 }
+
+func TestPauseWithOperatorPermissions(t *testing.T) {
+	t.Parallel()
+	s, ctx := sharedShift(t, nil), patience.Context(t)
+	_, err := channelOn(t, s.conn).Consume(workQueue, "raw", false, false, false, false, nil)
+	require.NoError(t, err)
+	limited := func(c *ops.Config) { c.Connection = patient(s.user(ops.OperatorPermissions(s.ladder))) }
+	require.NoError(t, s.newOperator(limited, withoutAPI).Pause(ctx, workQueue))
+	require.Error(t, s.newOperator(limited, withoutAPI).Pause(ctx, "wrok"))
+	o := s.newOperator(limited)
+	require.NoError(t, o.Pause(ctx, workQueue))
+	s.eventually("it counts the consumer", func() bool {
+		consumers, err := o.AwaitPause(ctx, workQueue, briskly)
+		return err == nil && consumers == 1
+	})
+	require.NoError(t, o.Resume(ctx, workQueue))
+}

@@ -4,3 +4,8 @@ package seam
 //
 //	func(context.Context, *session.Session, string) bool
 var IsTemporary any
+
+// SetPauseInterval sets how often a consumer looks for a pause. Tests call it before Run.
+//
+//	func(*ladder.Consumer, time.Duration)
+var SetPauseInterval any

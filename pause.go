@@ -1,0 +1,169 @@
+package ladder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// This file takes a consumer into a pause and out of it. The consumer finishes the messages that it
+// has received: a requeue can count towards the queue's delivery limit.
+
+// serve handles messages until ctx or the subscription ends, or the queue is paused. After a pause
+// it returns neither a subscription nor an error.
+func (c *Consumer) serve(ctx context.Context, on *session.Session, s *subscription, work *worker) (*subscription, error) {
+	for {
+		running, stop := c.pause.whileRunning(ctx, on)
+		err := c.take(running, s, work)
+		stop()
+		if err != nil || ctx.Err() != nil {
+			return s, err
+		}
+		if s.temporary {
+			c.logger.Error("ladder: consumer ignores the pause, because the broker could delete its temporary queue", "queue", c.config.Queue)
+			return s, c.take(ctx, s, work)
+		}
+		c.pause.note(true)
+		left := true
+		if s.takesTurns {
+			left, err = c.finishTurn(ctx, on, s, work)
+		} else if err = await(ctx, s.cancel); err == nil {
+			err = c.take(ctx, s, work)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return s, nil //nolint:nilerr // the shutdown takes over
+		case err != nil:
+			s.close()
+			return s, err
+		case left:
+			c.retiring.Go(func() { c.retire(ctx, s) })
+			return nil, nil //nolint:nilnil // see above
+		}
+		c.pause.note(false)
+	}
+}
+
+const (
+	// longestHold limits how long finishTurn holds acknowledgements back, and starts handlers.
+	longestHold = 30 * time.Second
+	// lateArrivals is how long finishTurn waits for more messages while handlers run.
+	lateArrivals = 4 * time.Second
+)
+
+// finishTurn cancels a subscription that takes turns, after its handlers have finished. left is
+// false if the queue was resumed before that.
+//
+// Until then the broker would replace each acknowledged message. The consumer would requeue that
+// one, and so would each replica that pauses after it. finishTurn therefore holds the
+// acknowledgements back while it handles the messages that have arrived.
+func (c *Consumer) finishTurn(ctx context.Context, on *session.Session, s *subscription, work *worker) (left bool, err error) {
+	paused, stop := c.pause.whilePaused(ctx, on)
+	defer stop()
+	holding, cancel := context.WithTimeout(paused, longestHold)
+	defer cancel()
+	release := s.holdAcks()
+	defer release()
+	defer context.AfterFunc(holding, release)()
+
+	if err := c.takeArrived(holding, s, work); err != nil {
+		return false, err
+	}
+	for s.handlers.Load() > 0 && elapses(paused, quietTime) {
+		if s.during.channel.Err() != nil {
+			return false, s.reason
+		}
+	}
+	if paused.Err() != nil {
+		return false, nil
+	}
+	return true, s.stop(ctx)
+}
+
+// takeArrived is take for the messages that the broker delivers without an acknowledgement.
+func (c *Consumer) takeArrived(ctx context.Context, s *subscription, work *worker) error {
+	s.impatient = true
+	defer func() { s.impatient = false }()
+	for began := time.Now(); ; {
+		err := c.take(ctx, s, work)
+		if err != nil || ctx.Err() != nil || s.handlers.Load() == 0 || time.Since(began) > lateArrivals {
+			return err
+		}
+	}
+}
+
+// retire closes a cancelled subscription when its messages are settled. The consumer can subscribe
+// again meanwhile. If ctx ends, the handlers get the same time as in any shutdown.
+func (c *Consumer) retire(ctx context.Context, s *subscription) {
+	defer s.close()
+	settled := func() error { s.unsettled.Wait(); return nil }
+	if await(ctx, settled) != nil {
+		defer s.endWithin(c.config.ShutdownTimeout)()
+		shutdown, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.ShutdownTimeout)
+		defer cancel()
+		if await(shutdown, settled) != nil {
+			return
+		}
+	}
+	if s.acknowledged.Load() {
+		session.Linger(context.WithoutCancel(ctx), s)
+	}
+}
+
+// rest waits until the queue is resumed or ctx ends. It returns an error if the session ends or the
+// queue is deleted.
+func (c *Consumer) rest(ctx context.Context, on *session.Session) error {
+	paused, stop := c.pause.whilePaused(ctx, on)
+	defer stop()
+	if !c.config.Passive {
+		go c.keepBound(paused, on)
+	}
+	refused := false
+	existing, stopLooking := c.pause.until(paused, func(ctx context.Context) bool {
+		if refused {
+			return false
+		}
+		err := c.lookForQueue(ctx, on)
+		refused = errors.Is(err, ErrAccessRefused)
+		return errors.Is(err, ErrTopologyMissing)
+	})
+	defer stopLooking()
+	select {
+	case <-on.Done():
+		return on.Err()
+	case <-existing.Done():
+	}
+	if paused.Err() == nil {
+		return fmt.Errorf("%w: queue %s was deleted during a pause", ErrTopologyMissing, c.config.Queue)
+	}
+	return nil
+}
+
+// lookForQueue returns an error that wraps ErrTopologyMissing if the queue is certainly missing.
+func (c *Consumer) lookForQueue(ctx context.Context, on *session.Session) error {
+	if !entry.CanLookFor(c.config.Queue, on.VHost()) {
+		return nil
+	}
+	return session.Explain(on.DoAside(ctx, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclarePassive(c.config.Queue, true, false, false, false, nil)
+		return err
+	}))
+}
+
+// startsPaused reports whether the consumer must not subscribe. The error is that of a missing
+// queue, if the subscription would have reported it.
+func (c *Consumer) startsPaused(ctx context.Context, on *session.Session) (bool, error) {
+	paused, err := c.pause.look(ctx, on)
+	if paused && c.config.Passive {
+		if err := on.Call(ctx, func() error { return c.lookForQueue(ctx, on) }); errors.Is(err, ErrTopologyMissing) {
+			return true, err
+		}
+	}
+	return paused, err
+}
