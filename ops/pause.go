@@ -39,18 +39,29 @@ func (o *Operator) Pause(ctx context.Context, queue string) error {
 		return fmt.Errorf("%w: queue %q cannot be paused: the name %q must have at most 255 bytes, or 200 with the virtual host unless both are ASCII",
 			ladder.ErrInvalidConfig, queue, names.Paused())
 	}
-	return o.connected(ctx, func(s *session.Session) error {
-		if err := o.requirePausable(ctx, s, queue); err != nil {
+	if err := o.connected(ctx, func(s *session.Session) error { return o.requirePausable(ctx, s, queue) }); err != nil {
+		return err
+	}
+	if err := o.setContested(ctx, names.Paused()); err != nil {
+		return err
+	}
+	if err := o.setContested(ctx, names.PauseHint()); err != nil {
+		return fmt.Errorf("%w (running consumers may miss the pause: try again)", err)
+	}
+	return nil
+}
+
+// setContested sets a mark that many consumers look for. A look deletes a mark that is not bound
+// yet. If it meets the binding, RabbitMQ 4.3.6 can close our connection with an internal error.
+func (o *Operator) setContested(ctx context.Context, mark entry.Mark) error {
+	for end := time.Now().Add(10 * time.Second); ; {
+		err := o.connected(ctx, func(s *session.Session) error { return mark.Set(ctx, s) })
+		closed, ok := errors.AsType[*amqp.Error](err)
+		collided := ok && closed.Code == amqp.InternalError || errors.Is(err, ladder.ErrTopologyMissing)
+		if !collided || time.Now().After(end) || pause(ctx, 50*time.Millisecond) != nil {
 			return err
 		}
-		if err := names.Paused().Set(ctx, s); err != nil {
-			return err
-		}
-		if err := names.PauseHint().Set(ctx, s); err != nil {
-			return fmt.Errorf("%w (running consumers may miss the pause: try again)", err)
-		}
-		return nil
-	})
+	}
 }
 
 // Resume ends the pause of a queue, and returns at once. Consumers notice that within five seconds.
