@@ -19,6 +19,8 @@ const (
 	loudEvery = 3
 	// refusedEvery is the number of intervals before a refused look is tried again.
 	refusedEvery = 120
+	// hintTime is how long a consumer waits for the hint before it looks for the mark.
+	hintTime = 2 * time.Second
 )
 
 // A pauseWatch finds out whether a queue is paused.
@@ -31,7 +33,10 @@ type pauseWatch struct {
 	passive  bool
 	interval time.Duration
 	logger   *slog.Logger
+	// publishing returns the session on which the consumer publishes. Run sets it.
+	publishing func(context.Context) (*session.Session, error)
 
+	asking  atomic.Bool // a look for the hint has no answer yet
 	paused  atomic.Bool // the last known state
 	warning sync.Once
 }
@@ -93,24 +98,55 @@ func (w *pauseWatch) whileRunning(ctx context.Context, on *session.Session) (con
 	if !w.names.CanPause(on.VHost()) {
 		return context.WithCancel(ctx)
 	}
-	hints, skip := true, 0 // skip is the number of intervals without a look for the mark
+	var round, nextHint, nextMark int
 	return w.until(ctx, func(ctx context.Context) bool {
-		skip--
-		if hints {
-			hinted, err := w.names.PauseHint().Peek(ctx, on, false)
-			if hints = !errors.Is(err, ErrAccessRefused); hints && !hinted {
+		if round++; round >= nextHint {
+			switch hinted, err := w.lookForHint(ctx); {
+			case errors.Is(err, ErrAccessRefused):
+				nextHint = round + refusedEvery
+			case err == nil && !hinted:
 				return false
 			}
 		}
-		if skip > 0 {
+		if round < nextMark {
 			return false
 		}
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		if skip = loudEvery; w.isRefused(err) {
-			skip = refusedEvery
+		if nextMark = round + loudEvery; w.isRefused(err) {
+			nextMark = round + refusedEvery
 		}
 		return paused
 	})
+}
+
+var errNoHint = errors.New("the publishing connection does not answer")
+
+// lookForHint reports whether the hint exists. It fails while an alarm blocks publishers.
+//
+// The look is a write to the broker's metadata. Without a majority, RabbitMQ 4.3 closes the
+// connection over it after a minute. It therefore uses the publishing connection, which is of no use
+// then. The consuming one can still serve a classic queue.
+func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, hintTime)
+	defer cancel()
+	var hinted atomic.Bool
+	err := await(ctx, func() error {
+		if w.asking.Swap(true) {
+			return errNoHint
+		}
+		defer w.asking.Store(false)
+		on, err := w.publishing(ctx)
+		if err != nil {
+			return errNoHint // a refused login is not a refused look
+		}
+		if until, _ := on.Blocked(); until != nil {
+			return errNoHint
+		}
+		exists, err := w.names.PauseHint().Peek(ctx, on, false)
+		hinted.Store(exists)
+		return err
+	})
+	return hinted.Load(), err
 }
 
 // whilePaused returns a context that ends when the queue is resumed.

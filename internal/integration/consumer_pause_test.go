@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -372,8 +373,9 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 	broker, ctx := brokertest.Private(t), unhurried(t)
 	s, g := newShift(t, broker, broker.URL(broker.LastingVHost(t)), nil), newGate()
 	close(g.open)
-	a, _ := s.start(s.config(declaringUser), g.handle)
-	b, _ := s.start(s.config(passiveUser), g.handle)
+	configs := []ladder.ConsumerConfig{s.config(declaringUser), s.config(passiveUser)}
+	a, _ := s.start(configs[0], g.handle)
+	b, _ := s.start(configs[1], g.handle)
 	s.eventually("the broker logs nothing for twenty looks", func() bool {
 		before, err := broker.Log(ctx)
 		require.NoError(t, err)
@@ -385,7 +387,7 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 
 	slowest, err := ladder.NewConsumer(s.ladder, s.config(earlyPassiveUser))
 	require.NoError(t, err)
-	startConsumer(t, slowest, g.handle)
+	stopSlowest := startConsumer(t, slowest, g.handle)
 	began := time.Now()
 	s.pause(workQueue)
 	s.unsubscribed()
@@ -399,9 +401,25 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 	assert.Zero(t, g.started.Load())
 	s.logged("queue is paused", 3)
 
-	memoryAlarm(t, broker)
+	require.NoError(t, stopSlowest())
+	var publishers []*ladder.Publisher
+	for _, config := range configs {
+		publishers = append(publishers, newPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection, Passive: true}))
+	}
+	defer memoryAlarm(t, broker)()
+	for _, p := range publishers { // block the connections on which the consumers look for the hint
+		s.eventually("it is blocked", func() bool {
+			brief, cancel := context.WithTimeout(t.Context(), briskly)
+			defer cancel()
+			_ = p.Publish(brief, "nowhere", amqp.Publishing{})
+			return errors.Is(p.Healthy(), ladder.ErrBlocked)
+		})
+	}
 	s.resume(workQueue)
 	s.eventually("they resume", func() bool { return g.done.Load() == 3 })
+	s.logged("queue is resumed", 2)
+	s.pause(workQueue)
+	s.unsubscribed()
 }
 
 func TestLateMessageIsLogged(t *testing.T) {
