@@ -33,8 +33,8 @@ func (c *Consumer) serve(ctx context.Context, on *session.Session, s *subscripti
 		left := true
 		if s.takesTurns {
 			left, err = c.finishTurn(ctx, on, s, work)
-		} else if err = await(ctx, s.cancel); err == nil {
-			err = c.take(ctx, s, work)
+		} else {
+			err = c.finishArrived(ctx, s, work)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -48,6 +48,20 @@ func (c *Consumer) serve(ctx context.Context, on *session.Session, s *subscripti
 		}
 		c.pause.note(false)
 	}
+}
+
+// finishArrived cancels a subscription, and starts handlers for the messages that have arrived. A
+// quorum queue's deliveries that cross the cancellation never reach the consumer, and are requeued.
+// Acknowledgements cause deliveries, so they wait for a moment.
+func (c *Consumer) finishArrived(ctx context.Context, s *subscription, work *worker) error {
+	release := s.holdAcks()
+	elapses(ctx, quietTime)
+	err := await(ctx, s.cancel)
+	release()
+	if err != nil {
+		return err
+	}
+	return c.take(ctx, s, work)
 }
 
 const (
