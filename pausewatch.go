@@ -124,8 +124,8 @@ var errNoHint = errors.New("the publishing connection does not answer")
 // lookForHint reports whether the hint exists. It fails while an alarm blocks publishers.
 //
 // The look is a write to the broker's metadata. Without a majority, RabbitMQ 4.3 closes the
-// connection over it after a minute. It therefore uses the publishing connection, which is of no use
-// then. The consuming one can still serve a classic queue.
+// connection over it after a minute. It therefore uses the publishing connection, which is of no
+// use then. The consuming one can still serve a classic queue.
 func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTime)
 	defer cancel()

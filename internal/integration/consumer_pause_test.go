@@ -349,7 +349,7 @@ func TestConsumerKeepsItsTemporaryQueue(t *testing.T) {
 func TestConsumerThatMayNotSeeAPause(t *testing.T) {
 	t.Parallel()
 	s, g := sharedShift(t, nil), newGate()
-	if strings.HasPrefix(s.broker.Version(), "3.") {
+	if s.broker.Version() < "4.3" {
 		t.Skip("every user may look for an exchange")
 	}
 	close(g.open)
@@ -358,14 +358,9 @@ func TestConsumerThatMayNotSeeAPause(t *testing.T) {
 	s.start(config, g.handle)
 	s.send(1)
 	s.eventually("it works", func() bool { return g.done.Load() == 1 })
-	if strings.Contains(s.log.String(), "cannot see") { // some versions need no permission either
-		time.Sleep(2 * loudEvery * briskly)
-		s.logged("cannot see", 1)
-	}
+	time.Sleep(5 * briskly) // further looks
+	s.logged("cannot see", 1)
 }
-
-// loudEvery is the number of intervals between the looks of a user without configure permission.
-const loudEvery = 3
 
 // TestFaultPauseOnItsOwnBroker is the only test in which a consumer looks at the real interval.
 func TestFaultPauseOnItsOwnBroker(t *testing.T) {
