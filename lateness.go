@@ -42,11 +42,11 @@ func (l *Ladder) rounding(d *Delivery) time.Duration {
 	if err != nil {
 		return unit
 	}
-	planned := time.Duration(units) * unit //nolint:gosec // the horizon is a Duration
+	planned := time.Duration(units) * unit
 	rounding := unit + l.slack(planned)
 	if !d.Timestamp.IsZero() { // it reveals WithSlack, and has whole seconds
 		rounding = max(rounding, d.Timestamp.Add(time.Second).Add(planned).Sub(d.NotBefore))
 	}
 	// If the shortest hop had not been necessary, the publisher would have dropped it.
-	return min(rounding, time.Duration(units&-units)*unit) //nolint:gosec // less than planned
+	return min(rounding, time.Duration(units&-units)*unit)
 }

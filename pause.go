@@ -84,7 +84,7 @@ func (c *Consumer) finishTurn(ctx context.Context, on *session.Session, s *subsc
 	defer cancel()
 	release := s.holdAcks()
 	defer release()
-	defer context.AfterFunc(holding, release)()
+	context.AfterFunc(holding, release)
 
 	if err := c.takeArrived(holding, s, work); err != nil {
 		return false, err
@@ -118,7 +118,8 @@ func (c *Consumer) retire(ctx context.Context, s *subscription) {
 	defer s.close()
 	settled := func() error { s.unsettled.Wait(); return nil }
 	if await(ctx, settled) != nil {
-		defer s.endWithin(c.config.ShutdownTimeout)()
+		stop := s.endWithin(c.config.ShutdownTimeout)
+		defer stop()
 		shutdown, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.ShutdownTimeout)
 		defer cancel()
 		if await(shutdown, settled) != nil {

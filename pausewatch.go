@@ -100,7 +100,8 @@ func (w *pauseWatch) whileRunning(ctx context.Context, on *session.Session) (con
 	}
 	var round, nextHint, nextMark int
 	return w.until(ctx, func(ctx context.Context) bool {
-		if round++; round >= nextHint {
+		round++
+		if round >= nextHint {
 			switch hinted, err := w.lookForHint(ctx); {
 			case errors.Is(err, ErrAccessRefused):
 				nextHint = round + refusedEvery

@@ -124,7 +124,8 @@ func (c *choice) takes(m message, selected bool) bool {
 	if c.all || c.wanted[m.Key] == 0 {
 		return c.all && selected
 	}
-	if c.wanted[m.Key]--; c.wanted[m.Key] == 0 {
+	c.wanted[m.Key]--
+	if c.wanted[m.Key] == 0 {
 		delete(c.wanted, m.Key)
 	}
 	return true

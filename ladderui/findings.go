@@ -72,7 +72,7 @@ func newFindings(report *ops.Report, queues []queue, mayChange bool, most int) f
 		}
 		last = append(last, f)
 	}
-	all := append(first, last...)
+	all := slices.Concat(first, last)
 	most = min(most, len(all))
 	return findingsPage{Findings: all[:most], More: len(all) - most, Notes: report.Notes, Unseen: report.Unseen}
 }
@@ -89,7 +89,7 @@ func (h *handler) repair(r *request) (done string, err error) {
 	case action == "pause":
 		done, err = queue+" is paused. Its consumers stop within 20 seconds.", h.Operator.Pause(ctx, queue)
 	case action == "resume":
-		done, err = queue+" is resumed. Its consumers start within 20 seconds.", h.Operator.Resume(ctx, queue)
+		done, err = queue+" is resumed. Its consumers start within five seconds.", h.Operator.Resume(ctx, queue)
 	case action == "realign":
 		return h.realign(r)
 	default:

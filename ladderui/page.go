@@ -75,7 +75,7 @@ type handler struct {
 type request struct {
 	*http.Request
 	mayChange bool
-	tell      func(progress string)
+	tell      func(progress string) // set for pages
 }
 
 func (r *request) isPost() bool { return r.Method == http.MethodPost }
@@ -141,7 +141,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, "You are not allowed to see this page.")
 		return
 	}
-	h.route(w, &request{Request: r, mayChange: !h.ReadOnly && (h.MayChange == nil || h.MayChange(r)), tell: func(string) {}})
+	mayChange := !h.ReadOnly && (h.MayChange == nil || h.MayChange(r))
+	h.route(w, &request{Request: r, mayChange: mayChange}) //nolint:contextcheck // the request has it
 }
 
 func (h *handler) route(w http.ResponseWriter, r *request) {
@@ -161,7 +162,7 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 	case assets[name] != "":
 		w.Header().Set("Content-Type", assets[name])
 		text, _ := files.ReadFile(name)
-		_, _ = w.Write(text) //nolint:gosec // G705: an embedded file
+		_, _ = w.Write(text)
 	case name == "waiting":
 		h.answerWaiting(w, r)
 	case name == "messages.csv":

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -68,9 +69,10 @@ func (s selection) Link(page string, more ...string) template.URL {
 // address returns a relative address with pairs of names and values. It omits empty values.
 func address(page string, pairs ...string) template.URL {
 	query := url.Values{}
-	for i := 0; i < len(pairs); i += 2 {
-		if query.Del(pairs[i]); pairs[i+1] != "" {
-			query.Set(pairs[i], pairs[i+1])
+	for pair := range slices.Chunk(pairs, 2) {
+		query.Set(pair[0], pair[1])
+		if pair[1] == "" {
+			query.Del(pair[0])
 		}
 	}
 	return template.URL(page + "?" + query.Encode()) //nolint:gosec // G203: page is a constant, and the rest is escaped

@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/management"
@@ -44,18 +45,19 @@ func pausedState(q management.Queue) string {
 }
 
 // pauseRisks says how a queue can lose the messages that wait in it.
-func (d *diagnosis) pauseRisks(q management.Queue) (risks string) {
+func (d *diagnosis) pauseRisks(q management.Queue) string {
 	s := d.snapshot
+	var risks strings.Builder
 	if ttl, ok := s.ttl(q); ok {
-		risks += fmt.Sprintf(" Its messages expire after %s, also during a pause.", ttl)
+		fmt.Fprintf(&risks, " Its messages expire after %s, also during a pause.", ttl)
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
 		if limit := s.setting(q, key); limit != nil && !s.rejects(q) {
-			risks += fmt.Sprintf(" It drops its oldest messages when it is full (%s %s).", key, plain(limit))
+			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, plain(limit))
 		}
 	}
 	if expires := s.setting(q, "expires"); expires != nil {
-		risks += fmt.Sprintf(" RabbitMQ deletes it with its messages after %s ms without consumers (expires).", plain(expires))
+		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", plain(expires))
 	}
-	return risks
+	return risks.String()
 }

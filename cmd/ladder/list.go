@@ -155,7 +155,8 @@ func writeTable[T any](t table, list iter.Seq[T], none string, heading []any, ro
 			t.row(heading...)
 		}
 		t.row(row(value)...)
-		if rows++; rows%aligned == 0 {
+		rows++
+		if rows%aligned == 0 {
 			if err := t.Flush(); err != nil {
 				return err
 			}

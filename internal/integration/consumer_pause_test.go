@@ -152,6 +152,7 @@ func (g *gate) handle(ctx context.Context, d *ladder.Delivery) error {
 func TestFaultPauseUnderLoad(t *testing.T) {
 	t.Parallel()
 	forUsers(t, func(t *testing.T, kind string) {
+		t.Helper()
 		s := sharedShift(t, map[string]any{"x-delivery-limit": 2})
 		var mu sync.Mutex
 		var started, done, redelivered atomic.Int64
@@ -188,7 +189,7 @@ func TestFaultPauseUnderLoad(t *testing.T) {
 			for _, c := range replicas {
 				require.NoError(t, c.Healthy())
 			}
-			s.resume(workQueue)
+			s.resume()
 		}
 		s.eventually(lostOrEarly+"all are handled", func() bool { return int(done.Load()) >= s.sent })
 		mu.Lock()
@@ -204,6 +205,7 @@ func TestFaultPauseUnderLoad(t *testing.T) {
 func TestPauseFinishesAndKeepsRetries(t *testing.T) {
 	t.Parallel()
 	forUsers(t, func(t *testing.T, kind string) {
+		t.Helper()
 		s, g := sharedShift(t, nil), newGate()
 		config := s.config(kind)
 		config.Concurrency = 2
@@ -233,7 +235,7 @@ func TestPauseFinishesAndKeepsRetries(t *testing.T) {
 		s.unsubscribed()
 		assert.Equal(t, 5, s.ready())
 		assert.Zero(t, retried.Load())
-		s.resume(workQueue)
+		s.resume()
 		s.eventually("all are retried", func() bool { return retried.Load() == 5 })
 		assert.Zero(t, g.redelivered.Load()+g.cut.Load())
 	}, declaringUser, passiveUser, earlyPassiveUser)
@@ -242,6 +244,7 @@ func TestPauseFinishesAndKeepsRetries(t *testing.T) {
 func TestResumeAndShutdownWhileFinishing(t *testing.T) {
 	t.Parallel()
 	forUsers(t, func(t *testing.T, kind string) {
+		t.Helper()
 		s, g := sharedShift(t, nil), newGate()
 		config := s.config(kind)
 		config.ShutdownTimeout = 3 * time.Second
@@ -257,7 +260,7 @@ func TestResumeAndShutdownWhileFinishing(t *testing.T) {
 		s.eventually("it starts", func() bool { return g.started.Load() == 1 })
 		s.pause(workQueue)
 		s.logged("queue is paused", 1)
-		s.resume(workQueue)
+		s.resume()
 		s.send(50) // more than the prefetch
 		s.eventually("the others pass it", func() bool { return others.Load() == 50 })
 		s.pause(workQueue)
@@ -302,6 +305,7 @@ func TestPauseKeepsASingleConsumerActive(t *testing.T) {
 func TestPausedConsumerRecovers(t *testing.T) {
 	t.Parallel()
 	forUsers(t, func(t *testing.T, kind string) {
+		t.Helper()
 		s, g := sharedShift(t, nil), newGate()
 		close(g.open)
 		config := s.config(kind)
@@ -328,7 +332,7 @@ func TestPausedConsumerRecovers(t *testing.T) {
 		s.send(1)
 		waitForCount(t, s.url, workQueue, 1)
 		assert.Zero(t, g.started.Load())
-		s.resume(workQueue)
+		s.resume()
 		s.eventually("it resumes", func() bool { return g.done.Load() == 1 })
 	}, declaringUser, passiveUser)
 }
@@ -410,7 +414,7 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 			return errors.Is(p.Healthy(), ladder.ErrBlocked)
 		})
 	}
-	s.resume(workQueue)
+	s.resume()
 	s.eventually("they resume", func() bool { return g.done.Load() == 3 })
 	s.logged("queue is resumed", 2)
 	s.pause(workQueue)

@@ -20,9 +20,9 @@ func (s *site) pause(queue string) {
 	require.NoError(s, s.operator.Pause(patience.Context(s), queue))
 }
 
-func (s *site) resume(queue string) {
+func (s *site) resume() {
 	s.Helper()
-	require.NoError(s, s.operator.Resume(patience.Context(s), queue))
+	require.NoError(s, s.operator.Resume(patience.Context(s), workQueue))
 }
 
 // addQueue declares a durable queue, and binds it to nothing.
@@ -117,7 +117,7 @@ func TestPauseWithOperatorPermissions(t *testing.T) {
 	require.NoError(t, err)
 	limited := func(c *ops.Config) { c.Connection = patient(s.user(ops.OperatorPermissions(s.ladder))) }
 	require.NoError(t, s.newOperator(limited, withoutAPI).Pause(ctx, workQueue))
-	require.Error(t, s.newOperator(limited, withoutAPI).Pause(ctx, "wrok"))
+	require.Error(t, s.newOperator(limited, withoutAPI).Pause(ctx, "missing"))
 	o := s.newOperator(limited)
 	require.NoError(t, o.Pause(ctx, workQueue))
 	s.eventually("it counts the consumer", func() bool {
