@@ -224,7 +224,7 @@ func receive(ctx context.Context, t *table, messages []*message, arrivals <-chan
 
 // tearDown removes the queues and the ladder, including messages that still wait in it.
 func tearDown(conn *amqp.Connection, l *ladder.Ladder, queue string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	ch, err := conn.Channel()
 	if err == nil {
