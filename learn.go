@@ -36,8 +36,8 @@ func (c *Consumer) learn(ctx context.Context, on *session.Session) queueFacts {
 	return facts
 }
 
-// learnQueue returns the facts of a queue. It begins with a guess of the arguments, and changes
-// that. mute is true if the broker does not tell.
+// learnQueue returns the facts of a queue. arguments is the first guess, which it modifies.
+// mute is true if the broker does not tell.
 //
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.

@@ -64,23 +64,20 @@ func (c *Consumer) finishArrived(ctx context.Context, s *subscription, work *wor
 	return c.take(ctx, s, work)
 }
 
-const (
-	// longestHold limits how long finishTurn holds acknowledgements back, and starts handlers.
-	longestHold = 30 * time.Second
-	// lateArrivals is how long finishTurn waits for more messages while handlers run.
-	lateArrivals = 4 * time.Second
-)
+// lateArrivals is how long finishTurn waits for more messages while handlers run.
+const lateArrivals = 4 * time.Second
 
 // finishTurn cancels a subscription that takes turns, after its handlers have finished. left is
 // false if the queue was resumed before that.
 //
 // Until then the broker would replace each acknowledged message. The consumer would requeue that
 // one, and so would each replica that pauses after it. finishTurn therefore holds the
-// acknowledgements back while it handles the messages that have arrived.
+// acknowledgements back while it handles the messages that have arrived. It requeues those that have
+// not started by the end of the hold.
 func (c *Consumer) finishTurn(ctx context.Context, on *session.Session, s *subscription, work *worker) (left bool, err error) {
 	paused, stop := c.pause.whilePaused(ctx, on)
 	defer stop()
-	holding, cancel := context.WithTimeout(paused, longestHold)
+	holding, cancel := context.WithTimeout(paused, c.pause.longestHold)
 	defer cancel()
 	release := s.holdAcks()
 	defer release()
@@ -100,7 +97,7 @@ func (c *Consumer) finishTurn(ctx context.Context, on *session.Session, s *subsc
 	return true, s.stop(ctx)
 }
 
-// takeArrived is take for the messages that the broker delivers without an acknowledgement.
+// takeArrived starts handlers until no more messages arrive.
 func (c *Consumer) takeArrived(ctx context.Context, s *subscription, work *worker) error {
 	s.impatient = true
 	defer func() { s.impatient = false }()

@@ -21,6 +21,8 @@ const (
 	refusedEvery = 120
 	// hintTime is how long a consumer waits for the hint before it looks for the mark.
 	hintTime = 2 * time.Second
+	// longestHold limits how long finishTurn holds acknowledgements back, and starts handlers.
+	longestHold = 30 * time.Second
 )
 
 // A pauseWatch finds out whether a queue is paused.
@@ -28,11 +30,11 @@ const (
 // The mark decides, but the broker logs an error each time it does not find that. A running
 // consumer therefore looks for the hint, which is silent and needs configure permission.
 type pauseWatch struct {
-	queue    string
-	names    entry.Names
-	passive  bool
-	interval time.Duration
-	logger   *slog.Logger
+	queue                 string
+	names                 entry.Names
+	passive               bool
+	interval, longestHold time.Duration
+	logger                *slog.Logger
 	// publishing returns the session on which the consumer publishes. Run sets it.
 	publishing func(context.Context) (*session.Session, error)
 
@@ -44,7 +46,7 @@ type pauseWatch struct {
 func newPauseWatch(l *Ladder, config ConsumerConfig, logger *slog.Logger) *pauseWatch {
 	return &pauseWatch{
 		queue: config.Queue, names: entry.Of(l.geometry, config.Queue), passive: config.Passive,
-		interval: pauseInterval, logger: logger,
+		interval: pauseInterval, longestHold: longestHold, logger: logger,
 	}
 }
 
@@ -59,7 +61,8 @@ func (w *pauseWatch) note(paused bool) {
 	}
 }
 
-// look reports whether the queue is paused. A consumer calls it before it subscribes.
+// look reports whether the queue is paused. A consumer calls it before it subscribes. A refusal is
+// an error only during a pause, which it must not end.
 func (w *pauseWatch) look(ctx context.Context, on *session.Session) (paused bool, err error) {
 	if !w.names.CanPause(on.VHost()) {
 		return false, nil
@@ -73,7 +76,7 @@ func (w *pauseWatch) look(ctx context.Context, on *session.Session) (paused bool
 		paused, err = w.names.Paused().Peek(ctx, on, true)
 		return err
 	})
-	if w.isRefused(err) {
+	if !w.paused.Load() && w.isRefused(err) {
 		err = nil
 	}
 	if err == nil {
@@ -113,7 +116,9 @@ func (w *pauseWatch) whileRunning(ctx context.Context, on *session.Session) (con
 			return false
 		}
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		if nextMark = round + loudEvery; w.isRefused(err) {
+		if err == nil {
+			nextMark = round + loudEvery
+		} else if w.isRefused(err) {
 			nextMark = round + refusedEvery
 		}
 		return paused
@@ -125,8 +130,8 @@ var errNoHint = errors.New("the publishing connection does not answer")
 // lookForHint reports whether the hint exists. It fails while an alarm blocks publishers.
 //
 // The look is a write to the broker's metadata. Without a majority, RabbitMQ 4.3 closes the
-// connection over it after a minute. It therefore uses the publishing connection, which is of no
-// use then. The consuming one can still serve a classic queue.
+// connection over it after a minute. It therefore uses the publishing connection, which cannot
+// reach quorum queues then anyway. The consuming one can still serve a classic queue.
 func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTime)
 	defer cancel()
@@ -150,11 +155,11 @@ func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
 	return hinted.Load(), err
 }
 
-// whilePaused returns a context that ends when the queue is resumed.
+// whilePaused returns a context that ends when the queue is resumed, or the look is refused.
 func (w *pauseWatch) whilePaused(ctx context.Context, on *session.Session) (context.Context, context.CancelFunc) {
 	return w.until(ctx, func(ctx context.Context) bool {
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		return err == nil && !paused || w.isRefused(err)
+		return err == nil && !paused || errors.Is(err, ErrAccessRefused)
 	})
 }
 
@@ -162,10 +167,12 @@ func (w *pauseWatch) whilePaused(ctx context.Context, on *session.Session) (cont
 func (w *pauseWatch) until(ctx context.Context, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
-		for elapses(ctx, w.interval) {
+		for next := w.interval; ctx.Err() == nil && elapses(ctx, next); {
+			began := time.Now()
 			if happened(ctx) {
 				cancel()
 			}
+			next = w.interval - time.Since(began)
 		}
 	}()
 	return ctx, cancel

@@ -38,9 +38,10 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.DeclareEntry = (*Ladder).declareEntry
 	seam.IsRetry = isRetry
 	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
-	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) bool {
+	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
+	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) (temporary, known bool) {
 		facts, _ := learnQueue(ctx, on, queue, map[string]any{})
-		return facts.temporary
+		return facts.temporary, facts.temporary || facts.arguments != nil
 	}
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
 		in := newIntake(l, queue, logger)

@@ -26,8 +26,8 @@ import (
 //
 // The error wraps [ladder.ErrTopologyMissing] if the queue does not exist. It wraps
 // [ladder.ErrInvalidConfig] for the ladder's queues, and for temporary queues, which RabbitMQ
-// deletes with their messages when they have no consumers. Without the management API, Pause sees
-// no policies, and sees that a queue is temporary only with configure permission for it.
+// deletes with their messages when they have no consumers. Without the management API, Pause needs
+// configure permission for the queue to check that, and cannot see a policy with expires.
 func (o *Operator) Pause(ctx context.Context, queue string) error {
 	names := entry.Of(o.ladder.String(), queue)
 	switch err := checkQueueName(queue); {
@@ -42,13 +42,10 @@ func (o *Operator) Pause(ctx context.Context, queue string) error {
 	if err := o.connected(ctx, func(s *session.Session) error { return o.requirePausable(ctx, s, queue) }); err != nil {
 		return err
 	}
-	if err := o.setContested(ctx, names.Paused()); err != nil {
+	if err := o.setContested(ctx, names.PauseHint()); err != nil {
 		return err
 	}
-	if err := o.setContested(ctx, names.PauseHint()); err != nil {
-		return fmt.Errorf("%w (running consumers may miss the pause: try again)", err)
-	}
-	return nil
+	return o.setContested(ctx, names.Paused())
 }
 
 // setContested sets a mark that many consumers look for. A look deletes a mark that is not bound
@@ -72,10 +69,10 @@ func (o *Operator) Resume(ctx context.Context, queue string) error {
 		return err
 	}
 	return o.connected(ctx, func(s *session.Session) error {
-		if err := names.PauseHint().Clear(ctx, s); err != nil {
+		if err := names.Paused().Clear(ctx, s); err != nil {
 			return err
 		}
-		return names.Paused().Clear(ctx, s)
+		return names.PauseHint().Clear(ctx, s)
 	})
 }
 
@@ -108,11 +105,17 @@ func (o *Operator) requirePausable(ctx context.Context, on *session.Session, que
 			return err
 		}
 	}
-	if err := o.requireQueue(ctx, on, queue); err != nil {
-		return err
+	if _, _, err := declarePassively(ctx, on, queue); isNotFound(err) {
+		return missingObject("queue", queue, management.ErrNotFound)
+	} else if _, refused := refusal(err); err != nil && !refused {
+		return during(ctx, "look for queue "+queue, err)
 	}
-	if isTemporary(ctx, on, queue) {
+	switch temporary, known := isTemporary(ctx, on, queue); {
+	case temporary:
 		return errTemporary(queue, "auto-delete, x-expires or not durable")
+	case !known:
+		return fmt.Errorf("%w: queue %q may be temporary, and RabbitMQ would then delete it during a pause: checking that needs the management API",
+			ladder.ErrInvalidConfig, queue)
 	}
 	return nil
 }
@@ -139,22 +142,6 @@ func (o *Operator) requirePausableByAPI(ctx context.Context, queue string) error
 
 func errTemporary(queue, why string) error {
 	return fmt.Errorf("%w: queue %q is temporary (%s): RabbitMQ could delete it with its messages during a pause", ladder.ErrInvalidConfig, queue, why)
-}
-
-// requireQueue returns an error unless a queue exists. RabbitMQ 4.3 tells that only to users with a
-// permission for the queue. For other users, its entry must exist.
-func (o *Operator) requireQueue(ctx context.Context, on *session.Session, queue string) error {
-	_, _, err := declarePassively(ctx, on, queue)
-	refused, ok := refusal(err)
-	switch {
-	case err == nil, ok && session.NodeDown(refused):
-		return nil
-	case isNotFound(err):
-		return missingObject("queue", queue, management.ErrNotFound)
-	case ok && refused.Code == amqp.AccessRefused && hasEntries(o.ladder) && newIntake(o.ladder, queue, o.logger).LookForEntry(ctx, on) == nil:
-		return nil
-	}
-	return during(ctx, "look for queue "+queue, session.Explain(err))
 }
 
 // AwaitPause waits up to patience until a queue has no consumers, and returns how many it still

@@ -39,15 +39,29 @@ func ConsumerPermissions(l *ladder.Ladder, queues []string, passive bool) Permis
 		own = append(own, regexp.QuoteMeta(queue)+"$")
 		failed = append(failed, regexp.QuoteMeta(ladder.FailedQueue(queue))+"$")
 	}
+	var paused []string // where no other pattern has the marks of a pause
+	if !formatOf(l).prefixed {
+		paused = []string{regexp.QuoteMeta(l.String()+".") + "level-paused"}
+	}
 	if passive {
-		return passivePermissions(l, []string{`amq\.default$`}, own)
+		p := passivePermissions(l, append(paused, `amq\.default$`), own)
+		if p.Configure == nothing {
+			p.Configure = anyOf(pauseHints(l))
+		}
+		return p
+	}
+	if paused != nil {
+		paused = append(paused, pauseHints(l))
 	}
 	return Permissions{
-		Configure: anyOf(slices.Concat([]string{objects(l)}, own, failed)...),
+		Configure: anyOf(slices.Concat([]string{objects(l)}, paused, own, failed)...),
 		Write:     anyOf(slices.Concat([]string{objects(l)}, own, []string{`amq\.default$`})...),
 		Read:      anyOf(slices.Concat([]string{objects(l)}, own)...),
 	}
 }
+
+// pauseHints matches the marks that running consumers poll.
+func pauseHints(l *ladder.Ladder) string { return regexp.QuoteMeta(l.String()+".") + "echo-paused" }
 
 // passivePermissions returns the permissions of a passive publisher, with more patterns to write
 // and to read. Before it uses holding queues, a publisher receives test messages in a queue

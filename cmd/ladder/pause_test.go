@@ -26,7 +26,7 @@ func TestPauseAndResume(t *testing.T) {
 	assert.Contains(t, r.out, "Still at work: 1 consumer.")
 	assert.JSONEq(t, `{"queue": "inbox", "paused": true, "consumers": 1}`, try("--management-url=", "pause", "inbox", "--wait", "1s", "-o", "json").out)
 	require.NoError(t, ch.Cancel("raw", false))
-	assert.Contains(t, do("pause inbox").out, "No consumer takes messages")
+	assert.Contains(t, do("pause inbox").out, "No consumer takes new messages")
 	assert.Regexp(t, `(?s)queue-paused: queue inbox.*resume\s+inbox`, try("inspect").out)
 
 	assert.JSONEq(t, `{"queue": "inbox", "paused": false, "was_paused": true}`, do("resume inbox -o json").out)

@@ -16,8 +16,8 @@ var ofPaused = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + anyID + 
 // Paused exists while the queue's consumers must take no messages.
 func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
 
-// PauseHint is set after [Names.Paused], and cleared before it. Passive users have configure
-// permission for "echo-", so they can look for the hint without an error in the broker's log.
+// PauseHint exists whenever [Names.Paused] does: it is set first and cleared last. Passive users have
+// configure permission for "echo-", so they can look for it without an error in the broker's log.
 func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
 
 // ParsePaused is the inverse of [Names.Paused].

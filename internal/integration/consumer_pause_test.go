@@ -302,6 +302,48 @@ func TestPauseKeepsASingleConsumerActive(t *testing.T) {
 	assert.False(t, beside.Load())
 }
 
+func TestPauseOfAPassiveConsumerWithSlowHandlers(t *testing.T) {
+	t.Parallel()
+	s, g := sharedShift(t, nil), newGate()
+	config := s.config(passiveUser)
+	config.Concurrency = 2
+	c, err := ladder.NewConsumer(s.ladder, config)
+	require.NoError(t, err)
+	seam.SetPauseInterval.(func(*ladder.Consumer, time.Duration))(c, briskly)
+	seam.SetLongestHold.(func(*ladder.Consumer, time.Duration))(c, 0)
+	startConsumer(t, c, g.handle)
+	s.send(10)
+	waitForCount(t, s.url, workQueue, 6)
+	s.eventually("two start", func() bool { return g.started.Load() == 2 })
+	s.pause(workQueue)
+	s.logged("queue is paused", 1)
+	close(g.open)
+	s.unsubscribed()
+	waitForCount(t, s.url, workQueue, 8)
+	assert.EqualValues(t, 2, g.started.Load())
+	s.resume()
+	s.eventually("all are handled", func() bool { return g.done.Load() == 10 })
+}
+
+func TestPauseWithPrintedPermissionsInEachKindOfLadder(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]ladder.Config{"classic": slow(classic), "celery": {Format: ladder.FormatCelery, QueueType: ladder.Classic}} {
+		for _, kind := range []string{declaringUser, passiveUser} {
+			t.Run(name+" "+kind, func(t *testing.T) {
+				t.Parallel()
+				s := &shift{t: t, site: newSite(t, brokertest.For(t).Broker, config)}
+				require.NoError(t, s.operator.Declare(unhurried(t), ops.ConsumerObjects{Queue: workQueue}))
+				permissions := ops.ConsumerPermissions(s.ladder, []string{workQueue}, kind == passiveUser)
+				assert.Regexp(t, permissions.Configure, s.ladder.String()+".echo-paused.work")
+				s.start(s.config(kind), idle)
+				s.pause(workQueue)
+				s.logged("queue is paused", 1)
+				s.unsubscribed()
+			})
+		}
+	}
+}
+
 func TestPausedConsumerRecovers(t *testing.T) {
 	t.Parallel()
 	forUsers(t, func(t *testing.T, kind string) {

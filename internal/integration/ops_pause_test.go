@@ -116,8 +116,8 @@ func TestPauseWithOperatorPermissions(t *testing.T) {
 	_, err := channelOn(t, s.conn).Consume(workQueue, "raw", false, false, false, false, nil)
 	require.NoError(t, err)
 	limited := func(c *ops.Config) { c.Connection = patient(s.user(ops.OperatorPermissions(s.ladder))) }
-	require.NoError(t, s.newOperator(limited, withoutAPI).Pause(ctx, workQueue))
-	require.Error(t, s.newOperator(limited, withoutAPI).Pause(ctx, "missing"))
+	require.ErrorContains(t, s.newOperator(limited, withoutAPI).Pause(ctx, workQueue), "may be temporary")
+	require.Empty(t, s.pauseMarks())
 	o := s.newOperator(limited)
 	require.NoError(t, o.Pause(ctx, workQueue))
 	s.eventually("it counts the consumer", func() bool {
