@@ -32,7 +32,7 @@ func (o *Operator) ListFailed(ctx context.Context, queue string, most int) (all 
 // [Operator.ScanParked]. queue is as for [Operator.ListFailed].
 func (o *Operator) ScanFailed(ctx context.Context, queue string, f func(*ladder.Delivery) (more bool)) (result Scan, err error) {
 	err = inFailedQueue(queue, func(queue string) (err error) {
-		result, err = o.scan(ctx, queue, 0, func(raw amqp.Delivery) bool {
+		result, err = o.scan(ctx, queue, func(raw amqp.Delivery) bool {
 			return !o.hasFailed(queue, raw) || f(o.ladder.ParseDelivery(raw))
 		})
 		return err
@@ -94,7 +94,7 @@ func (o *Operator) replayFailed(ctx context.Context, queue string, take func(*la
 	}
 	defer func() { err = errors.Join(err, publisher.Close(context.WithoutCancel(ctx))) }() // also if choose panics
 	err = inFailedQueue(queue, func(queue string) error {
-		return o.readQueue(ctx, queue, func(r *reader) error {
+		return o.readQueue(ctx, queue, &result.Shared, func(r *reader) error {
 			return r.batches(ctx, func(batch []amqp.Delivery) error {
 				var going []*ladder.Delivery
 				var origins []string

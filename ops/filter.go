@@ -69,13 +69,17 @@ func (f Filter) finds(body []byte, headers amqp.Table, fields ...string) bool {
 func isBlank(text string) bool { return text != "" && strings.TrimSpace(text) == "" }
 
 // A search looks for a text. It keeps its buffers from one message to the next.
-type search struct{ wanted, field, unescaped, folded []byte }
+type search struct{ wanted, plain, field, unescaped, folded []byte }
 
 var searches = sync.Pool{New: func() any { return new(search) }}
 
 func (s *search) inMessage(text string, body []byte, headers amqp.Table, fields []string) bool {
 	s.field = append(s.field[:0], text...)
-	s.wanted = appendFolded(s.wanted[:0], s.field)
+	s.wanted, s.plain = appendFolded(s.wanted[:0], s.field), s.plain[:0]
+	if strings.Contains(text, `\"`) { // it may be copied from a list that quotes bodies
+		s.unescaped = appendUnescaped(s.unescaped[:0], s.field)
+		s.plain = appendFolded(s.plain, s.unescaped)
+	}
 	for _, field := range fields {
 		if s.field = append(s.field[:0], field...); s.in(s.field) {
 			return true
@@ -128,7 +132,7 @@ func appendValue(to []byte, value any) []byte {
 // in searches a field as it is, then without JSON escapes. C:\new must be found in plain text too.
 func (s *search) in(field []byte) bool {
 	s.folded = appendFolded(s.folded[:0], field)
-	if bytes.Contains(s.folded, s.wanted) {
+	if bytes.Contains(s.folded, s.wanted) || len(s.plain) > 0 && bytes.Contains(s.folded, s.plain) {
 		return true
 	}
 	if bytes.IndexByte(field, '\\') < 0 {

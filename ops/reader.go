@@ -26,6 +26,9 @@ type Result struct {
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
+	// Shared is true if another reader held messages of a failed or parking queue for more than five
+	// seconds. The operation has skipped them: repeat it.
+	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
 }
@@ -40,29 +43,6 @@ func (r *Result) fail(err error) {
 
 // maxFailures is the most errors that a result holds.
 const maxFailures = 100
-
-// readQueue calls f with a reader of a parking or failed queue, on its own connection.
-func (o *Operator) readQueue(ctx context.Context, queue string, f func(*reader) error) error {
-	return o.connected(ctx, func(s *session.Session) error {
-		settled := false
-		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
-		// panics.
-		defer func() {
-			if !settled {
-				session.Linger(context.WithoutCancel(ctx), s.Channel)
-			}
-		}()
-		return o.readQueueOn(ctx, s, queue, func(r *reader) (err error) {
-			r.idle, r.done = idle, o.done
-			if err := f(r); err != nil {
-				return err
-			}
-			back, err := r.giveBackAndWait(ctx)
-			settled = back && r.looking
-			return err
-		})
-	})
-}
 
 // readQueueOn calls f with a reader, then puts back the messages that it kept.
 func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue string, f func(*reader) error) error {
@@ -96,7 +76,7 @@ func (o *Operator) drop(
 	if strings.TrimSpace(note) == "" {
 		return result, fmt.Errorf("%w: note is empty: say why the messages are deleted", ladder.ErrInvalidConfig)
 	}
-	err := o.readQueue(ctx, queue, func(r *reader) error {
+	err := o.readQueue(ctx, queue, &result.Shared, func(r *reader) error {
 		return r.batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
 				destination, chosen, err := look(raw)
@@ -134,6 +114,7 @@ type reader struct {
 	size    int         // moving average of the bodies, in bytes
 	done    func() bool // ends the reading early; can be nil
 	looking bool        // it keeps all messages
+	sharing
 
 	idle        time.Duration // how long a prefetcher waits for a message
 	prefetcher  *prefetcher   // can be nil
@@ -150,16 +131,13 @@ func (r *reader) next(ctx context.Context) (raw amqp.Delivery, found bool, err e
 		raw, found, err = r.prefetched(ctx)
 	}
 	if err == nil && !found {
-		err = r.session.Call(ctx, func() (err error) {
-			raw, found, err = r.session.Channel.Get(r.queue, false)
-			return err
-		})
+		raw, found, err = r.get(ctx)
 	}
 	if err != nil || !found {
 		return raw, false, err
 	}
 	if r.length == 0 {
-		r.length = int(raw.MessageCount) + 1
+		r.length = max(int(raw.MessageCount)+1, r.expected)
 		r.left, r.size = r.length, len(raw.Body)
 		if r.most > 0 {
 			r.left = min(r.left, r.most)
@@ -276,28 +254,4 @@ func (r *reader) giveBack(ctx context.Context) error {
 	}
 	r.kept = nil
 	return nil
-}
-
-// giveBackAndWait is giveBack, and waits while the messages return to the queue. The next reader
-// would miss those still on their way. back is true if all have arrived.
-func (r *reader) giveBackAndWait(ctx context.Context) (back bool, err error) {
-	if err := r.stop(ctx); err != nil || len(r.kept) == 0 {
-		return err == nil, err
-	}
-	depth, unknown := depthOf(ctx, r.session, r.queue)
-	wanted := depth + int64(len(r.kept))
-	if err := r.giveBack(ctx); err != nil {
-		return false, err
-	}
-	// Others can take messages meanwhile, so it waits only while the queue grows.
-	for grown := time.Now(); unknown == nil && depth < wanted && time.Since(grown) < idle/2; {
-		before := depth
-		if depth, unknown = depthOf(ctx, r.session, r.queue); depth > before {
-			grown = time.Now()
-		}
-		if depth < wanted {
-			time.Sleep(5 * time.Millisecond)
-		}
-	}
-	return depth >= wanted, nil
 }

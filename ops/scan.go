@@ -12,20 +12,14 @@ type Scan struct {
 	Read int
 	// Unread is the number of further messages that the queue had at the beginning.
 	Unread int
-	// Shared is true if another reader had messages, which both numbers can then lack.
+	// Shared is true if another reader may have had messages, which both numbers can then lack.
 	Shared bool
 }
 
-// scan calls f with the messages of a queue, up to most unless that is 0, and leaves them there.
-func (o *Operator) scan(ctx context.Context, queue string, most int, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
-	err = o.readQueue(ctx, queue, func(r *reader) error {
-		if most > 0 {
-			r.most = most
-		}
+// scan calls f with the messages of a queue, and leaves them there.
+func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
+	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader) error {
 		r.looking = true
-		// A quorum queue counts a reader as a consumer until its messages are back.
-		state, _, _ := declarePassively(ctx, r.session, queue) // reading reports any error
-		result.Shared = state.Consumers > 0
 		defer func() { result.Unread = r.length - result.Read }()
 		for more := true; more; {
 			raw, ok, err := r.next(ctx)
@@ -49,7 +43,7 @@ func (o *Operator) scan(ctx context.Context, queue string, most int, f func(amqp
 func list[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
 	var all []T
 	size := 0
-	seen, err := o.Until(func() bool { return len(all) >= most || size >= listedBytes }).scan(ctx, queue, most, func(raw amqp.Delivery) bool {
+	seen, err := o.First(max(most, 1)).Until(func() bool { return len(all) >= most || size >= listedBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
 		all, size = append(all, parse(raw)), size+len(raw.Body)
 		return true
 	})

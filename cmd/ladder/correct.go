@@ -15,8 +15,8 @@ const maxCorrected = 16 << 20
 
 // correct replays one message with the body of --body.
 func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, with streams, takes func(*ladder.Delivery) bool) error {
-	if c.MessageID == "" {
-		return fmt.Errorf("%w: --body needs --message-id, because it corrects one message", errUsage)
+	if len(c.MessageID) != 1 {
+		return fmt.Errorf("%w: --body needs one --message-id, because it corrects one message", errUsage)
 	}
 	body, err := readCorrected(*c.Body, with.in)
 	if err != nil {
@@ -29,7 +29,7 @@ func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, w
 	defer o.Close()
 	result, err := o.CorrectFailed(ctx, c.Queue, takes, body)
 	if err == nil && result.Done == 0 && len(result.Errors) == 0 {
-		fmt.Fprintf(with.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID)
+		fmt.Fprintf(with.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID[0])
 		return errors.Join(errFindings, errReported)
 	}
 	return finished(with, flags, "replayed", result, err)

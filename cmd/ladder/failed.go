@@ -43,7 +43,7 @@ func (failedListCommand) Help() string {
 // Run runs the command.
 func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
 	return queueList[*ladder.Delivery]{
-		listFlags: c.listFlags, matches: ops.Filter.Failed,
+		listFlags: c.listFlags, matches: filter.failed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
 			return o.ScanFailed(ctx, c.Queue, f)
 		},
@@ -94,14 +94,7 @@ func newFailedInJSON(d *ladder.Delivery) failedInJSON {
 // chosenFailed are the argument and the flags that choose failed messages.
 type chosenFailed struct {
 	failedQueue
-	MessageID string `help:"Only the message with this identifier."`
 	filterFlags
-}
-
-func (c chosenFailed) takes(filter ops.Filter) func(*ladder.Delivery) bool {
-	return func(d *ladder.Delivery) bool {
-		return (c.MessageID == "" || d.MessageId == c.MessageID) && filter.Failed(d)
-	}
 }
 
 type failedReplayCommand struct {
@@ -123,14 +116,14 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 		return err
 	}
 	if c.Body != nil {
-		return c.correct(ctx, flags, with, c.takes(filter))
+		return c.correct(ctx, flags, with, filter.failed)
 	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	result, err := o.ReplayFailed(ctx, c.Queue, c.takes(filter))
+	result, err := o.ReplayFailed(ctx, c.Queue, filter.failed)
 	return finished(with, flags, "replayed", result, err)
 }
 
@@ -150,11 +143,8 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, with st
 		return err
 	}
 	defer o.Close()
-	what := "Delete all failed messages of " + c.Queue
-	if c.MessageID != "" {
-		what += fmt.Sprintf(" with the identifier %q", c.MessageID)
-	}
-	return dropping(ctx, flags, with, c.dropFlags, what+filterInWords(filter), "failed", c.takes(filter),
+	what := "Delete all failed messages of " + c.Queue + filter.String()
+	return dropping(ctx, flags, with, c.dropFlags, what, "failed", filter.failed,
 		func(ctx context.Context, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
 			return o.DropFailed(ctx, c.Queue, reason, choose)
 		})

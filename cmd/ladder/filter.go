@@ -2,34 +2,59 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// filterFlags select failed or parked messages by text and time.
+// filterFlags select failed or parked messages. All are lists, because kong would keep only the last
+// value of a repeated flag, and the command would then take other messages than the user meant.
 type filterFlags struct {
-	Search *string `help:"Only messages with this text in their body, headers, identifiers, destination or reason. Letter case does not matter." placeholder:"TEXT"`
-	Except *string `help:"Only messages without this text." placeholder:"TEXT"`
-	Since  *string `help:"Only messages that last failed, or were due if parked, at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
-	Until  *string `help:"Only messages before this time. A date alone includes that day." placeholder:"TIME"`
+	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
+	Search    []string `sep:"none" help:"Only messages with this text in their body, headers, identifiers, destination or reason. Letter case does not matter." placeholder:"TEXT"`
+	Except    []string `sep:"none" help:"Only messages without this text. Can be repeated." placeholder:"TEXT"`
+	Since     []string `sep:"none" help:"Only messages that last failed, or were due if parked, at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
+	Until     []string `sep:"none" help:"Only messages before this time. A date alone includes that day." placeholder:"TIME"`
 }
 
-func (f filterFlags) isSet() bool { return f != filterFlags{} }
+func (f filterFlags) isSet() bool {
+	return len(slices.Concat(f.MessageID, f.Search, f.Except, f.Since, f.Until)) > 0
+}
 
-func (f filterFlags) filter() (ops.Filter, error) {
-	for name, value := range map[string]*string{"search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
-		if err := checkNotBlank(name, value); err != nil {
-			return ops.Filter{}, err
+// A filter selects the messages that have one of the identifiers, if there are any, and pass all parts.
+type filter struct {
+	ids   map[string]bool
+	parts []ops.Filter
+}
+
+func (f filterFlags) filter() (filter, error) {
+	for name, values := range map[string][]string{"message-id": f.MessageID, "search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
+		if len(values) > 1 && name != "message-id" && name != "except" {
+			return filter{}, fmt.Errorf("%w: --%s %q: must be given only once", errUsage, name, values)
+		}
+		for _, value := range values {
+			if err := checkNotBlank(name, &value); err != nil {
+				return filter{}, err
+			}
 		}
 	}
-	since, until, err := commandline.ParsePeriod(given(f.Since), given(f.Until), time.Local, time.Now())
+	only := func(values []string) string { return strings.Join(values, "") }
+	since, until, err := commandline.ParsePeriod(only(f.Since), only(f.Until), time.Local, time.Now())
 	if err != nil {
-		return ops.Filter{}, fmt.Errorf("%w: --%w", errUsage, err)
+		return filter{}, fmt.Errorf("%w: --%w", errUsage, err)
 	}
-	return ops.Filter{Text: given(f.Search), Except: given(f.Except), Since: since, Until: until}, nil
+	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}}
+	for _, text := range f.Except {
+		result.parts = append(result.parts, ops.Filter{Except: text})
+	}
+	for _, id := range f.MessageID {
+		result.ids[id] = true
+	}
+	return result, nil
 }
 
 // checkNotBlank refuses a flag without text. An unset shell variable must not select everything.
@@ -40,21 +65,47 @@ func checkNotBlank(name string, value *string) error {
 	return nil
 }
 
-// filterInWords returns the conditions of a filter, each after a comma.
-func filterInWords(f ops.Filter) string {
+func (f filter) failed(d *ladder.Delivery) bool {
+	return f.selects(d.MessageId, func(part ops.Filter) bool { return part.Failed(d) })
+}
+
+func (f filter) parked(p ops.Parked) bool {
+	return f.selects(p.MessageID, func(part ops.Filter) bool { return part.Parked(p) })
+}
+
+func (f filter) selects(id string, passes func(ops.Filter) bool) bool {
+	return (len(f.ids) == 0 || f.ids[id]) && !slices.ContainsFunc(f.parts, func(part ops.Filter) bool { return !passes(part) })
+}
+
+// String returns the conditions, each after a space.
+func (f filter) String() string {
+	var b strings.Builder
+	if len(f.ids) > 1 {
+		fmt.Fprintf(&b, " with one of %d identifiers", len(f.ids))
+	} else {
+		for id := range f.ids {
+			fmt.Fprintf(&b, " with the identifier %q", id)
+		}
+	}
+	for _, part := range f.parts {
+		b.WriteString(partInWords(part))
+	}
+	return b.String()
+}
+
+func partInWords(f ops.Filter) (text string) {
 	const layout = time.DateTime + " -07:00"
-	var text string
 	if f.Text != "" {
-		text += fmt.Sprintf(", with the text %q", f.Text)
+		text += fmt.Sprintf(" with the text %q", f.Text)
 	}
 	if f.Except != "" {
-		text += fmt.Sprintf(", without the text %q", f.Except)
+		text += fmt.Sprintf(" without the text %q", f.Except)
 	}
 	if !f.Since.IsZero() {
-		text += ", since " + f.Since.Format(layout)
+		text += " since " + f.Since.Format(layout)
 	}
 	if !f.Until.IsZero() {
-		text += ", before " + f.Until.Format(layout)
+		text += " before " + f.Until.Format(layout)
 	}
 	return text
 }

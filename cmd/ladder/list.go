@@ -41,7 +41,7 @@ func limitOf(most int, flags *ladderFlags, parsed *kong.Context) (int, error) {
 type queueList[T any] struct {
 	listFlags
 	scan    func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
-	matches func(ops.Filter, T) bool
+	matches func(filter, T) bool
 	print   func(io.Writer, iter.Seq[T]) error
 }
 
@@ -59,36 +59,42 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, with streams
 		return err
 	}
 	defer o.Close()
-	if !l.isSet() {
+	if !l.isSet() && most < math.MaxInt {
 		o = o.First(most) // or it would take more messages than it lists
 	}
 	var seen ops.Scan
+	listed := 0
 	err = printList(with.out, l.print, func(yield func(T) bool) (err error) {
 		seen, err = l.scan(o, func(message T) bool {
 			if !l.matches(filter, message) {
 				return true
 			}
-			most--
-			return yield(message) && most > 0
+			listed++
+			return yield(message) && listed < most
 		})
 		return err
 	})
-	if err == nil {
-		reportUnseen(with.err, seen, l.isSet())
+	if err != nil {
+		return err
 	}
-	return err
+	reportUnseen(with.err, seen, l.isSet(), listed)
+	if flags.csv() && seen.Shared { // it must not pass for complete
+		return errors.Join(errFindings, errReported)
+	}
+	return nil
 }
 
-// reportUnseen says why a list may be incomplete.
-func reportUnseen(out io.Writer, seen ops.Scan, searched bool) {
+// reportUnseen says why a list may be incomplete, or else how many messages a search has found.
+func reportUnseen(out io.Writer, seen ops.Scan, searched bool, listed int) {
 	switch {
+	case seen.Shared:
+		fmt.Fprintln(out, "Another reader held messages of the queue, so there may be more: try again when it has finished.")
 	case seen.Unread > 0 && searched:
 		fmt.Fprintf(out, "%s not searched, so there may be more matches: raise --most.\n", countOf(seen.Unread, "more message"))
 	case seen.Unread > 0:
 		fmt.Fprintf(out, "%s not listed: raise --most.\n", countOf(seen.Unread, "more message"))
-	}
-	if seen.Shared {
-		fmt.Fprintln(out, "Another reader held messages of the queue, so there may be more: try again when it has finished.")
+	case searched && listed > 0:
+		fmt.Fprintf(out, "Found %d of %s.\n", listed, countOf(seen.Read, "message"))
 	}
 }
 

@@ -91,6 +91,9 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	for i, failure := range result.Errors {
 		failures[i] = failure.Error()
 	}
+	if result.Shared {
+		failures = append(failures, "Another reader held messages of the queue, and they were skipped: run the command again when it has finished.")
+	}
 	if flags.json() {
 		_ = writeJSON(with.out, map[string]any{
 			verb: result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,

@@ -25,13 +25,12 @@ type parkingCommands struct {
 // chosen are the flags that choose parked messages.
 type chosen struct {
 	Destination string `help:"Only messages for this destination."`
-	MessageID   string `help:"Only the message with this identifier."`
 	filterFlags
 }
 
-func (c chosen) takes(filter ops.Filter) func(ops.Parked) bool {
+func (c chosen) takes(filter filter) func(ops.Parked) bool {
 	return func(p ops.Parked) bool {
-		return (c.Destination == "" || p.Destination == c.Destination) && (c.MessageID == "" || p.MessageID == c.MessageID) && filter.Parked(p)
+		return (c.Destination == "" || p.Destination == c.Destination) && filter.parked(p)
 	}
 }
 
@@ -39,9 +38,6 @@ func (c chosen) String() string {
 	text := "all messages"
 	if c.Destination != "" {
 		text += fmt.Sprintf(" for %q", c.Destination)
-	}
-	if c.MessageID != "" {
-		text += fmt.Sprintf(" with the identifier %q", c.MessageID)
 	}
 	return text
 }
@@ -51,7 +47,7 @@ type parkingListCommand struct{ listFlags }
 // Run runs the command.
 func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
 	return queueList[ops.Parked]{
-		listFlags: c.listFlags, matches: ops.Filter.Parked,
+		listFlags: c.listFlags, matches: filter.parked,
 		scan:  func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print: func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
 	}.run(flags, parsed, with)
@@ -157,7 +153,7 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with s
 		return err
 	}
 	defer o.Close()
-	what := fmt.Sprintf("Delete %s of %s%s", c.chosen, l.ParkingQueue(), filterInWords(filter))
+	what := fmt.Sprintf("Delete %s of %s%s", c.chosen, l.ParkingQueue(), filter.String())
 	return dropping(ctx, flags, with, c.dropFlags, what, "parked", c.takes(filter), o.DropParked)
 }
 

@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/ops"
 )
 
 // A failedSite has a ladder, the queue mailer and its failed queue.
@@ -102,13 +101,24 @@ func TestDropSomeAndReplayTheRest(t *testing.T) {
 
 	drop := slices.Concat(s.flags, []string{"failed", "drop", "mailer", "--note=opted out", "--search", `"name": "MÜLLER"`})
 	r = onTerminal(t, func() string { return "drop" }, drop...)
-	assert.Contains(t, r.err, `Delete all failed messages of mailer, with the text "\"name\": \"MÜLLER\""`)
+	assert.Contains(t, r.err, `Delete all failed messages of mailer with the text "\"name\": \"MÜLLER\""`)
 	assert.Contains(t, r.err, "200 of 3000 failed messages")
 	assert.Equal(t, "dropped 200, kept 2800\n", r.out)
 	assert.Equal(t, "replayed 0, kept 2800\n", s.do("failed", "replay", "mailer", "--except", "tenant: acme").out)
 	assert.Equal(t, "replayed 2800, kept 0\n", s.do("failed", "replay", "mailer", "--search", "meier").out)
 	s.await("mailer", 2800)
 	s.await("mailer.failed", 0)
+}
+
+func TestRepeatedFilters(t *testing.T) {
+	t.Parallel()
+	s := newFailedSite(t, 6, func(i int) string { return fmt.Sprintf(`{"kind":"%c"}`, 'a'+i%3) })
+	r := s.do("failed", "list", "mailer", "--except", `"kind":"a"`, "--except", `\"kind\":\"b\"`)
+	assert.Equal(t, "Found 2 of 6 messages.\n", r.err)
+	for _, wrong := range [][]string{{"--search=a", "--search=b"}, {"--message-id="}} {
+		assert.Equal(t, exitUsage, s.do(append([]string{"failed", "replay", "mailer"}, wrong...)...).code)
+	}
+	assert.Equal(t, "replayed 2, kept 4\n", s.do("failed", "replay", "mailer", "--message-id=m1", "--message-id=m5").out)
 }
 
 func TestFailedAsCSV(t *testing.T) {
@@ -142,7 +152,7 @@ func TestSearchParked(t *testing.T) {
 	assert.Equal(t, "b", rows[0]["message_id"])
 	assert.Equal(t, "No parked message matches.\n", do("parking", "list", "--since", "7d").out)
 	assert.Contains(t, do("parking", "drop", "--note=spam", "--search=spam", "--until=2026-01-14T00:00Z").err,
-		`, with the text "spam", before 2026-01-14 00:00:00 +00:00: pass --yes`)
+		` with the text "spam" before 2026-01-14 00:00:00 +00:00: pass --yes`)
 	assert.Contains(t, do("parking", "replay", "--to=mail", "--search=receipt").out, "replayed 0, kept 2\n")
 	assert.Equal(t, "dropped 1, kept 1\n", do("parking", "drop", "--note=spam", "--search=spam", "--yes").out)
 }
@@ -202,9 +212,15 @@ func TestAListThatFailsHalfway(t *testing.T) {
 
 func TestAListNamesAnotherReader(t *testing.T) {
 	t.Parallel()
-	var out bytes.Buffer
-	reportUnseen(&out, ops.Scan{Shared: true}, false)
-	assert.Contains(t, out.String(), "Another reader held messages")
+	s := newFailedSite(t, 3, strconv.Itoa)
+	require.NoError(t, s.ch.Qos(1, 0, false))
+	_, err := s.ch.Consume("mailer.failed", "", false, false, false, false, nil)
+	require.NoError(t, err)
+	for line, code := range map[string]int{"list": exitFine, "list -o csv --most 9": exitFindings, "replay": exitFindings} {
+		r := s.do(slices.Concat([]string{"failed"}, strings.Fields(line), []string{"mailer"})...)
+		assert.Equal(t, code, r.code)
+		assert.Contains(t, r.out+r.err, "Another reader held messages")
+	}
 }
 
 func TestSearchesThatAreRefused(t *testing.T) {
@@ -216,7 +232,7 @@ func TestSearchesThatAreRefused(t *testing.T) {
 		"failed replay q --since=":                        `--since "": must not be empty`,
 		"parking replay --until=01/02/2026":               `--until "01/02/2026" is ambiguous`,
 		"failed list q --since=1h --until=2h":             `--until "2h" must be later than since "1h"`,
-		"failed replay q --body=-":                        "--body needs --message-id",
+		"failed replay q --body=-":                        "--body needs one --message-id",
 		"failed replay q --message-id=m --body=":          `--body "": must be a file`,
 		"failed replay q --message-id=m --body=-":         "must not be empty",
 		"failed replay q --message-id=m --body=/dev/zero": "at most 16 MiB",

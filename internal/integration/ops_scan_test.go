@@ -2,7 +2,9 @@ package integration_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -45,13 +47,46 @@ func TestScanNoticesAnotherReader(t *testing.T) {
 	var inner ops.Scan
 	outer, err := s.operator.ScanParked(patience.Context(t), func(ops.Parked) bool {
 		var err error
-		inner, err = s.operator.ScanParked(patience.Context(t), all)
+		inner, err = s.operator.First(3).ScanParked(patience.Context(t), all)
 		assert.NoError(t, err)
 		return false
 	})
 	require.NoError(t, err)
 	assert.Equal(t, ops.Scan{Read: 1, Unread: 2}, outer)
 	assert.Equal(t, ops.Scan{Read: 2, Shared: true}, inner)
+}
+
+func TestDropWaitsForAnotherReader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, slow())
+	s.fail(600)
+	take := func() *amqp.Channel {
+		ch := channelOn(t, s.conn)
+		_, found, err := ch.Get(failedQueue, false)
+		require.NoError(t, err)
+		require.True(t, found)
+		return ch
+	}
+	drop := func(destination string, meanwhile func()) ops.Result {
+		once := sync.OnceFunc(meanwhile)
+		result, err := s.operator.DropFailed(unhurried(t), boundQueue, "test", func(d *ladder.Delivery) bool {
+			once()
+			return d.Destination == destination
+		})
+		require.NoError(t, err)
+		return result
+	}
+	briefly := func() {
+		ch := take()
+		time.AfterFunc(300*time.Millisecond, func() { _ = ch.Close() })
+	}
+	var ch *amqp.Channel
+	result := drop("none", func() { ch = take() })
+	assert.Equal(t, ops.Result{Kept: 599, Shared: true}, result)
+	require.NoError(t, ch.Close())
+
+	briefly()
+	assert.Equal(t, ops.Result{Done: 300, Kept: 300}, drop("a", briefly))
 }
 
 func TestUntilEndsAReplay(t *testing.T) {
