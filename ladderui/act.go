@@ -121,7 +121,7 @@ func (c *choice) done() bool { return !c.all && len(c.wanted) == 0 }
 func (c *choice) takes(m message, selected bool) bool {
 	c.read++
 	c.progress(c.read)
-	if c.all || c.wanted[m.Key] == 0 {
+	if c.all || !selected || c.wanted[m.Key] == 0 {
 		return c.all && selected
 	}
 	c.wanted[m.Key]--

@@ -148,6 +148,19 @@ func TestDeleteAllRefusesOtherMessagesThanTheCountedOnes(t *testing.T) {
 	page.sees("nothing was deleted", "4 messages")
 }
 
+func TestDeleteSparesATwinWithOtherHeaders(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 2, func(i int, m *amqp.Publishing) {
+		m.MessageId, m.Headers["tenant"], m.Headers[ladder.HeaderFailureLast] = "", []string{"north", "south"}[i], christmas.UnixMilli()
+	})
+	page := s.open("messages?queue=mailer.failed&search=south&until=1h", false)
+	require.Regexp(t, `^20.* \+00:00$`, eval[string](page, `document.querySelector("[name=until]").value`), "the period must not move")
+	page.click(`//summary[.="Delete…"]`)
+	page.click(`//button[.="Delete all 1"]`)
+	page.sees("1 message deleted.", "None of the 1 message")
+}
+
 func TestBadSelectionsChangeNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)

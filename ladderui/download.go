@@ -55,7 +55,7 @@ func writeSheet[T any](out *sheet.Writer[T], selects func(T) (message, bool), sc
 	if err := cmp.Or(unwritten, err); err != nil {
 		return err
 	}
-	if seen.Shared || seen.Unread > 0 {
+	if seen.Shared {
 		return errors.New("the list would be incomplete, because another reader has messages: try again in a few seconds")
 	}
 	return out.Close()

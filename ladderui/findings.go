@@ -87,7 +87,7 @@ func (h *handler) repair(r *request) (done string, err error) {
 	switch {
 	case err != nil:
 	case action == "pause":
-		done, err = queue+" is paused. Its consumers stop within 20 seconds.", h.Operator.Pause(ctx, queue)
+		done, err = queue+" is paused. Its consumers stop taking messages within 20 seconds.", h.Operator.Pause(ctx, queue)
 	case action == "resume":
 		done, err = queue+" is resumed. Its consumers start within five seconds.", h.Operator.Resume(ctx, queue)
 	case action == "realign":
@@ -116,6 +116,9 @@ func (h *handler) realign(r *request) (done string, err error) {
 
 // outcome says what an operation has done, and returns its first errors.
 func outcome(result ops.Result, done string, err error) (string, error) {
+	if result.Shared {
+		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
+	}
 	return count(result.Done, "message") + " " + done + ".", errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
 }
 

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // A group counts the messages that failed for the same reason, or are parked with the same
@@ -14,6 +16,7 @@ type group struct {
 	Messages    int
 	First, Last time.Time
 	Attempts    int
+	AtLeast     bool // the queue has messages that were not counted
 	// In and Selection are for the group's links and buttons.
 	In        queue
 	Selection selection
@@ -53,13 +56,13 @@ type summary struct {
 }
 
 // largest summarizes the selected messages of a queue in at most n groups.
-func (all groups) largest(n, messages int, q queue, s selection) summary {
+func (all groups) largest(n, messages int, scan ops.Scan, q queue, s selection) summary {
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *group) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Why, b.Why))
 	})
 	result := summary{Messages: messages, Groups: slices.Clone(sorted[:min(n, len(sorted))]), Others: messages}
 	for _, g := range result.Groups {
-		g.In, g.Selection = q, s
+		g.In, g.Selection, g.AtLeast = q, s, scan.Unread > 0 || scan.Shared
 		g.Selection.Group = g.ID
 		result.Others -= g.Messages
 	}

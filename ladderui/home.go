@@ -3,7 +3,6 @@ package ladderui
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -22,7 +21,6 @@ const (
 )
 
 type homePage struct {
-	Done           string
 	Live           live
 	Findings       findingsPage
 	Failed, Parked []sample
@@ -42,16 +40,15 @@ func (s sample) Link() any { return address("messages", "queue", s.Queue.Name) }
 // home shows findings, queues and messages, after a repair for a POST.
 func (h *handler) home(r *request) (any, error) {
 	var page homePage
-	var failure error
 	if r.isPost() {
-		page.Done, failure = h.repair(r)
+		r.report(h.repair(r))
 	}
 	report, err := h.inspect(r)
 	if err == nil && has(report, ops.LadderMissing) {
 		err = errNoLadder(report)
 	}
 	if err != nil {
-		return nil, errors.Join(failure, err)
+		return nil, err
 	}
 	queues := h.queues(report, r.mayChange)
 	page.Live, page.Findings = newLive(report, r.mayChange), newFindings(report, queues, r.mayChange, findingsAtHome)
@@ -63,7 +60,7 @@ func (h *handler) home(r *request) (any, error) {
 			page.Failed = append(page.Failed, s)
 		}
 	}
-	return page, failure
+	return page, nil
 }
 
 func errNoLadder(report *ops.Report) error {
@@ -105,10 +102,10 @@ func (h *handler) summarize(ctx context.Context, q queue, most int) (summary, er
 	}
 	defer end()
 	all, s, messages, size := groups{}, selection{Queue: q.Name}, 0, 0
-	_, err = q.scan(ctx, h.Operator.First(most), s, func(m message, _ bool) bool {
+	scan, err := q.scan(ctx, h.Operator.First(most), s, func(m message, _ bool) bool {
 		all.add(m)
 		messages, size = messages+1, size+m.Size
 		return size < sampledBytes
 	})
-	return all.largest(groupsAtHome, messages, q, s), err
+	return all.largest(groupsAtHome, messages, scan, q, s), err
 }

@@ -42,7 +42,7 @@ func TestMailProviderWasDown(t *testing.T) {
 	s := newSite(t, nil)
 	wanted := s.mails()
 	page := s.open("", false)
-	page.sees("It holds 3000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
+	page.sees("Retry all 3,000", "at least 1,000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
 	page.click(`//a[.="smtp: connection refused"]`)
 	page.sees("1 to 50 of 3,000")
 	page.fill("Contains", `"mail": "Expired`)
@@ -52,7 +52,7 @@ func TestMailProviderWasDown(t *testing.T) {
 	page.click(`//button[.="Delete all 200"]`)
 	page.sees("200 messages deleted.", "None of the 2,800 messages in mailer.failed matches.")
 	page.click(`//a[.="Back to the overview"]`)
-	page.click(`//button[.="Retry all"]`)
+	page.click(`//button[@aria-label="Retry all: smtp: connection refused"]`)
 	page.sees("2,800 messages sent back to their queue.")
 	s.arrives(wanted...)
 }
@@ -165,7 +165,7 @@ func TestReadOnlyForSomeUsers(t *testing.T) {
 	})
 	s.fail("broken", "secret")
 	page := s.open("", true)
-	for _, link := range []string{"Findings", "See them", "Open", "Back to the messages", "Overview"} {
+	for _, link := range []string{"Findings", "Look at them", "Open", "Back to the messages", "Overview"} {
 		page.click(`//a[.="` + link + `"]`)
 		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Waiting messages"}[link])
 		require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button, textarea").length`), link)

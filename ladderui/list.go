@@ -1,7 +1,6 @@
 package ladderui
 
 import (
-	"errors"
 	"fmt"
 	"html/template"
 	"slices"
@@ -20,7 +19,6 @@ const (
 
 // A listPage is a page of the selected messages of a queue, oldest first.
 type listPage struct {
-	Done      string
 	Live      *live
 	Queue     queue
 	Selection selection
@@ -61,16 +59,15 @@ func (h *handler) list(r *request) (any, error) {
 	if page.Selection, err = parseSelection(r); err != nil {
 		return page, err
 	}
-	var failure error
 	if r.isPost() {
-		page.Done, failure = h.act(r, q, page.Selection)
+		r.report(h.act(r, q, page.Selection))
 	}
 	err = h.read(r, page)
 	h.glances.forget()
 	if report, err := h.glance(r.Context()); err == nil {
 		page.Live = new(newLive(report, r.mayChange))
 	}
-	return page, errors.Join(failure, err)
+	return page, err
 }
 
 // read fills a page. Of the messages that it does not show, it keeps only the keys.
@@ -99,7 +96,7 @@ func (h *handler) read(r *request, page *listPage) (err error) {
 	if len(page.Shown) == 0 {
 		page.Shown, page.after = first, ""
 	}
-	page.Listed, page.summary = true, all.largest(groupsInList, len(keys), page.Queue, page.Selection)
+	page.Listed, page.summary = true, all.largest(groupsInList, len(keys), page.Scan, page.Queue, page.Selection)
 	page.number(keys)
 	return nil
 }

@@ -33,6 +33,8 @@ func (q consumerQueue) State() string {
 	switch {
 	case q.Paused && q.Consumers != nil && *q.Consumers > 0:
 		return "paused, but " + count(int(*q.Consumers), "consumer") + " still at work"
+	case q.Paused && q.Unacknowledged != nil && *q.Unacknowledged > 0:
+		return "paused, finishing " + count(int(*q.Unacknowledged), "message")
 	case q.Paused:
 		return "paused"
 	case q.Consumers == nil:

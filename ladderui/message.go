@@ -65,18 +65,19 @@ func failed(d *ladder.Delivery) message {
 		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
 	}
 	m.Why = cmp.Or(varying.ReplaceAllString(m.Reason, "…"), "no reason recorded: RabbitMQ moved them here itself")
-	return m.identified()
+	return m.identified(d.CorrelationId)
 }
 
 func parked(p ops.Parked) message {
 	return message{
 		Why: cmp.Or(p.Destination, "(no destination)"), MessageID: p.MessageID, Destination: p.Destination, First: p.NotBefore, Last: p.NotBefore,
 		ContentType: p.Message.ContentType, headers: p.Message.Headers, body: p.Message.Body,
-	}.identified()
+	}.identified(p.Message.CorrelationId)
 }
 
-func (m message) identified() message {
-	m.Size, m.Key = len(m.body), key{m.Last.UnixMilli(), hash(m.body, m.MessageID, m.Destination, m.Reason)}
+// identified adds the key. That covers all that a search can tell apart.
+func (m message) identified(correlationID string) message {
+	m.Size, m.Key = len(m.body), key{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, fmt.Sprint(m.headers))}
 	return m
 }
 

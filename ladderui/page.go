@@ -75,7 +75,18 @@ type handler struct {
 type request struct {
 	*http.Request
 	mayChange bool
-	tell      func(progress string) // set for pages
+	write     func(part string, data any) // sends a part of the page at once
+}
+
+// tell shows a note until the next part of the page comes.
+func (r *request) tell(progress string) { r.write("progress", progress) }
+
+// report shows the result of a change at once. The rest of the page can take long, or fail.
+func (r *request) report(done string, err error) {
+	r.write("done", done)
+	if err != nil {
+		r.write("error", err)
+	}
 }
 
 func (r *request) isPost() bool { return r.Method == http.MethodPost }
@@ -205,7 +216,7 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 		_ = http.NewResponseController(w).Flush()
 	}
 	write("top", frame{pages[name].title, h.Operator.Ladder().String(), h.links(), !r.mayChange})
-	r.tell = func(progress string) { write("progress", progress) }
+	r.write = write
 	content, err := pages[name].show(h, r)
 	if err != nil {
 		write("error", err)

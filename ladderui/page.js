@@ -25,14 +25,29 @@ function update(part, fresh) {
   if (part && fresh && part.innerHTML !== fresh.innerHTML) part.replaceChildren(...fresh.childNodes);
 }
 
+// lower adopts numbers that have stayed below those of the last load, so that the next failures are
+// news again. A single low number can come from a search, which hides messages for some seconds.
+const recent = [];
+function lower(news, current) {
+  const address = new URL(news.dataset.refresh, location);
+  if (recent.push(new URL(current, location).searchParams) > 10) recent.shift();
+  else return;
+  for (const [name, before] of [...address.searchParams]) {
+    address.searchParams.set(name, Math.min(before, Math.max(...recent.map((numbers) => numbers.get(name)))));
+  }
+  news.dataset.refresh = address;
+}
+
 const title = document.title;
 async function renew() {
   const news = at("news"), stale = "This page is out of date: the server does not answer.";
-  const answer = await fetch(news.dataset.refresh).catch(() => null);
+  const answer = await fetch(news.dataset.refresh, { signal: AbortSignal.timeout(30000) }).catch(() => null);
   const text = answer?.ok ? await answer.text().catch(() => "") : "";
   if (!text && news.textContent !== stale) news.textContent = stale;
   const fresh = new DOMParser().parseFromString(text, "text/html");
   localize(fresh);
+  const current = fresh.getElementById("news")?.dataset.refresh;
+  if (current) lower(news, current);
   for (const bar of fresh.querySelectorAll("rect")) at(bar.id)?.setAttribute("width", bar.getAttribute("width"));
   for (const part of fresh.querySelectorAll("[data-live]")) update(at(part.id), part);
   for (const row of fresh.querySelectorAll("[data-cells]")) [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));

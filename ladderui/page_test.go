@@ -63,9 +63,15 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	require.Equal(t, "More messages have failed. More messages are parked. See what is new", eval[string](page, `document.querySelector("[role=status]").textContent`))
 	require.Regexp(t, `until [-\d]+ [:\d]+ \+0[12]:00 at most`, eval[string](page, `document.body.innerText`))
 	require.Equal(t, []string{"1", "0", "0"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
+	require.Equal(t, "?failed=5&parked=1", eval[string](page, `(() => {
+		const news = {dataset: {refresh: "waiting?failed=3000&parked=1"}};
+		recent.length = 0;
+		for (let i = 0; i < 11; i++) lower(news, "waiting?parked=2&failed=" + (i === 4 ? 5 : 0));
+		return new URL(news.dataset.refresh).search;
+	})()`), "after a retry, new failures are news again")
 	page.click(`//a[.="Findings"]`)
 	page.sees("warning: parking-not-empty")
-	page.click(`//button[@aria-label="Replay all of mailer.failed"]`)
+	page.click(`//button[@aria-label="Retry all of mailer.failed"]`)
 	page.sees("1 message sent back to their queue.", "This queue has no messages left.")
 	s.arrives("a")
 }

@@ -42,9 +42,20 @@ func parseSelection(r *request) (s selection, err error) {
 	if s.zone, err = parseZone(s.Zone); err != nil {
 		return s, err
 	}
+	s.Since, s.Until = pinned(s.Since, s.zone), pinned(s.Until, s.zone)
 	s.filter = ops.Filter{Text: s.Text, Except: s.Except}
 	s.filter.Since, s.filter.Until, err = commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
 	return s, err
+}
+
+// pinned replaces a duration such as "2h" with the time that long ago. A button must mean the same
+// period as the list above it.
+func pinned(typed string, zone *time.Location) string {
+	ago, err := commandline.ParseDuration(typed)
+	if err != nil || ago < 0 {
+		return typed
+	}
+	return time.Now().Add(-ago).In(zone).Format(time.DateTime + " -07:00")
 }
 
 // parseZone returns the time zone that page.js has put into a form, or UTC.

@@ -16,7 +16,6 @@ import (
 const editedBytes = 1 << 20
 
 type singlePage struct {
-	Done      string
 	Queue     queue
 	Selection selection
 	Message   *message // nil if it is gone
@@ -51,7 +50,8 @@ func (h *handler) single(r *request) (any, error) {
 	if err := h.correct(r, q, m, page.Body); err != nil {
 		return page, err
 	}
-	page.Done, page.Message = m.Name()+" was corrected and sent back to its queue.", nil
+	r.report(m.Name()+" was corrected and sent back to its queue.", nil)
+	page.Message = nil
 	return page, nil
 }
 
@@ -93,6 +93,9 @@ func (p *singlePage) show(m *message) {
 func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	if !bytes.Contains(m.body, []byte("\r\n")) { // browsers send each line break like that
 		typed = strings.ReplaceAll(typed, "\r\n", "\n")
+	}
+	if typed == "" {
+		return errors.New("nothing was sent: the body is empty")
 	}
 	if err := checkJSON(m, []byte(typed)); err != nil {
 		return err

@@ -2,7 +2,6 @@ package ladderui
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"html/template"
 	"net/url"
@@ -22,7 +21,6 @@ type timerPage struct {
 	CanAct              bool
 	Timers              []listedTimer
 	Here, Next          template.URL
-	Done                string
 }
 
 type listedTimer struct {
@@ -34,17 +32,17 @@ type listedTimer struct {
 func (h *handler) timers(r *request) (any, error) {
 	query := r.URL.Query() // the form has the destination of one timer
 	page := &timerPage{Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange}
-	var failure, err error
 	if r.isPost() {
-		page.Done, failure = h.change(r)
+		r.report(h.change(r))
 	}
+	var err error
 	if page.Destinations, err = h.Timers.Destinations(r.Context(), h.Database); err == nil {
 		err = h.listTimers(r.Context(), page, query.Get("from"), query.Get("after"))
 	}
 	if err != nil {
-		return nil, errors.Join(failure, err)
+		return nil, err
 	}
-	return page, failure
+	return page, nil
 }
 
 // listTimers fills a page with the timers that follow a key of the destination from.
