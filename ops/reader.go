@@ -194,6 +194,22 @@ const (
 	batchBytes = 8 << 20
 )
 
+// acknowledging calls f, and makes sure that the broker has received its acknowledgements. Without
+// that, a result would count messages as gone that are still in the queue.
+func (r *reader) acknowledging(ctx context.Context, f func(*reader) error) error {
+	err := f(r)
+	if r.looking || r.length == 0 {
+		return err
+	}
+	if err == nil { // the broker answers after it has read all that came before
+		err = r.session.Call(ctx, func() error { return r.session.Channel.Flow(true) })
+	}
+	if err != nil && r.session.Closed() {
+		return fmt.Errorf("%w; messages that count as done may still be in the queue", err)
+	}
+	return err
+}
+
 // keep leaves a message in the queue. It is put back at the end, so that the reader does not read
 // it again.
 func (r *reader) keep(raw amqp.Delivery) {

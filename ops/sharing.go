@@ -43,7 +43,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 			if err := r.awaitOthers(ctx); err != nil {
 				return err
 			}
-			if err := f(r); err != nil {
+			if err := r.acknowledging(ctx, f); err != nil {
 				return err
 			}
 			*shared = r.shared && (r.done == nil || !r.done())

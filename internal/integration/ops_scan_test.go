@@ -89,6 +89,21 @@ func TestDropWaitsForAnotherReader(t *testing.T) {
 	assert.Equal(t, ops.Result{Done: 300, Kept: 300}, drop("a", briefly))
 }
 
+func TestDropNoticesLostAcknowledgements(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, slow())
+	s.fail(1)
+	proxy, through := brokertest.Proxied(t, s.url)
+	o := s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = patient(through) })
+	_, err := o.DropFailed(unhurried(t), boundQueue, "test", func(*ladder.Delivery) bool {
+		proxy.StallBoth()
+		time.AfterFunc(200*time.Millisecond, proxy.Cut)
+		return true
+	})
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	s.waitForDepth(failedQueue, 1)
+}
+
 func TestUntilEndsAReplay(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, slow())
