@@ -1,6 +1,7 @@
 package ladderui_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/patience"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -20,7 +20,9 @@ import (
 // ask sends a request as a browser does, and returns the status and the text.
 func (s *site) ask(method, path string, form url.Values, headers ...string) (int, string) {
 	s.Helper()
-	request, err := http.NewRequestWithContext(patience.Context(s), method, s.server.URL+"/admin/ladder/"+path, strings.NewReader(form.Encode()))
+	ctx, cancel := context.WithTimeout(s.Context(), stepLimit)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, method, s.server.URL+"/admin/ladder/"+path, strings.NewReader(form.Encode()))
 	require.NoError(s, err)
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	for i := 0; i < len(headers); i += 2 {

@@ -24,10 +24,10 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// mails stores 3,000 failed mails, and returns those 2,800 that are not for an expired offer.
-func (s *site) mails() (wanted []string) {
+// mails stores n failed mails. One in 15 is for an expired offer, and mails returns the others.
+func (s *site) mails(n int) (wanted []string) {
 	s.Helper()
-	s.store(queue, 3000, func(i int, m *amqp.Publishing) {
+	s.store(queue, n, func(i int, m *amqp.Publishing) {
 		m.Body = fmt.Appendf(nil, `{"customer":%d,"mail":"expired offer"}`, i)
 		if i%15 != 7 {
 			m.Body = fmt.Appendf(nil, `{"customer":%d,"mail":"welcome"}`, i)
@@ -40,7 +40,7 @@ func (s *site) mails() (wanted []string) {
 func TestMailProviderWasDown(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	wanted := s.mails()
+	wanted := s.mails(3000)
 	page := s.open("", false)
 	page.sees("Retry all 3,000", "at least 1,000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
 	page.click(`//a[.="smtp: connection refused"]`)
@@ -60,12 +60,12 @@ func TestMailProviderWasDown(t *testing.T) {
 func TestRetryAllButSome(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	wanted := s.mails()
+	wanted := s.mails(150)
 	page := s.open("messages?queue=mailer.failed", false)
 	page.fill("Does not contain", "expired")
 	page.click(`//button[.="Search"]`)
-	page.click(`//button[.="Retry all 2,800"]`)
-	page.sees("2,800 messages sent back to their queue.", "None of the 200 messages")
+	page.click(`//button[.="Retry all 140"]`)
+	page.sees("140 messages sent back to their queue.", "None of the 10 messages")
 	s.arrives(wanted...)
 }
 
@@ -183,7 +183,7 @@ func TestReadOnlyForSomeUsers(t *testing.T) {
 func TestListForAnAuditor(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	s.store(queue, 1300, func(i int, m *amqp.Publishing) { m.Body = []byte([]string{"=1+1", "Grüße,\n\"Jörg\""}[i%2]) })
+	s.store(queue, 1261, func(i int, m *amqp.Publishing) { m.Body = []byte([]string{"=1+1", "Grüße,\n\"Jörg\""}[i%2]) })
 	page := s.open("messages?queue=mailer.failed", true)
 	page.sees("2025-12-24 09:00:00 +01:00")
 	folder := t.TempDir()

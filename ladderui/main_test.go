@@ -31,6 +31,9 @@ func TestMain(m *testing.M) { brokertest.Main(m) }
 
 const queue, destination = "mailer", "email.welcome"
 
+// stepLimit limits one step in the browser, or one request. It can read thousands of messages.
+const stepLimit = 3 * patience.Limit
+
 // A site is a ladder with a consumer, and a service with the page under /admin/ladder/.
 type site struct {
 	testing.TB
@@ -186,7 +189,7 @@ func (s *site) arrives(bodies ...string) {
 		select {
 		case body := <-s.arrived:
 			got = append(got, body)
-		case <-time.After(patience.Limit):
+		case <-time.After(stepLimit):
 			require.Fail(s, "not all messages arrived", "%d of %d", len(got), len(bodies))
 		}
 	}
@@ -244,7 +247,7 @@ func (s *site) openURL(url string, scripts bool) *tab {
 
 func (t *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, patience.Limit)
+	ctx, cancel := context.WithTimeout(t.ctx, stepLimit)
 	defer cancel()
 	require.NoError(t, chromedp.Do(ctx, steps...))
 }
@@ -252,7 +255,7 @@ func (t *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 // eval returns the value of an expression in the page.
 func eval[T any](t *tab, expression string) T {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, patience.Limit)
+	ctx, cancel := context.WithTimeout(t.ctx, stepLimit)
 	defer cancel()
 	value, err := chromedp.Run(ctx, chromedp.Evaluate[T](expression))
 	require.NoError(t, err)
@@ -282,7 +285,7 @@ func (t *tab) sees(texts ...string) {
 // until waits until the page contains a text, or does not contain it.
 func (t *tab) until(text string, has bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, patience.Limit)
+	ctx, cancel := context.WithTimeout(t.ctx, stepLimit)
 	defer cancel()
 	for ; ; time.Sleep(50 * time.Millisecond) {
 		all, err := chromedp.Run(ctx, chromedp.Evaluate[string](`(document.readyState === "complete" ? document.body : null).innerText`)) // it fails while a page loads

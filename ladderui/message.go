@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -52,9 +51,24 @@ func (k key) compare(other key) int {
 	return cmp.Or(cmp.Compare(k.at, other.at), cmp.Compare(k.hash, other.hash))
 }
 
-// varying matches the words of a reason that differ between messages: those with digits, and mail
-// addresses.
-var varying = regexp.MustCompile(`[^\s"'(),;=]*[\d@][^\s"'(),;=]*`)
+// general returns a reason without the words that differ between messages: those with digits, and
+// mail addresses.
+func general(reason string) string {
+	var b strings.Builder
+	for reason != "" {
+		end := strings.IndexAny(reason, " \t\r\n\"'(),;=")
+		if end < 0 {
+			end = len(reason)
+		}
+		if word := reason[:max(end, 1)]; strings.ContainsAny(word, "0123456789@") {
+			b.WriteString("…")
+		} else {
+			b.WriteString(word)
+		}
+		reason = reason[max(end, 1):]
+	}
+	return b.String()
+}
 
 func failed(d *ladder.Delivery) message {
 	m := message{
@@ -64,7 +78,7 @@ func failed(d *ladder.Delivery) message {
 	if d.Failure != nil {
 		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
 	}
-	m.Why = cmp.Or(varying.ReplaceAllString(m.Reason, "…"), "no reason recorded: RabbitMQ moved them here itself")
+	m.Why = cmp.Or(general(m.Reason), "no reason recorded: RabbitMQ moved them here itself")
 	return m.identified(d.CorrelationId)
 }
 
@@ -91,7 +105,7 @@ func hash(body []byte, parts ...string) uint64 {
 }
 
 // Name returns what the page calls the message.
-func (m message) Name() string { return cmp.Or(m.MessageID, "message without ID") }
+func (m message) Name() string { return cmp.Or(shorten(m.MessageID, 255), "message without ID") }
 
 func (m message) isText() bool { return utf8.Valid(m.body) && bytes.IndexByte(m.body, 0) < 0 }
 

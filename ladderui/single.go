@@ -104,7 +104,10 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	defer cancel()
 	defer h.glances.forget()
 	result, err := h.Operator.CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return failed(d).Key == m.Key }, []byte(typed))
-	if err = errors.Join(append(result.Errors, err)...); err == nil && result.Done == 0 {
+	switch err = errors.Join(append(result.Errors, err)...); {
+	case err != nil && result.Done > 0:
+		return fmt.Errorf("the correction was sent, but the old message may still be here: delete it, and do not send it again: %w", err)
+	case err == nil && result.Done == 0:
 		return errors.New("nothing was sent: another reader has taken the message")
 	}
 	return err
