@@ -87,9 +87,9 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
 	}
-	failures := make([]string, len(result.Errors))
-	for i, failure := range result.Errors {
-		failures[i] = failure.Error()
+	failures := []string{}
+	for _, failure := range result.Errors {
+		failures = append(failures, failure.Error())
 	}
 	if result.Shared {
 		failures = append(failures, "Another reader held messages of the queue, and they were skipped: run the command again when it has finished.")

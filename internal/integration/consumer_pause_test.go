@@ -447,7 +447,8 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 	for _, config := range configs {
 		publishers = append(publishers, newPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection, Passive: true}))
 	}
-	defer memoryAlarm(t, broker)()
+	end := memoryAlarm(t, broker)
+	defer end()
 	for _, p := range publishers { // block the connections on which the consumers look for the hint
 		s.eventually("it is blocked", func() bool {
 			brief, cancel := context.WithTimeout(t.Context(), briskly)

@@ -5,8 +5,10 @@ package seam
 //	func(context.Context, *session.Session, string) (temporary, known bool)
 var IsTemporary any
 
-// SetPauseInterval sets how often a consumer looks for a pause, and SetLongestHold how long it holds
-// acknowledgements back then. Tests call them before Run.
+// SetPauseInterval sets how often a consumer looks for a pause. Tests call it before Run.
 //
 //	func(*ladder.Consumer, time.Duration)
-var SetPauseInterval, SetLongestHold any
+var SetPauseInterval any
+
+// SetLongestHold is like SetPauseInterval, for how long a pausing consumer holds acknowledgements.
+var SetLongestHold any
