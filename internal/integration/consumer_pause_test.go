@@ -466,7 +466,9 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 
 func TestLateMessageIsLogged(t *testing.T) {
 	t.Parallel()
-	s, g := sharedShift(t, nil), newGate()
+	url := brokertest.VHost(t)
+	brokertest.UseLevels(t, url) // the stand-in for holding queues redelivers each message
+	s, g := newShift(t, brokertest.For(t).Broker, url, nil), newGate()
 	close(g.open)
 	config := s.config(declaringUser)
 	config.LateAfter = briskly
