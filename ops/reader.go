@@ -201,6 +201,9 @@ func (r *reader) acknowledging(ctx context.Context, f func(*reader) error) error
 	if r.looking || r.length == 0 {
 		return err
 	}
+	if err == nil {
+		err = r.stop(ctx) // a cancellation on its way would get the answer of the next call
+	}
 	if err == nil { // the broker answers after it has read all that came before
 		err = r.session.Call(ctx, func() error { return r.session.Channel.Flow(true) })
 	}
