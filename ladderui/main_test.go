@@ -262,10 +262,18 @@ func eval[T any](t *tab, expression string) T {
 	return value
 }
 
-// click clicks on what an XPath expression finds.
+// click clicks on what an XPath expression finds, and waits for the page that this loads, if any.
 func (t *tab) click(path string) {
 	t.Helper()
+	loads := eval[bool](t, fmt.Sprintf(`window.leaving = document.evaluate(%q, document).iterateNext().matches("a, button:not([formaction])")`, path))
 	t.do(chromedp.Click(path))
+	ctx, cancel := context.WithTimeout(t.ctx, stepLimit)
+	defer cancel()
+	for ; loads; time.Sleep(20 * time.Millisecond) {
+		loaded, err := chromedp.Run(ctx, chromedp.Evaluate[bool](`!window.leaving && document.readyState === "complete"`))
+		loads = err != nil || !loaded
+		require.NoError(t, ctx.Err(), "no page after a click on %s", path)
+	}
 }
 
 // fill sets the value of the field with a label.
