@@ -75,7 +75,7 @@ const lateArrivals = 4 * time.Second
 // acknowledgements back while it handles the messages that have arrived. It requeues those that have
 // not started by the end of the hold.
 func (c *Consumer) finishTurn(ctx context.Context, on *session.Session, s *subscription, work *worker) (left bool, err error) {
-	paused, stop := c.pause.whilePaused(ctx, on)
+	paused, stop := c.pause.whilePaused(ctx, on, false)
 	defer stop()
 	holding, cancel := context.WithTimeout(paused, c.pause.longestHold)
 	defer cancel()
@@ -131,7 +131,7 @@ func (c *Consumer) retire(ctx context.Context, s *subscription) {
 // rest waits until the queue is resumed or ctx ends. It returns an error if the session ends or the
 // queue is deleted.
 func (c *Consumer) rest(ctx context.Context, on *session.Session) error {
-	paused, stop := c.pause.whilePaused(ctx, on)
+	paused, stop := c.pause.whilePaused(ctx, on, true)
 	defer stop()
 	if !c.config.Passive {
 		go c.keepBound(paused, on)

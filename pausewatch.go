@@ -155,11 +155,12 @@ func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
 	return hinted.Load(), err
 }
 
-// whilePaused returns a context that ends when the queue is resumed, or the look is refused.
-func (w *pauseWatch) whilePaused(ctx context.Context, on *session.Session) (context.Context, context.CancelFunc) {
+// whilePaused returns a context that ends when the queue is resumed. If untilRefused is true, it also
+// ends when the look is refused, so that the next subscription reports that.
+func (w *pauseWatch) whilePaused(ctx context.Context, on *session.Session, untilRefused bool) (context.Context, context.CancelFunc) {
 	return w.until(ctx, func(ctx context.Context) bool {
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		return err == nil && !paused || errors.Is(err, ErrAccessRefused)
+		return err == nil && !paused || untilRefused && errors.Is(err, ErrAccessRefused)
 	})
 }
 

@@ -401,11 +401,33 @@ func TestConsumerThatMayNotSeeAPause(t *testing.T) {
 	close(g.open)
 	config := s.config(passiveUser)
 	config.Connection.URLs = []string{s.user(ops.Permissions{Configure: "^$", Write: "^$", Read: "^work$"})}
+	s.pause(workQueue)
 	s.start(config, g.handle)
 	s.send(1)
 	s.eventually("it works", func() bool { return g.done.Load() == 1 })
 	time.Sleep(5 * briskly) // further looks
 	s.logged("cannot see", 1)
+}
+
+func TestLostPermissionEndsNoPause(t *testing.T) {
+	t.Parallel()
+	s, g := sharedShift(t, nil), newGate()
+	if s.broker.Version() < "4.3" {
+		t.Skip("every user may look for an exchange")
+	}
+	config := s.config(passiveUser)
+	c, _ := s.start(config, g.handle)
+	s.send(1)
+	s.eventually("it starts", func() bool { return g.started.Load() == 1 })
+	s.pause(workQueue)
+	s.logged("queue is paused", 1)
+	uri, err := amqp.ParseURI(config.Connection.URLs[0])
+	require.NoError(t, err)
+	require.NoError(t, s.broker.AddUser(patience.Context(t), uri.Username, uri.Password, s.vhost, "^$", "^$", "^work$"))
+	time.Sleep(10 * briskly) // looks are refused while it finishes
+	close(g.open)
+	s.eventually("it reports the refusal", func() bool { return errors.Is(c.Healthy(), ladder.ErrAccessRefused) })
+	assert.NotContains(t, s.log.String(), "queue is resumed")
 }
 
 // TestFaultPauseOnItsOwnBroker is the only test in which a consumer looks at the real interval.
