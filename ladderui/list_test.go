@@ -100,7 +100,7 @@ func TestFaultPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures th
 	s.store(queue, 150, func(_ int, m *amqp.Publishing) { m.Body = body })
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	runtime.GC()
-	for _, path := range []string{"", "messages?queue=mailer.failed"} {
+	for path, most := range map[string]uint64{"": 56 << 20, "messages?queue=mailer.failed": 100 << 20} {
 		var peak uint64
 		done := make(chan struct{})
 		go func() {
@@ -119,7 +119,8 @@ func TestFaultPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures th
 				peak = max(peak, stats.HeapAlloc)
 			}
 		}
-		assert.Less(t, peak, uint64(100<<20), path)
+		t.Logf("%q: %d MiB", path, peak>>20)
+		assert.Less(t, peak, most, path)
 	}
 }
 
