@@ -26,8 +26,8 @@ type Result struct {
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
-	// Shared is true if another reader held messages of a failed or parking queue for more than five
-	// seconds. The operation has skipped them: repeat it.
+	// Shared is true if another reader may have held messages of a failed or parking queue, which the
+	// operation has then skipped: repeat it. Without [Operator.First], it waits five seconds for them.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
