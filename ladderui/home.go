@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"html/template"
 	"slices"
 	"sync"
 
@@ -35,7 +36,7 @@ type sample struct {
 }
 
 // Link returns the address of the queue's messages.
-func (s sample) Link() any { return address("messages", "queue", s.Queue.Name) }
+func (s sample) Link() template.URL { return address("messages", "queue", s.Queue.Name) }
 
 // home shows findings, queues and messages, after a repair for a POST.
 func (h *handler) home(r *request) (any, error) {

@@ -55,7 +55,7 @@ func pinned(typed string, zone *time.Location) string {
 	if err != nil || ago < 0 {
 		return typed
 	}
-	return time.Now().Add(-ago).In(zone).Format(time.DateTime + " -07:00")
+	return time.Now().Add(-ago).In(zone).Format(commandline.WithOffset)
 }
 
 // parseZone returns the time zone that page.js has put into a form, or UTC.

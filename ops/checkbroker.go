@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/deadline"
 )
 
@@ -41,13 +41,10 @@ func (d *diagnosis) checkBroker() {
 	if d.snapshot.waited {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.version,
 			fmt.Sprintf("It started at %s, and messages that were published before that still wait. After a long outage some of them will be late, even if they are due much later.",
-				d.snapshot.started.Format(withOffset)),
+				d.snapshot.started.Format(commandline.WithOffset)),
 			"Run `ladder realign`. It brings them back on time.")
 	}
 }
-
-// withOffset is the form of times in findings. The page shows such times in the reader's zone.
-const withOffset = time.DateTime + " -07:00"
 
 // checkSharedQueues finds queues that get messages from several environments.
 func (d *diagnosis) checkSharedQueues() {

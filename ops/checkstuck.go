@@ -86,7 +86,7 @@ func (d *diagnosis) checkStuckEntries() {
 		}
 		problem += fmt.Sprintf(" Due messages wait in front of it: %d in %s", e.Messages, e.Queue)
 		if e.Since != nil {
-			problem += fmt.Sprintf(", for at least %s (since %s)", s.at.Sub(*e.Since), e.Since.Format(withOffset))
+			problem += fmt.Sprintf(", for at least %s (since %s)", s.at.Sub(*e.Since), e.Since.Format(commandline.WithOffset))
 		}
 		d.add(Error, EntryStuck, "queue "+cmp.Or(e.Target, e.Queue), problem+".", remedy)
 	}

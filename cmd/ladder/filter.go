@@ -94,7 +94,6 @@ func (f filter) String() string {
 }
 
 func partInWords(f ops.Filter) (text string) {
-	const layout = time.DateTime + " -07:00"
 	if f.Text != "" {
 		text += fmt.Sprintf(" with the text %q", f.Text)
 	}
@@ -102,10 +101,10 @@ func partInWords(f ops.Filter) (text string) {
 		text += fmt.Sprintf(" without the text %q", f.Except)
 	}
 	if !f.Since.IsZero() {
-		text += " since " + f.Since.Format(layout)
+		text += " since " + f.Since.Format(commandline.WithOffset)
 	}
 	if !f.Until.IsZero() {
-		text += " before " + f.Until.Format(layout)
+		text += " before " + f.Until.Format(commandline.WithOffset)
 	}
 	return text
 }

@@ -191,3 +191,7 @@ func (t typedTime) withOffsetAt(probe time.Time) (result time.Time, fits bool) {
 	_, actual := result.Zone()
 	return result, actual == offset
 }
+
+// WithOffset is the layout of times in texts for people. [ParseTime] reads it, and the page shows
+// such times in the reader's zone.
+const WithOffset = time.DateTime + " -07:00"
