@@ -1,0 +1,112 @@
+// Package cron parses the expressions of crontab(5) and finds their instants in a time zone.
+package cron
+
+import (
+	"math/bits"
+	"sort"
+	"time"
+)
+
+const secondsPerDay = 24 * 60 * 60
+
+// A Schedule is a fixed set of instants. It is safe for concurrent use.
+//
+// A time that the clocks skip runs later by as much: 02:30 runs at 03:30. A time that occurs twice
+// runs the first time. Schedules for all 24 hours follow real time instead: they run whenever the
+// clocks show a matching time.
+type Schedule struct {
+	minutes, hours, days, months, weekdays set
+
+	eitherDay bool // a date needs its day or its weekday to match, not both
+	zone      *time.Location
+}
+
+// A set has a bit for each value that a field allows.
+type set uint64
+
+const allHours set = 1<<24 - 1
+
+func (s set) has(value int) bool { return s>>value&1 == 1 }
+
+// from returns the least member that is at least value, or limit if there is none below limit.
+func (s set) from(value, limit int) int {
+	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
+}
+
+// Next returns the first instant strictly after the given one, in the schedule's zone. Only the
+// zero Schedule returns the zero time.
+func (s Schedule) Next(after time.Time) time.Time {
+	if s.zone == nil {
+		return time.Time{}
+	}
+	for from := after.Unix() + 1; ; {
+		at := s.estimate(from)
+		if at <= from+secondsPerDay {
+			return time.Unix(at, 0).In(s.zone)
+		}
+		// Later clock changes move the instant, but by less than two days.
+		from = max(from+secondsPerDay, at-2*secondsPerDay)
+	}
+}
+
+// estimate returns the first instant at or after from, both in Unix seconds. It ignores clock
+// changes that are more than a day away. No zone changes twice in two days, or by more than a day.
+//
+// It compares offsets because Time.ZoneBounds is unreliable where a zone's rule replaces its table.
+func (s Schedule) estimate(from int64) int64 {
+	begin := from - secondsPerDay
+	before, after := s.offset(begin), s.offset(from+secondsPerDay)
+	if before == after {
+		return s.match(from, after)
+	}
+	change := begin + int64(sort.Search(2*secondsPerDay, func(i int) bool {
+		return s.offset(begin+int64(i)) != before
+	}))
+
+	oldEnd, newBegin := change, change
+	if s.hours != allHours {
+		oldEnd += max(after-before, 0)   // skipped times keep the old offset
+		newBegin += max(before-after, 0) // repeated times have run already
+	}
+	at := s.match(max(from, newBegin), after)
+	if old := s.match(from, before); old < oldEnd {
+		return min(old, at)
+	}
+	return at
+}
+
+// offset returns the seconds that the zone is ahead of UTC at a Unix time.
+func (s Schedule) offset(at int64) int64 {
+	_, offset := time.Unix(at, 0).In(s.zone).Zone()
+	return int64(offset)
+}
+
+// match returns the first Unix time at or after from that matches on a clock with a fixed offset.
+// The loop ends because Parse refuses expressions that never match.
+func (s Schedule) match(from, offset int64) int64 {
+	clock := time.Unix(from+offset+59, 0).UTC().Truncate(time.Minute)
+	for {
+		year, month, day := clock.Date()
+		hour, minute, _ := clock.Clock()
+		switch {
+		case !s.months.has(int(month)):
+			month, day, hour, minute = month+1, 1, 0, 0
+		case !s.matchesDay(day, clock.Weekday()):
+			day, hour, minute = day+1, 0, 0
+		case !s.hours.has(hour):
+			hour, minute = s.hours.from(hour, 24), 0
+		case !s.minutes.has(minute):
+			minute = s.minutes.from(minute, 60)
+		default:
+			return clock.Unix() - offset
+		}
+		clock = time.Date(year, month, day, hour, minute, 0, 0, time.UTC)
+	}
+}
+
+func (s Schedule) matchesDay(day int, weekday time.Weekday) bool {
+	if s.eitherDay {
+		return s.days.has(day) || s.weekdays.has(int(weekday))
+	}
+	return s.days.has(day) && s.weekdays.has(int(weekday))
+}

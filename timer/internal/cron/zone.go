@@ -1,0 +1,71 @@
+package cron
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	_ "time/tzdata" // for machines without a zone database
+)
+
+// zones maps names to locations. Each zone has one accepted spelling, so the zone database bounds
+// the size: about 600 entries.
+var zones sync.Map
+
+var (
+	zoneName = regexp.MustCompile(`^[\w+-]{1,32}(/[\w+-]{1,32}){0,2}$`)
+	zoneWord = regexp.MustCompile(`[A-Za-z]+`)
+
+	// localNames begin names that exist on some machines only, or differ between machines.
+	localNames = strings.Fields("Local Localtime Posix Posixrules Right Systemv Factory")
+
+	// irregularWords are the words in zone names that are not a capital and then small letters.
+	irregularWords = strings.Fields(`
+		ACT CDT CET CHAT CST EDT EET EST GB GMT HST IN LHI MDT MET MST NSW NZ PDT PRC PST ROC ROK
+		SU UCT US UTC WET BajaNorte BajaSur ComodRivadavia DeNoronha DumontDUrville EasterIsland
+		McMurdo au es of`)
+
+	errZone = errors.New("must be an IANA time zone name, such as Europe/Berlin; letter case matters")
+)
+
+// Zone returns the location with an IANA name, or UTC for "". It refuses names that work on some
+// machines only. It caches locations and is safe for concurrent use.
+func Zone(name string) (*time.Location, error) {
+	if name == "" {
+		return time.UTC, nil
+	}
+	cached, _ := zones.Load(name)
+	if zone, ok := cached.(*time.Location); ok {
+		return zone, nil
+	}
+	if !portable(name) {
+		return nil, invalid("Zone", name, errZone)
+	}
+	name = strings.Clone(name) // the cache must not keep a larger string alive
+	zone, err := time.LoadLocation(name)
+	if err != nil {
+		return nil, invalid("Zone", name, errZone)
+	}
+	zones.Store(name, zone)
+	return zone, nil
+}
+
+// portable reports whether a name means the same on all machines. LoadLocation cannot tell: it
+// opens any file in the machine's zone directory, and on macOS it ignores letter case.
+func portable(name string) bool {
+	first, _, _ := strings.Cut(name, "/")
+	return zoneName.MatchString(name) && !slices.Contains(localNames, first) &&
+		name == zoneWord.ReplaceAllStringFunc(name, spell)
+}
+
+// spell returns a word in the letter case that the zone database uses.
+func spell(word string) string {
+	for _, irregular := range irregularWords {
+		if strings.EqualFold(word, irregular) {
+			return irregular
+		}
+	}
+	return strings.ToUpper(word[:1]) + strings.ToLower(word[1:])
+}
