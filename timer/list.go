@@ -21,6 +21,9 @@ type ListOptions struct {
 	// index helps with that, so List may read all keys with Prefix. Defaults to "", which selects
 	// all.
 	Contains string
+	// Unsendable selects only the timers that relays have given up on. Defaults to false, which
+	// selects all.
+	Unsendable bool
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string
 	// Limit is the number of timers on a page. Defaults to 100.
@@ -34,48 +37,52 @@ type Entry struct {
 	Key       string    `json:"key"`
 	MessageID string    `json:"message_id"`
 	Due       time.Time `json:"due"`
-	// Attempts counts the attempts to send it. It is 0 while the timer can be cancelled.
+	// Attempts counts the attempts to send it. It is 0 while the timer waits.
 	Attempts int `json:"attempts"`
 	// Error is the error of the last failed attempt. The relay tries again, and waits longer each
-	// time.
+	// time, unless the timer is unsendable.
 	Error string `json:"error,omitempty"`
+	// Unsendable is true if relays have given up on the timer, for the reason in Error. It stays
+	// until it is cancelled, replaced or resent; see [Timers.Resend].
+	Unsendable bool `json:"unsendable,omitempty"`
 }
 
 // Keys are in byte order, so those with the prefix come first, and the last condition drops the
 // rest of the page. An upper bound in their place would need the highest character, which depends
 // on the encoding. WITH TIES keeps a timer on the same page as an older one with its key that is
 // being sent. Without a limit for each table, PostgreSQL reads all timers of the destination.
-// %[1]s is the condition of a search.
+// %[1]s and %[2]s are further conditions for the two tables.
 const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
-    SELECT key, message_id, due, attempts, error FROM (
-        (SELECT key, message_id, due, 0 AS attempts, NULL AS error FROM ladder.timers
+    SELECT key, message_id, due, attempts, error, unsendable FROM (
+        (SELECT key, message_id, due, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
         ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
         UNION ALL
-        (SELECT key, message_id, due, attempts, error FROM ladder.outbox
-        WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
+        (SELECT key, message_id, due, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
+        WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[2]s
         ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
 
-// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
-var (
-	listSQL        = fmt.Sprintf(listFormat, "")
-	searchASCIISQL = fmt.Sprintf(listFormat, ` AND (strpos(lower(key), $5::text) > 0 OR NOT starts_with(key, $3::text))`)
-	searchSQL      = fmt.Sprintf(listFormat, ` AND (encode(convert_to(key, 'UTF8'), 'hex') ~ $5::text OR NOT starts_with(key, $3::text))`)
-)
-
 // query returns the statement that lists a page, and its arguments.
 func (o ListOptions) query(destination string) (statement string, args []any) {
 	args = []any{destination, o.After, o.Prefix, o.Limit}
+	// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
+	var search string
 	switch {
 	case o.Contains == "":
-		return listSQL, args
 	case utf8.RuneCountInString(o.Contains) == len(o.Contains):
-		return searchASCIISQL, append(args, strings.ToLower(o.Contains))
+		search = ` AND (strpos(lower(key), $5::text) > 0 OR NOT starts_with(key, $3::text))`
+		args = append(args, strings.ToLower(o.Contains))
+	default:
+		search = ` AND (encode(convert_to(key, 'UTF8'), 'hex') ~ $5::text OR NOT starts_with(key, $3::text))`
+		args = append(args, inAnyCase(o.Contains))
 	}
-	return searchSQL, append(args, inAnyCase(o.Contains))
+	if o.Unsendable {
+		return fmt.Sprintf(listFormat, ` AND false`, search+` AND retry_at = 'infinity'`), args
+	}
+	return fmt.Sprintf(listFormat, search, search), args
 }
 
 // inAnyCase returns a regular expression that finds a text in hexadecimal UTF-8. In the collation
@@ -95,7 +102,7 @@ func inAnyCase(text string) string {
 }
 
 // List returns a page of the timers of a destination, sorted by key, including those that are being
-// sent. An empty page is the end of the list.
+// sent or are unsendable. An empty page is the end of the list.
 func (t *Timers) List(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(options.Prefix), checkKey(options.Contains), checkKey(options.After)); err != nil {
 		return nil, err

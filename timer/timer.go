@@ -47,7 +47,7 @@ const (
 )
 
 // ErrInvalidKey is wrapped by the error for a key that is longer than 255 bytes, or not valid UTF-8
-// without zero bytes.
+// without zero bytes. So is the error for a missing key or prefix, and for a key given twice.
 var ErrInvalidKey = errors.New("ladder: invalid timer key")
 
 // Timers schedules, cancels and lists timers. It has no connection: pass the database or a
@@ -104,9 +104,13 @@ type Timer struct {
 	ContentType string
 	Headers     map[string]string
 	Body        []byte
+	// IfAbsent keeps a timer with the same destination and key, if one waits, is being sent or is
+	// unsendable. A timer that was sent leaves no trace, so its key is free again. IfAbsent needs a
+	// Key. Defaults to false: the new timer replaces the old one.
+	IfAbsent bool
 }
 
-// Scheduled is the result of [Timers.Schedule].
+// Scheduled is the result of [Timers.Schedule] and [Timers.ScheduleMany].
 type Scheduled struct {
 	// Key is the timer's key, which is the message's id if Timer.Key was empty.
 	Key string
@@ -115,23 +119,34 @@ type Scheduled struct {
 	// Due is when the timer is due.
 	Due time.Time
 	// Replaced is true if a timer with this key was replaced and will not be sent. It is false if
-	// the old timer is already being sent.
+	// the old timer is already being sent, or was unsendable after an attempt that may have
+	// delivered it.
 	Replaced bool
+	// Kept is true if Timer.IfAbsent found a timer with this key. Nothing has changed, and MessageID
+	// and Due are those of that timer.
+	Kept bool
 }
 
 const scheduleSQL = `
-INSERT INTO ladder.timers (destination, key, due, message_id, content_type, headers, body)
-SELECT $1::text, coalesce(nullif($2::text, ''), id::text), coalesce($3::timestamptz, clock_timestamp() + $4::bigint * interval '1 microsecond'),
-    id, $5::text, $6::text::jsonb, $7::bytea
-FROM gen_random_uuid() AS id
-ON CONFLICT (destination, key) DO UPDATE SET due = excluded.due, message_id = excluded.message_id,
-    content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
-RETURNING key, message_id::text, due, xmax <> 0`
+WITH stored AS (
+    INSERT INTO ladder.timers (destination, key, due, message_id, content_type, headers, body)
+    SELECT $1::text, coalesce(nullif($2::text, ''), id::text), coalesce($3::timestamptz, clock_timestamp() + $4::bigint * interval '1 microsecond'),
+        id, $5::text, $6::text::jsonb, $7::bytea
+    FROM gen_random_uuid() AS id
+    ON CONFLICT (destination, key) DO UPDATE SET due = excluded.due, message_id = excluded.message_id,
+        content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
+    RETURNING key, message_id, due, xmax <> 0 AS replaced
+), dropped AS (
+    DELETE FROM ladder.outbox WHERE destination = $1::text AND key = $2::text AND ` + isUnsendableSQL + ` RETURNING attempts
+)
+SELECT key, message_id::text, due, coalesce((SELECT max(attempts) = 1 FROM dropped), replaced) FROM stored`
 
-// Schedule stores a timer. It replaces a timer with the same destination and key. In a transaction,
-// the timer exists if and only if the transaction commits. A transaction that schedules many timers
-// should do so in the order of their keys: two transactions that lock the same timers in different
-// orders can deadlock.
+// Schedule stores a timer. It replaces a waiting or unsendable timer with the same destination and
+// key, unless IfAbsent is set. In a transaction, the timer exists if and only if the transaction
+// commits.
+//
+// Two transactions that lock the same timers in different orders can deadlock. To schedule many
+// timers in one, use [Timers.ScheduleMany], or keep to the order of their keys.
 //
 // An invalid timer is not stored. The error then wraps [ErrInvalidKey],
 // [ladder.ErrInvalidDestination], [ladder.ErrInvalidMessage], [ladder.ErrMessageTooLarge] or
@@ -141,15 +156,53 @@ func (t *Timers) Schedule(ctx context.Context, db DB, timer Timer) (Scheduled, e
 	if err != nil {
 		return Scheduled{}, err
 	}
-	var at *time.Time
-	if !timer.At.IsZero() {
-		at = new(ceil(timer.At))
+	return t.storeOne(ctx, db, newRecord(timer, headers))
+}
+
+// storeOne stores a timer, with a faster statement than storeMany where it can.
+func (t *Timers) storeOne(ctx context.Context, db DB, r record) (Scheduled, error) {
+	if r.IfAbsent {
+		all, err := t.storeMany(ctx, db, []record{r})
+		if err != nil {
+			return Scheduled{}, err
+		}
+		return all[0], nil
 	}
-	micros := (max(timer.Delay, 0) + time.Microsecond - 1) / time.Microsecond
 	var s Scheduled
-	err = t.queryRow(ctx, db, scheduleSQL, timer.Destination, timer.Key, at, int64(micros), timer.ContentType, headers, append([]byte{}, timer.Body...)).
+	err := t.queryRow(ctx, db, scheduleSQL, r.Destination, r.Key, r.At, r.Micros, r.ContentType, r.Headers, append([]byte{}, r.Body...)).
 		Scan(&s.Key, &s.MessageID, &s.Due, &s.Replaced)
 	return s, err
+}
+
+// A record is a valid timer in the form that statements take.
+type record struct {
+	Destination string     `json:"destination"`
+	Key         string     `json:"key"`
+	At          *time.Time `json:"at,omitempty"`
+	Micros      int64      `json:"micros"` // the delay, if At is nil
+	ContentType string     `json:"content_type"`
+	Headers     string     `json:"headers"` // JSON
+	Body        []byte     `json:"body,omitempty"`
+	IfAbsent    bool       `json:"if_absent"`
+}
+
+func newRecord(timer Timer, headers string) record {
+	r := record{
+		Destination: timer.Destination, Key: timer.Key, Micros: ceilMicros(max(timer.Delay, 0)),
+		ContentType: timer.ContentType, Headers: headers, Body: timer.Body, IfAbsent: timer.IfAbsent,
+	}
+	if !timer.At.IsZero() {
+		r.At = new(ceil(timer.At).UTC())
+	}
+	return r
+}
+
+// ceilMicros returns d in microseconds, rounded up.
+func ceilMicros(d time.Duration) int64 {
+	if d%time.Microsecond > 0 {
+		return d.Microseconds() + 1
+	}
+	return d.Microseconds()
 }
 
 // ceil rounds at up to a microsecond, PostgreSQL's resolution.
@@ -172,6 +225,9 @@ var widest = func() *ladder.Ladder {
 func (t *Timers) check(timer Timer) (headers string, err error) {
 	if err := errors.Join(checkDestination(timer.Destination), checkKey(timer.Key)); err != nil {
 		return "", err
+	}
+	if timer.IfAbsent && timer.Key == "" {
+		return "", fmt.Errorf("%w: it is empty, and IfAbsent needs one", ErrInvalidKey)
 	}
 	if timer.Delay != 0 && !timer.At.IsZero() {
 		return "", fmt.Errorf("%w: both Delay %v and At %v are set", ladder.ErrInvalidMessage, timer.Delay, timer.At)
@@ -234,85 +290,4 @@ func (t *Timers) checkDue(delay time.Duration, at time.Time) error {
 		return &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
 	}
 	return nil
-}
-
-// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. None of them is an error.
-type Verdict string
-
-const (
-	// Cancelled means that the timer is deleted, and will never be sent.
-	Cancelled Verdict = "cancelled"
-	// Moved means that the timer will be sent at its new time.
-	Moved Verdict = "moved"
-	// TooLate means that the message is being sent, and may have been delivered already.
-	TooLate Verdict = "too late"
-	// Absent means that there is no such timer: it was sent or cancelled, or it never existed.
-	Absent Verdict = "absent"
-)
-
-const (
-	cancelSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true)
-SELECT EXISTS (SELECT FROM gone)`
-	moveSQL = `
-WITH moved AS (UPDATE ladder.timers SET due = $3::timestamptz WHERE destination = $1 AND key = $2 RETURNING true)
-SELECT EXISTS (SELECT FROM moved)`
-	leavingSQL = `SELECT EXISTS (SELECT FROM ladder.outbox WHERE destination = $1 AND key = $2)`
-)
-
-// Cancel deletes a timer. In a transaction, it takes effect when the transaction commits. The
-// verdict is [Cancelled], [TooLate] or [Absent].
-//
-// After [TooLate] or [Absent], the message may still be on its way to the handler. So a handler
-// should check whether the timer's reason still holds, for example whether the order is still
-// unpaid.
-func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Verdict, error) {
-	cancelled, leaving, err := t.change(ctx, db, cancelSQL, destination, key)
-	switch {
-	case err != nil:
-		return "", err
-	case leaving: // even if a newer timer with this key was deleted: the old one is being sent
-		return TooLate, nil
-	case cancelled:
-		return Cancelled, nil
-	}
-	return Absent, nil
-}
-
-// Move changes when a timer is due, by the database's clock. The message stays the same. The
-// verdict is [Moved], [TooLate] or [Absent].
-func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
-	if at.IsZero() {
-		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)
-	}
-	if err := t.checkDue(0, at); err != nil {
-		return "", err
-	}
-	moved, leaving, err := t.change(ctx, db, moveSQL, destination, key, ceil(at))
-	switch {
-	case err != nil:
-		return "", err
-	case moved:
-		return Moved, nil
-	case leaving:
-		return TooLate, nil
-	}
-	return Absent, nil
-}
-
-// change runs a statement that deletes or updates a waiting timer. changed reports whether there
-// was one, and leaving whether a timer with this key is being sent.
-func (t *Timers) change(ctx context.Context, db DB, statement, destination, key string, more ...any) (changed, leaving bool, err error) {
-	if err := errors.Join(checkDestination(destination), checkKey(key)); err != nil {
-		return false, false, err
-	}
-	if key == "" {
-		return false, false, fmt.Errorf("%w: it is empty", ErrInvalidKey)
-	}
-	if err := t.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&changed); err != nil {
-		return false, false, err
-	}
-	// A second statement has a new snapshot, which shows a timer that a relay has just claimed.
-	err = t.queryRow(ctx, db, leavingSQL, destination, key).Scan(&leaving)
-	return changed, leaving, err
 }

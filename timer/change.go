@@ -1,0 +1,119 @@
+package timer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. None of them is an error.
+type Verdict string
+
+const (
+	// Cancelled means that the timer is deleted, and will never be sent.
+	Cancelled Verdict = "cancelled"
+	// Moved means that the timer will be sent at its new time.
+	Moved Verdict = "moved"
+	// TooLate means that the message is being sent, and may have been delivered already.
+	TooLate Verdict = "too late"
+	// Absent means that there is no such timer: it was sent or cancelled, or it never existed.
+	Absent Verdict = "absent"
+)
+
+const (
+	cancelSQL = `
+WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
+dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isUnsendableSQL + ` RETURNING attempts)` + cancelledSQL
+
+	// cancelledSQL returns the Changes of a statement that deletes waiting timers (gone) and
+	// unsendable ones (dropped). It reads gone first, and so locks the rows of timers first.
+	cancelledSQL = `
+SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts = 1), (SELECT count(*) FROM dropped WHERE attempts <> 1)`
+
+	moveSQL = `
+WITH moved AS (UPDATE ladder.timers SET due = $3::timestamptz WHERE destination = $1 AND key = $2 RETURNING true)
+SELECT count(*), 0 FROM moved`
+	leavingSQL = `SELECT count(*) FROM ladder.outbox WHERE destination = $1 AND key = $2`
+)
+
+// Cancel deletes a timer. In a transaction, it takes effect when the transaction commits. The
+// verdict is [Cancelled], [TooLate] or [Absent].
+//
+// After [TooLate] or [Absent], the message may still be on its way to the handler. So a handler
+// should check whether the timer's reason still holds, for example whether the order is still
+// unpaid.
+//
+// Cancel also deletes an unsendable timer. The verdict is then [TooLate] if an earlier attempt may
+// have delivered the message.
+func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Verdict, error) {
+	if err := checkSelection(destination, key); err != nil {
+		return "", err
+	}
+	changes, err := t.change(ctx, db, cancelSQL, leavingSQL, destination, key)
+	switch {
+	case err != nil:
+		return "", err
+	case changes.TooLate > 0: // even if a newer timer with this key was deleted: the old one is being sent
+		return TooLate, nil
+	case changes.Changed > 0:
+		return Cancelled, nil
+	}
+	return Absent, nil
+}
+
+// Move changes when a timer is due, by the database's clock. The message stays the same. The
+// verdict is [Moved], [TooLate] or [Absent]. An unsendable timer stays as it is: [TooLate].
+func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
+	if at.IsZero() {
+		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)
+	}
+	if err := t.checkDue(0, at); err != nil {
+		return "", err
+	}
+	if err := checkSelection(destination, key); err != nil {
+		return "", err
+	}
+	changes, err := t.change(ctx, db, moveSQL, leavingSQL, destination, key, ceil(at))
+	switch {
+	case err != nil:
+		return "", err
+	case changes.Changed > 0:
+		return Moved, nil
+	case changes.TooLate > 0:
+		return TooLate, nil
+	}
+	return Absent, nil
+}
+
+// checkSelection validates the destination and the key or prefix of the timers to change.
+func checkSelection(destination, key string) error {
+	if err := errors.Join(checkDestination(destination), checkKey(key)); err != nil {
+		return err
+	}
+	if key == "" {
+		return fmt.Errorf("%w: it is empty", ErrInvalidKey)
+	}
+	return nil
+}
+
+// change runs a statement that returns Changes. It then adds the timers that are being sent, which
+// the statement leaving counts.
+func (t *Timers) change(ctx context.Context, db DB, statement, leaving, destination, key string, more ...any) (Changes, error) {
+	var c Changes
+	if err := t.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
+		return Changes{}, err
+	}
+	return t.addLeaving(ctx, db, c, leaving, destination, key)
+}
+
+// addLeaving adds the timers that are being sent to c. That takes a second statement: only a new
+// snapshot shows a timer that a relay has just claimed.
+func (t *Timers) addLeaving(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
+	var leaving int
+	err := t.queryRow(ctx, db, statement, destination, key).Scan(&leaving)
+	c.TooLate += leaving
+	return c, err
+}

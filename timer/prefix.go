@@ -1,0 +1,104 @@
+package timer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// Changes is the result of [Timers.CancelAll] and [Timers.MoveAll].
+type Changes struct {
+	// Changed counts the timers that were cancelled or moved.
+	Changed int `json:"changed"`
+	// TooLate counts the timers that are being sent, and may have been delivered already. Timers
+	// that were sent before are not counted.
+	TooLate int `json:"too_late"`
+}
+
+// hasPrefix returns the condition for the rows of a table with the destination $1 and the prefix
+// $2. They are a range of the primary key. The range ends at the first key after them, or else at
+// the last key: a constant bound would need the highest character, which depends on the encoding.
+func hasPrefix(table string) string {
+	return fmt.Sprintf(`destination = $1::text AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
+    (SELECT key FROM ladder.%[1]s WHERE destination = $1::text AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
+    (SELECT key FROM ladder.%[1]s WHERE destination = $1::text ORDER BY key DESC LIMIT 1))`, table)
+}
+
+// DELETE and UPDATE lock rows in any order, so a subquery first locks them all in the order of
+// their keys. The change then reads the range again. A list of the locked rows would not do: their
+// ctids miss rows that were just updated, and an array of keys is searched once for each such row.
+var (
+	lockedSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefix("timers") + ` ORDER BY key FOR UPDATE) AS locked`
+
+	cancelAllSQL = `
+WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockedSQL + `) > 0 AND ` + hasPrefix("timers") + ` RETURNING true),
+dropped AS (DELETE FROM ladder.outbox WHERE ` + lockUnsendableSQL + ` > 0 AND ` + unsendableSQL + ` RETURNING attempts)` + cancelledSQL
+
+	// moveAllSQL moves by $3 unless the longest delay would exceed $4, and also returns that delay.
+	// All three are microseconds. No timer moves to before firstYear.
+	moveAllSQL = `
+WITH longest AS (
+    SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockedSQL + `
+), moved AS (
+    UPDATE ladder.timers SET due = greatest(due + $3::bigint * interval '1 microsecond', '2000-01-01Z')
+    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefix("timers") + ` RETURNING true
+)
+SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
+
+	allLeavingSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefix("outbox")
+	countSQL      = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefix("timers") + `) + (` + allLeavingSQL + `)`
+)
+
+// CancelAll is [Timers.Cancel] for all timers whose keys begin with prefix. It deletes all of them
+// or none. The prefix is literal text, so end it with a separator: "order:4" also selects
+// "order:42". For an empty prefix, the error wraps [ErrInvalidKey].
+//
+// An unsendable timer is deleted too. It counts as TooLate if an earlier attempt may have delivered
+// the message.
+func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
+	if err := checkSelection(destination, prefix); err != nil {
+		return Changes{}, err
+	}
+	return t.change(ctx, db, cancelAllSQL, allLeavingSQL, destination, prefix)
+}
+
+// MoveAll adds by, which may be negative, to the due time of all timers whose keys begin with
+// prefix. The prefix is as for [Timers.CancelAll]. Unsendable timers stay as they are, and count as
+// TooLate.
+//
+// If a timer would pass the Horizon, none moves, and the error wraps [ladder.ErrDelayTooLong].
+// After an error from the database, the timers may have moved, and a retry would move them again.
+// Use a transaction to rule that out.
+func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string, by time.Duration) (Changes, error) {
+	if err := checkSelection(destination, prefix); err != nil {
+		return Changes{}, err
+	}
+	var (
+		c       Changes
+		longest int64
+	)
+	horizon := t.config.Horizon.Microseconds()
+	if err := t.queryRow(ctx, db, moveAllSQL, destination, prefix, ceilMicros(by), horizon).Scan(&c.Changed, &longest); err != nil {
+		return Changes{}, err
+	}
+	if longest > horizon {
+		delay := time.Duration(min(longest, math.MaxInt64/int64(time.Microsecond))) * time.Microsecond
+		return Changes{}, &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
+	}
+	return t.addLeaving(ctx, db, c, allLeavingSQL, destination, prefix)
+}
+
+// Count returns the number of timers whose keys begin with prefix, which may be empty. It includes
+// those that are being sent or are unsendable. Its cost grows with the result.
+func (t *Timers) Count(ctx context.Context, db DB, destination, prefix string) (int, error) {
+	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
+		return 0, err
+	}
+	var n int
+	err := t.queryRow(ctx, db, countSQL, destination, prefix).Scan(&n)
+	return n, err
+}
