@@ -96,10 +96,13 @@ func ignoreNoRows(err error) error {
 	return err
 }
 
-// explained adds a hint to the error for a missing table or column.
+// explained adds a hint to the error for a missing table, column or permission.
 func (t *Timers) explained(err error) error {
-	const undefinedTable, undefinedColumn = "42P01", "42703"
-	if state := sqlState(err); state == undefinedTable || state == undefinedColumn {
+	const undefinedTable, undefinedColumn, insufficientPrivilege = "42P01", "42703", "42501"
+	switch sqlState(err) {
+	case insufficientPrivilege:
+		return fmt.Errorf("ladder: the user needs SELECT, INSERT, UPDATE and DELETE on all tables in schema %q, also on those that Migrate has added: %w", t.config.Schema, err)
+	case undefinedTable, undefinedColumn:
 		return fmt.Errorf("ladder: outdated or no timer tables in schema %q: call Migrate as their owner, or check Config.Schema: %w", t.config.Schema, err)
 	}
 	return err

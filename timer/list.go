@@ -65,11 +65,24 @@ SELECT coalesce(json_agg(page), '[]')::text FROM (
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
 
-// query returns the statement that lists a page, and its arguments.
-func (o ListOptions) query(destination string) (statement string, args []any) {
+// checked validates the options, and fills in their defaults.
+func (o ListOptions) checked(destination string) (ListOptions, error) {
+	if err := errors.Join(checkDestination(destination), checkKey(o.Prefix), checkKey(o.Contains), checkKey(o.After)); err != nil {
+		return o, err
+	}
+	if o.Limit < 0 {
+		return o, fmt.Errorf("%w: Limit %d: must be positive", ladder.ErrInvalidConfig, o.Limit)
+	}
+	if o.Limit == 0 {
+		o.Limit = defaultLimit
+	}
+	return o, nil
+}
+
+// search returns the condition for Contains, and the arguments of a statement that lists a page.
+func (o ListOptions) search(destination string) (search string, args []any) {
 	args = []any{destination, o.After, o.Prefix, o.Limit}
 	// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
-	var search string
 	switch {
 	case o.Contains == "":
 	case utf8.RuneCountInString(o.Contains) == len(o.Contains):
@@ -79,8 +92,14 @@ func (o ListOptions) query(destination string) (statement string, args []any) {
 		search = ` AND (encode(convert_to(key, 'UTF8'), 'hex') ~ $5::text OR NOT starts_with(key, $3::text))`
 		args = append(args, inAnyCase(o.Contains))
 	}
+	return search, args
+}
+
+// query returns the statement that lists a page of timers, and its arguments.
+func (o ListOptions) query(destination string) (statement string, args []any) {
+	search, args := o.search(destination)
 	if o.Unsendable {
-		return fmt.Sprintf(listFormat, ` AND false`, search+` AND retry_at = 'infinity'`), args
+		return fmt.Sprintf(listFormat, ` AND false`, search+` AND retry_at = '-infinity'`), args
 	}
 	return fmt.Sprintf(listFormat, search, search), args
 }
@@ -104,14 +123,9 @@ func inAnyCase(text string) string {
 // List returns a page of the timers of a destination, sorted by key, including those that are being
 // sent or are unsendable. An empty page is the end of the list.
 func (t *Timers) List(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
-	if err := errors.Join(checkDestination(destination), checkKey(options.Prefix), checkKey(options.Contains), checkKey(options.After)); err != nil {
+	options, err := options.checked(destination)
+	if err != nil {
 		return nil, err
-	}
-	if options.Limit < 0 {
-		return nil, fmt.Errorf("%w: Limit %d: must be positive", ladder.ErrInvalidConfig, options.Limit)
-	}
-	if options.Limit == 0 {
-		options.Limit = defaultLimit
 	}
 	var page string
 	statement, args := options.query(destination)
@@ -119,30 +133,6 @@ func (t *Timers) List(ctx context.Context, db DB, destination string, options Li
 		return nil, err
 	}
 	var entries []Entry
-	err := json.Unmarshal([]byte(page), &entries)
+	err = json.Unmarshal([]byte(page), &entries)
 	return entries, err
-}
-
-// Each step finds the next destination with the index of the primary key, so the number of timers
-// does not matter.
-const destinationsSQL = `
-WITH RECURSIVE found (destination) AS (
-    SELECT least((SELECT min(destination) FROM ladder.timers), (SELECT min(destination) FROM ladder.outbox))
-    UNION ALL
-    SELECT least(
-        (SELECT min(t.destination) FROM ladder.timers t WHERE t.destination > found.destination),
-        (SELECT min(o.destination) FROM ladder.outbox o WHERE o.destination > found.destination))
-    FROM found WHERE found.destination IS NOT NULL
-)
-SELECT coalesce(json_agg(destination), '[]')::text FROM (SELECT destination FROM found WHERE destination IS NOT NULL LIMIT 1000) AS listed`
-
-// Destinations returns the destinations that have timers, sorted, up to a thousand.
-func (t *Timers) Destinations(ctx context.Context, db DB) ([]string, error) {
-	var page string
-	if err := t.queryRow(ctx, db, destinationsSQL).Scan(&page); err != nil {
-		return nil, err
-	}
-	var destinations []string
-	err := json.Unmarshal([]byte(page), &destinations)
-	return destinations, err
 }

@@ -120,7 +120,7 @@ func TestReleasedStepsNeverChange(t *testing.T) {
 		alters, statements := timer.ThisRelease().Step(i + 1)
 		sums = append(sums, fmt.Sprintf("%.8x", sha256.Sum256([]byte(alters+statements))))
 	}
-	require.Equal(t, []string{"05994cfd49455c27"}, sums, "databases never run an edited step: append a new one")
+	require.Equal(t, []string{"05994cfd49455c27", "44a79858639fe26d"}, sums, "databases never run an edited step: append a new one")
 }
 
 func TestUpgradeKeepsRows(t *testing.T) {
@@ -132,7 +132,7 @@ func TestUpgradeKeepsRows(t *testing.T) {
 		s.schedule(timer.Timer{Destination: "mail", Body: []byte("waiting")})
 		s.run(`INSERT INTO ladder.handled VALUES ('mailer', '1')`)
 		before := s.ask(s.pool, rows)
-		for _, version := range []int{1, 2, len(later)} {
+		for _, version := range []int{1, 2, 3, len(later)} {
 			require.NoError(s, upgrade(later[:version]))
 			s.requireVersion(version)
 			require.Equal(s, before, s.ask(s.pool, rows))

@@ -12,10 +12,12 @@ type Observer interface {
 	// TimerSent is called for each message that the broker has confirmed. late is the time since it
 	// was due.
 	TimerSent(destination string, late time.Duration)
-	// TimerFailed is called for each failed attempt to send a message. The relay tries again.
+	// TimerFailed is called for each failed attempt to send a message. The relay tries again,
+	// unless the message can never be sent.
 	TimerFailed(destination string, err error)
 	// TimersWaiting is called every 15 seconds. pending is PostgreSQL's estimate of the number of
-	// waiting timers, which autovacuum updates. overdue is how late the oldest unsent timer is.
+	// waiting timers, which autovacuum updates. overdue is how late the oldest unsent timer, or
+	// run of a schedule, is.
 	TimersWaiting(pending int64, overdue time.Duration)
 }
 
@@ -30,3 +32,17 @@ func (NopObserver) TimerFailed(string, error) {}
 
 // TimersWaiting does nothing.
 func (NopObserver) TimersWaiting(int64, time.Duration) {}
+
+// A StoppedObserver is an [Observer] that also learns about messages that wait for an operator. For
+// it, unsendable timers do not count as overdue.
+type StoppedObserver interface {
+	// TimersStopped is called every 15 seconds. unsendable counts the timers that relays have given
+	// up on. paused counts the paused schedules that have missed a run.
+	TimersStopped(unsendable, paused int64)
+}
+
+// A SkipObserver is an [Observer] that also learns about dropped runs.
+type SkipObserver interface {
+	// RunsSkipped is called when Recurring.SkipLate drops one or more runs of a schedule.
+	RunsSkipped(destination string)
+}

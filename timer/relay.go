@@ -5,16 +5,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	amqp "github.com/rabbitmq/amqp091-go"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/rabbitladder/ladder"
 )
@@ -68,9 +63,7 @@ const (
 	// sweepPause is the pause between two sweeps.
 	sweepPause     = time.Second
 	slowSweepPause = 5 * time.Second
-	// measurePause is the time between two reports to the Observer.
-	measurePause = 15 * time.Second
-	cleanPause   = time.Hour
+	cleanPause     = time.Hour
 )
 
 // Statements that claim timers. A claim commits before its messages are published, so that they
@@ -92,7 +85,8 @@ INSERT INTO ladder.outbox (` + movedSQL + `, retry_at) SELECT ` + movedSQL + `, 
 	// retrySQL claims messages that could not be sent, and those of relays that died.
 	retrySQL = `
 UPDATE ladder.outbox SET retry_at = clock_timestamp() + interval '30 s', attempts = attempts + 1
-WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at <= now() ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + claimedSQL
+WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at > '-infinity' AND retry_at <= now()
+    ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + claimedSQL
 
 	claimedSQL = `
 RETURNING destination, key, message_id::text, content_type, headers, body, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
@@ -118,25 +112,28 @@ const (
 DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) AS sent (destination, key, message_id)
 WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
 
-	// failedSQL doubles the delay with each attempt, from one second to about an hour.
+	// failedSQL doubles the delay with each attempt, from one second to about an hour. After the
+	// last attempt, the timer is unsendable. Its retry_at is then -infinity, so that older relays,
+	// which never give up, still send it after a rollback.
 	failedSQL = `
-UPDATE ladder.outbox AS o SET error = failed.error, retry_at = clock_timestamp() + power(2, least(o.attempts - 1, 12)) * interval '1 s'
-FROM unnest($1::text[], $2::text[], $3::text[], $4::text[]) AS failed (destination, key, message_id, error)
+UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
+    ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * interval '1 s' END
+FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed (destination, key, message_id, error, last)
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )
+
+// reviveSQL gives unsendable timers another attempt. A relay runs it when it starts, because it may
+// have a higher limit than the one that gave up.
+const reviveSQL = `
+UPDATE ladder.outbox SET retry_at = now()
+WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
 
 const cleanSQL = `
 DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days' ORDER BY seen LIMIT 10000))`
 
-// measureSQL returns an estimate of how many timers wait, and for how many microseconds the oldest
-// one has been due.
-const measureSQL = `
-SELECT coalesce(` + writableSQL + `, (SELECT greatest(reltuples, 0)::bigint FROM pg_class WHERE oid = 'ladder.timers'::regclass)),
-    greatest(0, extract(epoch FROM clock_timestamp() - least((SELECT min(due) FROM ladder.timers), (SELECT min(due) FROM ladder.outbox))) * 1e6)::bigint`
-
-// Run publishes timers until ctx ends. It then publishes the timers that it has claimed and returns
-// nil. That takes up to 30 seconds if the broker or the database does not answer. Run survives
-// outages of both.
+// Run publishes timers and the runs of schedules until ctx ends. It then publishes the messages
+// that it has claimed and returns nil. That takes up to 30 seconds if the broker or the database
+// does not answer. Run survives outages of both.
 //
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
@@ -148,17 +145,21 @@ func (r *Relay) Run(ctx context.Context) error {
 	defer loops.Wait()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	loops.Go(func() { r.loop(running, r.measure()) }) // before Ping, to measure during an outage of the broker too
+	m := &monitor{Relay: r, lastAt: time.Now()}
+	loops.Go(func() { r.loop(running, m.report) }) // before Ping, to measure during an outage of the broker too
 	if err := r.publisher.Ping(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil // stopped by the caller
 		}
 		return err
 	}
-	loops.Go(func() { r.publish(running, claimSQL, (*lane).follow) })
-	loops.Go(func() { r.publish(running, claimOldSQL, (*lane).sweep) })
-	loops.Go(func() { r.publish(running, retrySQL, (*lane).sweep) })
+	s := &scheduler{Relay: r, unreadable: []string{}}
+	loops.Go(func() { r.follow(running, r.claimBy(claimSQL), r.untilNext, idle) })
+	loops.Go(func() { r.follow(running, s.claim, s.untilNextRun, sweepPause) })
 	loops.Go(func() { r.loop(running, r.advance) })
+	loops.Go(func() { r.sweep(running, r.claimBy(claimOldSQL)) })
+	loops.Go(func() { r.sweep(running, r.claimBy(retrySQL)) })
+	loops.Go(func() { r.settle(running, reviveSQL) })
 	loops.Go(func() { r.loop(running, r.clean) })
 	<-ctx.Done()
 	return nil
@@ -228,24 +229,6 @@ func (r *Relay) untilNext(ctx context.Context) (time.Duration, error) {
 	return time.Duration(*micros) * time.Microsecond, nil
 }
 
-// measure returns a step that tells the Observer how many timers wait.
-func (r *Relay) measure() step {
-	var pending, overdue int64
-	last := time.Now()
-	return func(ctx context.Context) (time.Duration, error) {
-		ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
-		defer cancel()
-		err := r.pool.QueryRow(ctx, r.timers.sql(measureSQL)).Scan(&pending, &overdue)
-		if err == nil {
-			last = time.Now()
-		}
-		// While the database does not answer, assume that timers have been due since its last
-		// answer.
-		r.observer.TimersWaiting(pending, time.Duration(overdue)*time.Microsecond+time.Since(last))
-		return measurePause, err
-	}
-}
-
 // advance ends pauses that are too long; see advanceSQL.
 func (r *Relay) advance(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
@@ -263,180 +246,4 @@ func (r *Relay) clean(ctx context.Context) (time.Duration, error) {
 		return sweepPause, err
 	}
 	return cleanPause, err
-}
-
-// A lane publishes the timers that one statement claims.
-type lane struct {
-	*Relay
-	statement string
-	room      *semaphore.Weighted // a message takes one from its claim until its outcome is recorded
-	outcomes  chan outcome
-}
-
-// A claimedTimer is in the outbox, and only this relay sends it.
-type claimedTimer struct {
-	ladder.Message
-	key string
-}
-
-// An outcome is the result of an attempt to send a message.
-type outcome struct {
-	claimedTimer
-	err error
-}
-
-// publish runs a lane until ctx ends and all outcomes are recorded.
-func (r *Relay) publish(ctx context.Context, statement string, do func(*lane, context.Context) (time.Duration, error)) {
-	l := &lane{r, statement, semaphore.NewWeighted(room), make(chan outcome, room)}
-	uncancelled := context.WithoutCancel(ctx)
-	go l.record(uncancelled)
-	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return do(l, ctx) })
-	_ = l.room.Acquire(uncancelled, room) // waits for all outcomes; fails only if the context ends
-	close(l.outcomes)
-}
-
-// follow publishes timers at the moment they fall due.
-func (l *lane) follow(ctx context.Context) (time.Duration, error) {
-	wait, err := l.untilNext(ctx)
-	if err != nil || wait > 0 {
-		return min(wait, idle), err
-	}
-	claimed, _, err := l.publishDue(ctx)
-	if claimed > 0 {
-		return 0, err
-	}
-	return lockedPause + rand.N(lockedPause), err
-}
-
-// sweep publishes the timers that follow does not see: those that have been due for ten seconds,
-// for example after an outage, and those that need another attempt.
-func (l *lane) sweep(ctx context.Context) (time.Duration, error) {
-	_, took, err := l.publishDue(ctx)
-	// A claim can be slow while a transaction stays open. Pause longer then, to spare the database.
-	return min(max(sweepPause, 10*took), slowSweepPause), err
-}
-
-// publishDue claims and sends timers, until fewer than a batch are left. It returns the number of
-// claimed timers and the duration of the last claim. It claims nothing during an outage of the
-// broker, so that timers can still be cancelled.
-func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration, err error) {
-	for {
-		if err := l.room.Acquire(ctx, batchSize); err != nil {
-			return claimed, took, err
-		}
-		if err := l.publisher.Ping(ctx); err != nil {
-			l.room.Release(batchSize)
-			return claimed, took, err
-		}
-		begun := time.Now()
-		batch, err := l.claim(ctx)
-		took = time.Since(begun)
-		l.room.Release(int64(batchSize - len(batch)))
-		for _, c := range batch {
-			go l.send(context.WithoutCancel(ctx), c)
-		}
-		claimed += len(batch)
-		if err != nil || len(batch) < batchSize {
-			return claimed, took, err
-		}
-	}
-}
-
-// claim ignores the end of ctx, which could leave claimed timers unsent.
-func (l *lane) claim(ctx context.Context) ([]claimedTimer, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), databaseTimeout)
-	defer cancel()
-	rows, err := l.pool.Query(ctx, l.timers.sql(l.statement))
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (claimedTimer, error) {
-		var (
-			destination, key, id, contentType string
-			headers                           map[string]string
-			body                              []byte
-			late                              int64
-		)
-		err := row.Scan(&destination, &key, &id, &contentType, &headers, &body, &late)
-		table := make(amqp.Table, len(headers))
-		for name, value := range headers {
-			table[name] = value
-		}
-		return claimedTimer{ladder.Message{
-			Destination: destination, At: time.Now().Add(-time.Duration(late) * time.Microsecond),
-			Publishing: amqp.Publishing{MessageId: id, ContentType: contentType, Headers: table, Body: body},
-		}, key}, err
-	})
-}
-
-func (l *lane) send(ctx context.Context, c claimedTimer) {
-	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
-	defer cancel()
-	err := l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
-	if err != nil {
-		l.observer.TimerFailed(c.Destination, err)
-	} else {
-		l.observer.TimerSent(c.Destination, time.Since(c.At))
-	}
-	l.outcomes <- outcome{c, err}
-}
-
-// record writes outcomes to the database in batches. It deletes confirmed messages from the outbox,
-// and schedules another attempt for the others.
-func (l *lane) record(ctx context.Context) {
-	for first := range l.outcomes {
-		time.Sleep(gather)
-		var sent, failed columns
-		add := func(o outcome) {
-			if o.err == nil {
-				sent.add(o)
-				return
-			}
-			if len(failed.ids) == 0 {
-				l.logger.WarnContext(ctx, "timer relay: publishing failed, retrying",
-					"destination", o.Destination, "message_id", o.Publishing.MessageId, "error", o.err)
-			}
-			failed.add(o)
-		}
-		add(first)
-		for range len(l.outcomes) {
-			add(<-l.outcomes)
-		}
-		if len(sent.ids) > 0 {
-			l.settle(ctx, sentSQL, sent.destinations, sent.keys, sent.ids)
-		}
-		if len(failed.ids) > 0 {
-			l.settle(ctx, failedSQL, failed.destinations, failed.keys, failed.ids, failed.errors)
-		}
-		l.room.Release(int64(len(sent.ids) + len(failed.ids)))
-	}
-}
-
-// columns are the arguments of sentSQL and failedSQL.
-type columns struct{ destinations, keys, ids, errors []string }
-
-const maxError = 1000
-
-func (c *columns) add(o outcome) {
-	c.destinations = append(c.destinations, o.Destination)
-	c.keys = append(c.keys, o.key)
-	c.ids = append(c.ids, o.Publishing.MessageId)
-	if o.err != nil {
-		text := o.err.Error()
-		c.errors = append(c.errors, strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), maxError)], "\x00", ""), ""))
-	}
-}
-
-// settle records outcomes, and retries through a short outage of the database. If it fails, the
-// messages are sent again.
-func (r *Relay) settle(ctx context.Context, statement string, columns ...any) {
-	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	r.loop(ctx, func(ctx context.Context) (time.Duration, error) {
-		_, err := r.pool.Exec(ctx, r.timers.sql(statement), columns...)
-		if err == nil {
-			cancel()
-		}
-		return 0, err
-	})
 }

@@ -1,6 +1,7 @@
 package timer
 
 import (
+	"context"
 	_ "embed"
 	"fmt"
 )
@@ -13,6 +14,9 @@ type schemaStep struct {
 
 //go:embed schema.sql
 var firstSchema string
+
+//go:embed recurring.sql
+var recurringSchema string
 
 // schemaSteps lead to the versions 1, 2 and so on. Programs of all releases share the tables, which
 // sets the rules for a change:
@@ -28,10 +32,11 @@ var firstSchema string
 //     never migrate, and old grants do not cover new tables.
 var schemaSteps = []schemaStep{
 	{sql: firstSchema},
+	{sql: recurringSchema},
 }
 
 // lockOrder is the order in which handlers and relays use the tables.
-var lockOrder = []string{"ladder.handled", "ladder.timers", "ladder.outbox"}
+var lockOrder = []string{"ladder.handled", "ladder.recurring", "ladder.timers", "ladder.outbox"}
 
 // marker returns the relation that exists if the tables have at least the given version. After
 // version 1, it is an empty view.
@@ -55,4 +60,23 @@ func markSQL(version int) string {
 		return ""
 	}
 	return "\nCREATE OR REPLACE VIEW " + marker(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
+}
+
+// access is what a user can do with the table of schedules. Version 1 lacks it, and old grants do
+// not cover it.
+type access struct {
+	readable bool // the table exists, and the user may read it
+	usable   bool // the user may also update it
+	used     bool // a schedule has been stored
+}
+
+// accessSQL needs no grant on the table, and does not fail without it.
+const accessSQL = `
+SELECT coalesce(has_table_privilege(r, 'SELECT'), false),
+    coalesce(has_table_privilege(r, 'SELECT') AND has_table_privilege(r, 'UPDATE'), false), coalesce(pg_relation_size(r) > 0, false)
+FROM to_regclass('ladder.recurring') AS r`
+
+func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error) {
+	err = db.QueryRow(ctx, t.sql(accessSQL)).Scan(&a.readable, &a.usable, &a.used)
+	return a, err
 }

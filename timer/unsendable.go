@@ -6,7 +6,7 @@ import (
 )
 
 // isUnsendableSQL is true for the rows of the outbox that relays have given up on: their retry_at
-// is 'infinity'. If attempts is 1, no attempt can have reached the broker. With an equality,
+// is '-infinity'. If attempts is 1, no attempt can have reached the broker. With an equality,
 // PostgreSQL could choose the index of retry_at, and read all such rows to find one key.
 const isUnsendableSQL = `NOT isfinite(retry_at)`
 

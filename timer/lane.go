@@ -1,0 +1,232 @@
+package timer
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// A lane publishes the messages of one claim.
+type lane struct {
+	*Relay
+	claim    claim
+	room     *semaphore.Weighted // a message takes one from its claim until its outcome is recorded
+	outcomes chan outcome
+}
+
+// A claim takes up to batchSize rows, and returns their messages. A row can be without a message.
+type claim func(ctx context.Context) (batch []claimedTimer, rows int, err error)
+
+// A claimedTimer is in the outbox, and only this relay sends it.
+type claimedTimer struct {
+	ladder.Message
+	key string
+}
+
+// An outcome is the result of an attempt to send a message.
+type outcome struct {
+	claimedTimer
+	err error
+}
+
+// publish runs a lane until ctx ends and all outcomes are recorded.
+func (r *Relay) publish(ctx context.Context, c claim, do func(context.Context, *lane) (time.Duration, error)) {
+	l := &lane{r, c, semaphore.NewWeighted(room), make(chan outcome, room)}
+	uncancelled := context.WithoutCancel(ctx)
+	go l.record(uncancelled)
+	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return do(ctx, l) })
+	_ = l.room.Acquire(uncancelled, room) // waits for all outcomes; fails only if the context ends
+	close(l.outcomes)
+}
+
+// follow publishes messages at the moment they fall due. It asks untilNext for that moment, and
+// asks again after the longest pause.
+func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest time.Duration) {
+	r.publish(ctx, c, func(ctx context.Context, l *lane) (time.Duration, error) {
+		wait, err := untilNext(ctx)
+		if err != nil || wait > 0 {
+			return min(wait, longest), err
+		}
+		claimed, _, err := l.publishDue(ctx)
+		if claimed > 0 {
+			return 0, err
+		}
+		return lockedPause + rand.N(lockedPause), err
+	})
+}
+
+// sweep publishes the timers that follow does not see: those that have been due for ten seconds,
+// for example after an outage, and those that need another attempt.
+func (r *Relay) sweep(ctx context.Context, c claim) {
+	r.publish(ctx, c, func(ctx context.Context, l *lane) (time.Duration, error) {
+		_, took, err := l.publishDue(ctx)
+		// A claim can be slow while a transaction stays open. Pause longer then, to spare the database.
+		return min(max(sweepPause, 10*took), slowSweepPause), err
+	})
+}
+
+// publishDue claims and sends timers, until fewer than a batch are left. It returns the number of
+// claimed timers and the duration of the last claim. It claims nothing during an outage of the
+// broker, so that timers can still be cancelled.
+func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration, err error) {
+	for {
+		if err := l.room.Acquire(ctx, batchSize); err != nil {
+			return claimed, took, err
+		}
+		if err := l.publisher.Ping(ctx); err != nil {
+			l.room.Release(batchSize)
+			return claimed, took, err
+		}
+		begun := time.Now()
+		// The end of ctx must not end a claim, which could leave claimed timers unsent.
+		claiming, cancel := context.WithTimeout(context.WithoutCancel(ctx), databaseTimeout)
+		batch, rows, err := l.claim(claiming)
+		cancel()
+		took = time.Since(begun)
+		l.room.Release(int64(batchSize - len(batch)))
+		for _, c := range batch {
+			go l.send(context.WithoutCancel(ctx), c)
+		}
+		claimed += rows
+		if err != nil || rows < batchSize {
+			return claimed, took, err
+		}
+	}
+}
+
+// claimBy returns a claim that is one statement.
+func (r *Relay) claimBy(statement string) claim {
+	return func(ctx context.Context) ([]claimedTimer, int, error) {
+		batch, err := collectClaimed(r.pool.Query(ctx, r.timers.sql(statement)))
+		return batch, len(batch), err
+	}
+}
+
+// collectClaimed reads the rows of claimedSQL.
+func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (claimedTimer, error) {
+		var (
+			destination, key, id, contentType string
+			headers                           map[string]string
+			body                              []byte
+			late                              int64
+		)
+		err := row.Scan(&destination, &key, &id, &contentType, &headers, &body, &late)
+		table := make(amqp.Table, len(headers))
+		for name, value := range headers {
+			table[name] = value
+		}
+		return claimedTimer{ladder.Message{
+			Destination: destination, At: time.Now().Add(-time.Duration(late) * time.Microsecond),
+			Publishing: amqp.Publishing{MessageId: id, ContentType: contentType, Headers: table, Body: body},
+		}, key}, err
+	})
+}
+
+func (l *lane) send(ctx context.Context, c claimedTimer) {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	err := l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+	if err != nil {
+		l.observer.TimerFailed(c.Destination, err)
+	} else {
+		l.observer.TimerSent(c.Destination, time.Since(c.At))
+	}
+	l.outcomes <- outcome{c, err}
+}
+
+// record writes outcomes to the database in batches. It deletes confirmed messages from the outbox,
+// and schedules another attempt for the others.
+func (l *lane) record(ctx context.Context) {
+	for first := range l.outcomes {
+		time.Sleep(gather)
+		var sent, failed columns
+		add := func(o outcome) {
+			if o.err == nil {
+				sent.add(o)
+				return
+			}
+			if len(failed.ids) == 0 {
+				l.logFailure(ctx, o)
+			}
+			failed.add(o)
+		}
+		add(first)
+		for range len(l.outcomes) {
+			add(<-l.outcomes)
+		}
+		if len(sent.ids) > 0 {
+			l.settle(ctx, sentSQL, sent.destinations, sent.keys, sent.ids)
+		}
+		if len(failed.ids) > 0 {
+			l.settle(ctx, failedSQL, failed.destinations, failed.keys, failed.ids, failed.errors, failed.lasts)
+		}
+		l.room.Release(int64(len(sent.ids) + len(failed.ids)))
+	}
+}
+
+func (l *lane) logFailure(ctx context.Context, o outcome) {
+	details := []any{"destination", o.Destination, "message_id", o.Publishing.MessageId, "error", o.err}
+	if lastAttempt(o.err) == 1 {
+		l.logger.ErrorContext(ctx, "timer relay: a timer is unsendable: see `ladder timers list --unsendable`", details...)
+		return
+	}
+	l.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
+}
+
+// columns are the arguments of sentSQL and failedSQL.
+type columns struct {
+	destinations, keys, ids, errors []string
+	lasts                           []int32
+}
+
+const maxError = 1000
+
+func (c *columns) add(o outcome) {
+	c.destinations = append(c.destinations, o.Destination)
+	c.keys = append(c.keys, o.key)
+	c.ids = append(c.ids, o.Publishing.MessageId)
+	if o.err != nil {
+		text := o.err.Error()
+		c.errors = append(c.errors, strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), maxError)], "\x00", ""), ""))
+		c.lasts = append(c.lasts, lastAttempt(o.err))
+	}
+}
+
+// lastAttempt returns after which attempt the relay gives up on a message that fails with err.
+func lastAttempt(err error) int32 {
+	const afterAnHour = 13
+	switch {
+	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
+		return math.MaxInt32 // outages, full queues and missing permissions end
+	case ladder.SafeToRetry(err):
+		return 1
+	}
+	return afterAnHour // the broker closed the connection, and may itself be at fault
+}
+
+// settle records outcomes, and retries through a short outage of the database. If it fails, the
+// messages are sent again.
+func (r *Relay) settle(ctx context.Context, statement string, columns ...any) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	r.loop(ctx, func(ctx context.Context) (time.Duration, error) {
+		_, err := r.pool.Exec(ctx, r.timers.sql(statement), columns...)
+		if err == nil {
+			cancel()
+		}
+		return 0, err
+	})
+}

@@ -1,0 +1,148 @@
+package timer
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A scheduler is the part of a relay that claims the runs of schedules. They have their own lane,
+// so that timers do not wait behind the runs of a full hour.
+type scheduler struct {
+	*Relay
+	usable bool // the table exists, and the user may use it
+	// unreadable has the zone and cron of schedules that a newer program has written. They stay due
+	// for other relays, and count as overdue.
+	unreadable []string
+}
+
+// Statements about schedules that are due. $1 is scheduler.unreadable.
+const (
+	activeSQL = ` FROM ladder.recurring WHERE NOT paused AND zone || ' ' || cron <> ALL ($1::text[])`
+
+	nextRunSQL = `
+SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + activeSQL + ` ORDER BY next LIMIT 1)`
+
+	dueSchedulesSQL = `
+SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, next, now()` + activeSQL + `
+AND next <= now() ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED`
+)
+
+// beginSQL makes the server end the transaction of a relay that is frozen or cut off. Its locks
+// would stop the schedules.
+const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
+
+// recurSQL advances schedules and claims their runs. $1 is an array of advanced.
+const recurSQL = `
+WITH advanced AS (
+    UPDATE ladder.recurring AS r SET next = a.next
+    FROM jsonb_to_recordset($1::text::jsonb) AS a (destination text, key text, next timestamptz, run text, due timestamptz, headers jsonb)
+    WHERE r.destination = a.destination AND r.key = a.key
+    RETURNING r.destination, a.run, a.due, r.content_type, r.headers || a.headers AS headers, r.body
+)
+INSERT INTO ladder.outbox (` + movedSQL + `, retry_at)
+SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
+FROM advanced WHERE run IS NOT NULL` + claimedSQL
+
+// advanced is a schedule with its next instant, and the run that is due, if any.
+type advanced struct {
+	Destination string            `json:"destination"`
+	Key         string            `json:"key"`
+	Next        time.Time         `json:"next"`
+	Run         string            `json:"run,omitempty"`
+	Due         time.Time         `json:"due"`
+	Headers     map[string]string `json:"headers"`
+	skipped     bool
+}
+
+// untilNextRun returns the time until the next run is due, or sweepPause if there is none.
+func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	if !s.usable {
+		access, err := s.timers.scheduleAccess(ctx, s.pool)
+		if s.usable = access.usable; !s.usable {
+			return sweepPause, err // the monitor reports a missing permission
+		}
+	}
+	var micros *int64
+	err = s.pool.QueryRow(ctx, s.timers.sql(nextRunSQL), s.unreadable).Scan(&micros)
+	if s.usable = err == nil; micros == nil {
+		return sweepPause, err
+	}
+	return time.Duration(*micros) * time.Microsecond, err
+}
+
+// claim advances a batch of due schedules and adds their runs to the outbox, in one transaction.
+func (s *scheduler) claim(ctx context.Context) (batch []claimedTimer, taken int, err error) {
+	var due []advanced
+	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
+		if due, err = s.lockDue(ctx, tx); err != nil || len(due) == 0 {
+			return err
+		}
+		list, err := json.Marshal(due)
+		if err != nil {
+			return err
+		}
+		batch, err = collectClaimed(tx.Query(ctx, s.timers.sql(recurSQL), string(list)))
+		return err
+	})
+	if err != nil {
+		return nil, 0, err // if it did commit, the runs are sent after 30 seconds
+	}
+	s.reportSkipped(ctx, due)
+	return batch, len(due), nil
+}
+
+// lockDue locks a batch of due schedules, and computes their runs.
+func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx) (due []advanced, err error) {
+	rows, err := tx.Query(ctx, s.timers.sql(dueSchedulesSQL), s.unreadable)
+	if err != nil {
+		return nil, err
+	}
+	var (
+		destination, key, expression, zone string
+		skipLate                           int64
+		next, now                          time.Time
+	)
+	_, err = pgx.ForEachRow(rows, []any{&destination, &key, &expression, &zone, &skipLate, &next, &now}, func() error {
+		times, err := parseSchedule(expression, zone)
+		if err != nil {
+			s.leave(ctx, zone+" "+expression, "destination", destination, "key", key, "error", err)
+			return nil
+		}
+		r, skipped := dueRun(times, time.Duration(skipLate)*time.Microsecond, next, now)
+		a := advanced{Destination: destination, Key: key, Next: r.until, Due: r.from.UTC(), skipped: skipped}
+		if !r.isEmpty() {
+			a.Run, a.Headers = r.key(key), r.headers()
+		}
+		due = append(due, a)
+		return nil
+	})
+	return due, err
+}
+
+// leave makes this relay ignore the schedules with a zone and cron that it cannot read.
+func (s *scheduler) leave(ctx context.Context, times string, details ...any) {
+	if !slices.Contains(s.unreadable, times) {
+		s.unreadable = append(s.unreadable, times)
+		s.logger.ErrorContext(ctx, "timer relay: cannot read a schedule, and does not run it: upgrade this program", details...)
+	}
+}
+
+func (s *scheduler) reportSkipped(ctx context.Context, due []advanced) {
+	skipped := slices.DeleteFunc(slices.Clone(due), func(a advanced) bool { return !a.skipped })
+	if len(skipped) == 0 {
+		return
+	}
+	s.logger.WarnContext(ctx, "timer relay: dropped runs that were later than SkipLate",
+		"schedules", len(skipped), "destination", skipped[0].Destination, "key", skipped[0].Key)
+	if observer, ok := s.observer.(SkipObserver); ok {
+		for _, a := range skipped {
+			observer.RunsSkipped(a.Destination)
+		}
+	}
+}

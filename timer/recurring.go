@@ -1,0 +1,193 @@
+package timer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rabbitladder/ladder/timer/internal/cron"
+)
+
+// ErrInvalidSchedule is wrapped by the error for a wrong Cron, Zone or SkipLate of a [Recurring].
+// The error names the field and the rule.
+var ErrInvalidSchedule = errors.New("ladder: invalid schedule")
+
+// maxScheduleKey is the limit for a schedule's key in bytes. The key of a run adds a time to it.
+const maxScheduleKey = 230
+
+// Recurring is a schedule: a message to publish again and again. Each of these messages is a run,
+// and has its own MessageId.
+type Recurring struct {
+	// Destination is the destination that consumers bind their queues to.
+	Destination string
+	// Key identifies the schedule within its destination, for example "digest:42". It is required,
+	// and has at most 230 bytes. A timer can have the same key.
+	Key string
+	// Cron says when runs are due, as in crontab(5): minute, hour, day of the month, month and day
+	// of the week. For example "30 8 * * MON" or "@daily".
+	//
+	// If clocks skip 02:30, that run comes at 03:30. If they show 02:30 twice, it comes the first
+	// time. Only schedules for every hour also run in the repeated hour.
+	Cron string
+	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC".
+	Zone string
+	// SkipLate drops runs that a relay cannot send within this time, for example during an outage.
+	// It must be at least a second. Defaults to 0: one run stands for all that were missed.
+	SkipLate time.Duration
+	// ContentType, Headers and Body are those of each message, as for a [Timer].
+	ContentType string
+	Headers     map[string]string
+	Body        []byte
+}
+
+const clockSQL = `SELECT clock_timestamp()`
+
+// repeatSQL keeps next unless the times have changed, and also keeps a run that is due. $6 and $7
+// are the next two instants. While the statement waits for the row, the first can pass, and a relay
+// can send the old schedule's run for it.
+const repeatSQL = `
+WITH changed AS (
+    INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, next, content_type, headers, body)
+    VALUES ($1::text, $2::text, $3::text, $4::text, $5::bigint * interval '1 microsecond', $6::timestamptz, $8::text, $9::text::jsonb, $10::bytea)
+    ON CONFLICT (destination, key) DO UPDATE SET
+        next = CASE WHEN (r.cron, r.zone) = (excluded.cron, excluded.zone) OR r.next <= clock_timestamp() THEN r.next
+            WHEN excluded.next <= clock_timestamp() THEN $7::timestamptz ELSE excluded.next END,
+        cron = excluded.cron, zone = excluded.zone, skip_late = excluded.skip_late,
+        content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
+    WHERE (r.cron, r.zone, r.skip_late, r.content_type, r.headers, r.body)
+        <> (excluded.cron, excluded.zone, excluded.skip_late, excluded.content_type, excluded.headers, excluded.body)
+    RETURNING true
+)
+SELECT EXISTS (SELECT FROM changed)`
+
+// Repeat stores a schedule, or changes the one with the same destination and key. It reports
+// whether anything has changed. In a transaction, it takes effect when the transaction commits.
+//
+// A program can call Repeat at each start: the same call again changes nothing. Only another Cron
+// or Zone moves the next run, and a run that is already due still comes. A paused schedule stays
+// paused. A schedule lasts until [Timers.EndRepeat], even if no program calls Repeat any more.
+//
+// An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
+// errors of [Timers.Schedule].
+func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, err error) {
+	r.Zone = cmp.Or(r.Zone, "UTC")
+	if err := checkSchedule(r.Destination, r.Key); err != nil {
+		return false, err
+	}
+	headers, err := t.check(Timer{Destination: r.Destination, ContentType: r.ContentType, Headers: r.Headers, Body: r.Body})
+	if err != nil {
+		return false, err
+	}
+	if r.SkipLate != 0 && r.SkipLate < time.Second {
+		return false, fmt.Errorf("%w: SkipLate %v: must be 0, or at least a second", ErrInvalidSchedule, r.SkipLate)
+	}
+	times, err := parseSchedule(r.Cron, r.Zone)
+	if err != nil {
+		return false, err
+	}
+
+	var now time.Time
+	if err := t.queryRow(ctx, db, clockSQL).Scan(&now); err != nil {
+		return false, err
+	}
+	next := times.Next(now)
+	err = t.queryRow(ctx, db, repeatSQL, r.Destination, r.Key, r.Cron, r.Zone, r.SkipLate.Microseconds(), next.UTC(), times.Next(next).UTC(),
+		r.ContentType, headers, append([]byte{}, r.Body...)).Scan(&changed)
+	return changed, err
+}
+
+func parseSchedule(expression, zone string) (cron.Schedule, error) {
+	times, err := cron.Parse(expression, zone)
+	if err != nil {
+		return times, fmt.Errorf("%w: %w", ErrInvalidSchedule, err)
+	}
+	return times, nil
+}
+
+// checkSchedule validates the destination and the key of a schedule.
+func checkSchedule(destination, key string) error {
+	if key == "" || len(key) > maxScheduleKey || !isText(key) {
+		return fmt.Errorf("%w: %.300q: the key of a schedule must have 1 to %d bytes of %s", ErrInvalidKey, key, maxScheduleKey, text)
+	}
+	return checkDestination(destination)
+}
+
+const (
+	endRepeatSQL = `
+WITH gone AS (DELETE FROM ladder.recurring WHERE destination = $1::text AND key = $2::text RETURNING true)
+SELECT EXISTS (SELECT FROM gone)`
+	pauseSQL = `
+WITH found AS (UPDATE ladder.recurring SET paused = $3::bool WHERE destination = $1::text AND key = $2::text RETURNING true)
+SELECT EXISTS (SELECT FROM found)`
+)
+
+// EndRepeat deletes a schedule, and reports whether there was one. In a transaction, it takes
+// effect when the transaction commits. Runs that have already begun their way to the handler still
+// arrive.
+func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
+	if err := checkSchedule(destination, key); err != nil {
+		return false, err
+	}
+	err = t.queryRow(ctx, db, endRepeatSQL, destination, key).Scan(&ended)
+	return ended, err
+}
+
+// PauseRepeat stops a schedule until [Timers.ResumeRepeat], and reports whether it exists. It is
+// meant for operators: once a paused schedule has missed a run, [StoppedObserver] counts it.
+func (t *Timers) PauseRepeat(ctx context.Context, db DB, destination, key string) (found bool, err error) {
+	return t.setPaused(ctx, db, destination, key, true)
+}
+
+// ResumeRepeat ends the pause of a schedule, and reports whether the schedule exists. As after an
+// outage, one run comes at once for all that were missed, unless SkipLate drops them.
+func (t *Timers) ResumeRepeat(ctx context.Context, db DB, destination, key string) (found bool, err error) {
+	return t.setPaused(ctx, db, destination, key, false)
+}
+
+func (t *Timers) setPaused(ctx context.Context, db DB, destination, key string, paused bool) (found bool, err error) {
+	if err := checkSchedule(destination, key); err != nil {
+		return false, err
+	}
+	err = t.queryRow(ctx, db, pauseSQL, destination, key, paused).Scan(&found)
+	return found, err
+}
+
+const (
+	timesSQL  = `SELECT cron, zone, clock_timestamp() FROM ladder.recurring WHERE destination = $1::text AND key = $2::text`
+	runNowSQL = `
+WITH found AS (SELECT content_type, headers, body FROM ladder.recurring WHERE destination = $1::text AND key = $2::text),
+added AS (
+    INSERT INTO ladder.timers (destination, key, due, message_id, content_type, headers, body)
+    SELECT $1::text, $3::text, clock_timestamp(), gen_random_uuid(), content_type, headers || $4::text::jsonb, body FROM found
+    ON CONFLICT DO NOTHING
+)
+SELECT EXISTS (SELECT FROM found)`
+)
+
+// RunNow adds a run of a schedule, also of a paused one, and reports whether the schedule exists.
+// The regular runs stay as they are. The [Span] of the added run reaches from now to the next
+// instant of Cron.
+func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
+	if err := checkSchedule(destination, key); err != nil {
+		return false, err
+	}
+	var expression, zone string
+	var now time.Time
+	if err := t.queryRow(ctx, db, timesSQL, destination, key).Scan(&expression, &zone, &now); err != nil {
+		return false, ignoreNoRows(err)
+	}
+	times, err := parseSchedule(expression, zone)
+	if err != nil {
+		return false, err
+	}
+	added := run{from: now, until: times.Next(now)}
+	headers, err := json.Marshal(added.headers())
+	if err != nil {
+		return false, err
+	}
+	err = t.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), string(headers)).Scan(&found)
+	return found, err
+}

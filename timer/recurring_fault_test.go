@@ -1,0 +1,98 @@
+package timer_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/internal/postgrestest"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// Relays, the broker and the database are killed at random, while the database's clock runs fast
+// through a night in which Berlin's clocks go forward and Asunción's go back. The spans that take
+// effect must follow each other without a gap or an overlap.
+func TestFaultSchedulesSurviveEverything(t *testing.T) {
+	t.Parallel()
+	const (
+		each  = 15
+		fast  = 600 // ten minutes a second
+		slow  = 30  // while a server restarts, so that a slow machine does not miss the night
+		steps = 24
+		night = 5 * time.Hour
+	)
+	database, broker := postgrestest.Private(t), brokertest.Private(t)
+	s := withClock(newSiteAt(t, database.URL()), "2021-03-27T23:30Z")
+	for _, zone := range []string{"Europe/Berlin", "America/Asuncion"} {
+		for _, cron := range []string{"30 2 * * *", "30 23 * * *", "*/5 * * * *", "@hourly", "15,45 23,0-3 * * *"} {
+			for i := range each {
+				s.repeat(timer.Recurring{Key: fmt.Sprint(zone, " ", cron, " ", i), Cron: cron, Zone: zone})
+			}
+		}
+	}
+	s.run(`CREATE TABLE ladder.effects (key text, since timestamptz, until timestamptz);
+		CREATE TABLE ladder.first AS SELECT key, next FROM ladder.recurring`)
+	consume(t, broker.AMQPURL(), func(ctx context.Context, d *ladder.Delivery) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			first, err := s.timers.FirstTime(ctx, tx, d.Queue, d.MessageId)
+			if from, until, _ := timer.Span(d); first {
+				_, err = tx.Exec(ctx, `INSERT INTO effects VALUES ($1, $2, $3)`, string(d.Body), from, until)
+			}
+			return err
+		})
+	})
+
+	relays := []func(){s.startRelay(broker.AMQPURL()), s.startRelay(broker.AMQPURL()), s.startRelay(broker.AMQPURL())}
+	defer func() {
+		for _, kill := range relays {
+			kill()
+		}
+	}()
+	type server interface {
+		Kill(ctx context.Context) error
+		Start(ctx context.Context) error
+	}
+	order := rand.Perm(steps)
+	victims := map[int]server{order[0]: broker, order[1]: broker, order[2]: database, order[3]: database, order[4]: database}
+	const setSpeed = `UPDATE ladder.clock SET at = clock_timestamp(), since = pg_catalog.clock_timestamp(), speed = %d`
+	for step := range steps {
+		s.run(fmt.Sprintf(setSpeed, fast))
+		time.Sleep(night / fast / steps)
+		i := rand.IntN(len(relays))
+		relays[i]()
+		relays[i] = s.startRelay(broker.AMQPURL())
+		if victim := victims[step]; victim != nil {
+			s.run(fmt.Sprintf(setSpeed, slow))
+			require.NoError(t, victim.Kill(t.Context()))
+			require.NoError(t, victim.Start(t.Context()))
+			s.pool.Reset()
+		}
+	}
+	s.run(fmt.Sprintf(setSpeed, slow))
+	until := func(condition, otherwise string) {
+		t.Helper()
+		require.Eventually(t, func() bool { return s.ask(s.pool, condition) == "true" }, 3*patience.Limit, 100*time.Millisecond, otherwise)
+	}
+	until(`SELECT min(next) > '2021-03-28T04:30Z' FROM ladder.recurring`, "schedules have stopped")
+	s.run(`UPDATE ladder.recurring SET paused = true`)
+	until(`NOT EXISTS (SELECT FROM ladder.outbox) AND NOT EXISTS (
+		(SELECT key, next FROM ladder.first UNION SELECT key, until FROM ladder.effects)
+		EXCEPT (SELECT key, next FROM ladder.recurring UNION SELECT key, since FROM ladder.effects))`, brokertest.LostOrEarly+"runs are missing")
+
+	require.Equal(t, "0", s.ask(s.pool, `SELECT count(*) FROM (
+		SELECT since, lag(until) OVER (PARTITION BY key ORDER BY since) AS previous FROM ladder.effects) AS runs WHERE since <> previous`), "runs overlap")
+	for schedule, want := range map[string]string{"Europe/Berlin 30 2 ": "01:30", "America/Asuncion 30 23 ": "02:30"} {
+		require.Equal(t, strings.Repeat(want, each), s.ask(s.pool, `SELECT string_agg(to_char(since AT TIME ZONE 'UTC', 'HH24:MI'), '')
+			FROM ladder.effects WHERE starts_with(key, '`+schedule+`') AND since < '2021-03-28T12:00Z'`), schedule)
+	}
+	t.Log("runs:", s.count("effects"))
+}

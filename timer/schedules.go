@@ -1,0 +1,73 @@
+package timer
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// A ScheduleEntry is a schedule in a list.
+type ScheduleEntry struct {
+	Key      string        `json:"key"`
+	Cron     string        `json:"cron"`
+	Zone     string        `json:"zone"`
+	SkipLate time.Duration `json:"skip_late_ns"`
+	Paused   bool          `json:"paused"`
+	// Next has the times of the next three runs. The first is in the past if that run is overdue, or
+	// waits for the end of a pause.
+	Next []time.Time `json:"next"`
+	// Error says why this program cannot read Cron or Zone, which a newer one has written. Next then
+	// has only one time.
+	Error string `json:"error,omitempty"`
+}
+
+// schedulesFormat works like listFormat.
+const schedulesFormat = `
+SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
+    SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused, ARRAY[next] AS next
+    FROM ladder.recurring WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s ORDER BY key LIMIT $4::bigint
+) AS page WHERE starts_with(key, $3::text)`
+
+// Schedules returns a page of the schedules of a destination, sorted by key. An empty page is the
+// end of the list. ListOptions.Unsendable does not apply to schedules.
+func (t *Timers) Schedules(ctx context.Context, db DB, destination string, options ListOptions) ([]ScheduleEntry, error) {
+	options, err := options.checked(destination)
+	if err != nil {
+		return nil, err
+	}
+	if options.Unsendable {
+		return nil, fmt.Errorf("%w: Unsendable: selects timers, not schedules", ladder.ErrInvalidConfig)
+	}
+
+	var page string
+	var now time.Time
+	search, args := options.search(destination)
+	if err := t.queryRow(ctx, db, fmt.Sprintf(schedulesFormat, search), args...).Scan(&page, &now); err != nil {
+		return nil, err
+	}
+	var entries []ScheduleEntry
+	if err := json.Unmarshal([]byte(page), &entries); err != nil {
+		return nil, err
+	}
+	for i := range entries {
+		entries[i].complete(now)
+	}
+	return entries, nil
+}
+
+// complete adds the runs that follow the stored one.
+func (e *ScheduleEntry) complete(now time.Time) {
+	times, err := parseSchedule(e.Cron, e.Zone)
+	if err != nil {
+		e.Error = err.Error()
+		return
+	}
+	if e.Next[0].After(now) {
+		now = e.Next[0]
+	}
+	second := times.Next(now)
+	e.Next = []time.Time{e.Next[0].In(second.Location()), second, times.Next(second)}
+}
