@@ -171,7 +171,7 @@ func (f field) parseRange(text string) (low, high int, err error) {
 	case text == "?":
 		return 0, 0, errors.New("? is not supported; use *")
 	case quartz.MatchString(text):
-		return 0, 0, errors.New("L, W and # are not supported; use values, ranges and steps")
+		return 0, 0, errors.New("must be a value, range or step; L, W and # are not supported")
 	}
 	first, last, ranged := strings.Cut(text, "-")
 	if !ranged {
