@@ -123,6 +123,7 @@ func TestFaultOutage(t *testing.T) {
 // pause pauses the queue, and waits until its consumer has stopped.
 func (t *tab) pause() {
 	t.Helper()
+	t.reloadUntil("mailer\t0\t0\t1\trunning") // the first statistics of a queue can lack its consumer
 	t.click(`//button[@aria-label="Pause mailer"]`)
 	t.sees("mailer is paused.", "warning: queue-paused")
 	t.reloadUntil("mailer\t0\t0\t0\tpaused\t")

@@ -1,6 +1,7 @@
 package ladderui_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -295,12 +296,13 @@ func (t *tab) until(text string, has bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, stepLimit)
 	defer cancel()
-	for ; ; time.Sleep(50 * time.Millisecond) {
+	for last := ""; ; time.Sleep(50 * time.Millisecond) {
 		all, err := chromedp.Run(ctx, chromedp.Evaluate[string](`(document.readyState === "complete" ? document.body : null).innerText`)) // it fails while a page loads
 		if err == nil && strings.Contains(all, text) == has {
 			return
 		}
-		require.NoError(t, ctx.Err(), "%q on the page must be %t: %v\n%s", text, has, err, all)
+		last = cmp.Or(all, last)
+		require.NoError(t, ctx.Err(), "%q on the page must be %t: %v\n%s", text, has, err, last)
 	}
 }
 
