@@ -24,3 +24,6 @@ func (r Release) Migrate(ctx context.Context, t *Timers, db DB) error { return t
 
 // Migration is the release's Timers.Migration.
 func (r Release) Migration(t *Timers) string { return t.migration(r) }
+
+// LastAttempt returns after which attempt a relay gives up.
+func LastAttempt(err error) int32 { return lastAttempt(err) }

@@ -1,0 +1,74 @@
+package timer_test
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
+	t.Parallel()
+	s, url := newSite(t), brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	strict, err := ladder.NewPublisher(newLadder(t), ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}, MaxMessageBytes: 5})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, strict.Close(context.Background())) }()
+	logged := make(brokertest.Log, 100)
+	relay, err := s.timers.NewRelay(s.pool, strict, timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- relay.Run(ctx) }()
+	s.schedule(timer.Timer{Destination: "mail"})
+	inbox.wait(t, 1)
+
+	ids := map[string]string{}
+	for _, key := range []string{"cancelled", "corrected", "raised"} {
+		ids[key] = s.schedule(timer.Timer{Destination: "mail", Key: key, At: time.Now().Add(-time.Hour), Body: []byte("too large")}).MessageID
+	}
+	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, patience.Limit, 10*time.Millisecond)
+	require.Contains(t, logged.WaitFor(t, "unsendable"), "level=ERROR")
+	observer := s.measured()
+	require.EqualValues(t, 3, observer.unsendable.Load())
+	require.Less(t, observer.lastOverdue(), 30*time.Minute)
+	plain := newWatcher()
+	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
+	require.Eventually(t, func() bool { return plain.lastOverdue() > 59*time.Minute }, patience.Limit, 10*time.Millisecond, "nothing else tells this observer")
+
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "cancelled"))
+	corrected := s.schedule(timer.Timer{Destination: "mail", Key: "corrected", Body: []byte("small")})
+	require.Equal(t, corrected.MessageID, inbox.wait(t, 2)[1].MessageId)
+	stop()
+	require.NoError(t, <-done)
+	left := unsendable()
+	require.Len(t, left, 1)
+	require.Equal(t, 1, left[0].Attempts)
+	require.Contains(t, left[0].Error, "MaxMessageBytes is 5")
+
+	s.relay(newPublisher(t, url), timer.RelayConfig{}) // a deployment with a higher limit
+	s.expect(inbox, map[string]fate{ids["raised"]: delivered, ids["cancelled"]: undelivered, ids["corrected"]: undelivered}, nil)
+}
+
+func TestOnlyLastingErrorsEndTheAttempts(t *testing.T) {
+	t.Parallel()
+	const never = 1<<31 - 1
+	for want, errs := range map[int32][]*ladder.PublishError{
+		1:     {{Err: ladder.ErrMessageTooLarge}, {Err: ladder.ErrInvalidMessage}, {Err: ladder.ErrInvalidDestination}},
+		13:    {{Err: ladder.ErrInvalidMessage, MaybeSent: true}},
+		never: {{Err: ladder.ErrAccessRefused}, {Err: ladder.ErrNacked}, {Err: ladder.ErrNotConnected}, {Err: ladder.ErrUnroutable}},
+	} {
+		for _, err := range errs {
+			require.Equal(t, want, timer.LastAttempt(err), err)
+		}
+	}
+}
