@@ -56,7 +56,7 @@ func TestDataDuringDeploymentAndRollback(t *testing.T) {
 	t.Log("attempts:", len(want))
 }
 
-// A service is a running testdata/service.
+// A service is a running testdata/service or testdata/timing.
 type service struct {
 	lines func() []string
 	stop  func()
@@ -68,7 +68,7 @@ func (s site) deploy(t *testing.T, program string) service {
 	out, err := os.Create(filepath.Join(t.TempDir(), "out"))
 	require.NoError(t, err)
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), program)
-	cmd.Env, cmd.Stdout = []string{"LADDER_AMQP_URL=" + s.url}, out
+	cmd.Env, cmd.Stdout = s.environment(), out
 	in, err := cmd.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())

@@ -48,10 +48,14 @@ func (s site) run(t *testing.T, program string, args ...string) (string, error) 
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience.Limit) // a program waits several times
 	defer cancel()
-	return execute(ctx, s.dir, []string{
+	return execute(ctx, s.dir, s.environment(), program, args...)
+}
+
+func (s site) environment() []string {
+	return []string{
 		"LADDER_AMQP_URL=" + s.url, "LADDER_MANAGEMENT_URL=" + s.managementURL,
 		"LADDER_DATABASE=" + s.database, "LADDER_SCHEMA=" + s.schema,
-	}, program, args...)
+	}
 }
 
 // configure writes the site's ladder.json.
