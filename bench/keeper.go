@@ -71,7 +71,7 @@ const riverWorkers = 500
 
 // riverKeeper keeps messages with River. Keepers with the same number of waiting messages share a
 // table.
-func (s *station) riverKeeper(ctx context.Context, name string, poll time.Duration, waiting int) (*keeper, error) {
+func (s *station) riverKeeper(ctx context.Context, name string, poll time.Duration, waiting int, periodic ...*river.PeriodicJob) (*keeper, error) {
 	schema := fmt.Sprintf("river_%d", waiting)
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})) // not to stdout, like the report
 	driver := riverpgxv5.New(s.pool)
@@ -86,7 +86,7 @@ func (s *station) riverKeeper(ctx context.Context, name string, poll time.Durati
 		return s.publisher.PublishDelayed(ctx, destination, 0, msg)
 	}))
 	client, err := river.NewClient(driver, &river.Config{
-		Schema: schema, Logger: logger, Workers: workers, FetchCooldown: poll, FetchPollInterval: poll,
+		Schema: schema, Logger: logger, Workers: workers, FetchCooldown: poll, FetchPollInterval: poll, PeriodicJobs: periodic,
 		Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: riverWorkers}},
 	})
 	if err != nil {

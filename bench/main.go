@@ -71,6 +71,7 @@ var scenarios = []scenario{
 	{"deadline", deadline, false},
 	{"timers", timers, false},
 	{"timers-open", timersOpen, false},
+	{"schedules", schedules, false},
 	{"encode", encode, false}, // its time would suffer from a broker that starts or stops
 	{"settings", settings, true},
 	{"growth", growth, true},

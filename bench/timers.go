@@ -24,6 +24,7 @@ type station struct {
 	pool      *pgxpool.Pool
 	publisher *ladder.Publisher
 	arriving  *sink
+	runs      []time.Duration // how long after a full minute each run of a schedule has arrived
 }
 
 // withStation calls measure with a station. It skips the scenario if there is no PostgreSQL.
@@ -260,6 +261,10 @@ func (s *station) arrivals(ctx context.Context, messages int, send func(context.
 		sent <- err
 	}()
 	err = s.arriving.take(ctx, func(body []byte, at time.Time) bool {
+		if string(body) == runBody {
+			s.runs = append(s.runs, at.Sub(at.Truncate(time.Minute)))
+			return true
+		}
 		due, _ := unstamp(body)
 		late = append(late, at.Sub(due))
 		return len(late) < messages
