@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/rabbitladder/ladder"
@@ -66,7 +67,8 @@ func (t *Timers) checkMany(timers []Timer) ([]record, error) {
 //     one of the two tables, also while a relay moves it.
 //   - stored can still meet a timer that is newer than the snapshot. For IfAbsent, it then writes the
 //     old values, because DO NOTHING would not return them.
-//   - dropped deletes the unsendable timers that were replaced. The sort makes it wait for stored.
+//   - locked and dropped delete the unsendable timers that were replaced. The sort makes them wait
+//     for stored.
 //
 // PostgreSQL expects 100 records. FULL JOIN keeps it from a nested loop, which is quadratic.
 const scheduleManySQL = `
@@ -98,8 +100,10 @@ WITH parsed AS MATERIALIZED (
     SELECT ordinality, destination, key, id, if_absent, replaced, coalesce(kept_id, message_id) AS message_id, coalesce(kept_due, stored.due) AS due
     FROM given FULL JOIN stored USING (destination, key)
 ), locked AS MATERIALIZED (
-    SELECT r.*, o.message_id FROM (SELECT ordinality, destination, key FROM results WHERE NOT if_absent ORDER BY destination, key) AS r,
-    LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isUnsendableSQL + `
+    SELECT r.*, o.message_id FROM (
+        SELECT ordinality, destination, key FROM results
+        WHERE NOT if_absent AND (SELECT max(retry_at) FROM ladder.outbox) = 'infinity' ORDER BY destination, key
+    ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isUnsendableSQL + `
         ORDER BY message_id FOR UPDATE) AS o
 ), dropped AS (
     DELETE FROM ladder.outbox AS o USING locked AS l
@@ -114,13 +118,68 @@ const ifAbsentSQL = `CASE WHEN excluded.message_id IN (SELECT id FROM given WHER
 // storeMany stores records, of which there is at least one.
 func (t *Timers) storeMany(ctx context.Context, db DB, records []record) ([]Scheduled, error) {
 	all := make([]Scheduled, 0, len(records))
-	if err := t.queryJSON(ctx, db, scheduleManySQL, records, &all); err != nil {
+	if err := t.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), records, &all); err != nil {
+		return nil, err
+	}
+	if err := t.yield(ctx, db, records, all); err != nil {
 		return nil, err
 	}
 	for i := range all {
 		all[i].Due = all[i].Due.Local() //nolint:gosmopolitan // as pgx returns it to Schedule
 	}
 	return all, nil
+}
+
+const (
+	rivalsSQL = `
+SELECT coalesce(json_object_agg(index, json_build_object('Key', key, 'MessageID', message_id, 'Due', due, 'Kept', true)), '{}')::text
+FROM json_to_recordset($1::text::json) AS new (index int, destination text, key text, id uuid), LATERAL (
+    SELECT message_id, due FROM ladder.outbox WHERE destination = new.destination AND key = new.key AND message_id <> new.id LIMIT 1
+) AS rival`
+	withdrawSQL = `
+WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 AND message_id = $3::text::uuid RETURNING true)
+SELECT EXISTS (SELECT FROM gone)`
+)
+
+// yield withdraws the timers that IfAbsent has stored although they have a rival, and corrects
+// their results. A rival was both scheduled and claimed while scheduleManySQL ran or waited for a
+// lock. It causes no conflict, and only a new snapshot shows it.
+func (t *Timers) yield(ctx context.Context, db DB, records []record, results []Scheduled) error {
+	type newTimer struct {
+		Index       int    `json:"index"`
+		Destination string `json:"destination"`
+		Key         string `json:"key"`
+		ID          string `json:"id"`
+	}
+	var stored []newTimer
+	for i, r := range records {
+		if r.IfAbsent && !results[i].Kept {
+			stored = append(stored, newTimer{i, r.Destination, r.Key, results[i].MessageID})
+		}
+	}
+	if len(stored) == 0 {
+		return nil
+	}
+	var rivals map[int]Scheduled
+	if err := t.queryJSON(ctx, db, sized(rivalsSQL, len(stored)), stored, &rivals); err != nil {
+		return err
+	}
+	for i, rival := range rivals {
+		var withdrawn bool
+		if err := t.queryRow(ctx, db, withdrawSQL, records[i].Destination, records[i].Key, results[i].MessageID).Scan(&withdrawn); err != nil {
+			return err
+		}
+		if withdrawn { // outside a transaction, a relay can be faster
+			results[i] = rival
+		}
+	}
+	return nil
+}
+
+// sized makes a statement differ by the magnitude of n, so that each has its own cached plan. A plan
+// from a few calls on a tiny table would read the whole table for each timer of a large import.
+func sized(statement string, n int) string {
+	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
 }
 
 // unescape reverts the only escapes beyond ASCII that json.Marshal writes. A database with the

@@ -145,6 +145,9 @@ SELECT key, message_id::text, due, coalesce((SELECT max(attempts) = 1 FROM dropp
 // key, unless IfAbsent is set. In a transaction, the timer exists if and only if the transaction
 // commits.
 //
+// Of several callers with IfAbsent, one stores the timer. Two can if a relay claims the first timer
+// during the second call, and that call has no transaction, or one stricter than READ COMMITTED.
+//
 // Two transactions that lock the same timers in different orders can deadlock. To schedule many
 // timers in one, use [Timers.ScheduleMany], or keep to the order of their keys.
 //

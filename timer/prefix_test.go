@@ -1,0 +1,182 @@
+package timer_test
+
+import (
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+func (s *site) cancelAll(prefix string) timer.Changes {
+	s.Helper()
+	changes, err := s.timers.CancelAll(s.Context(), s.pool, "mail", prefix)
+	require.NoError(s, err)
+	return changes
+}
+
+func (s *site) moveAll(prefix string, by time.Duration) timer.Changes {
+	s.Helper()
+	changes, err := s.timers.MoveAll(s.Context(), s.pool, "mail", prefix, by)
+	require.NoError(s, err)
+	return changes
+}
+
+func TestPrefixesAreLiteral(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.scheduleMany(keyed(0, "a%0", "ab0"))
+	s.claim(2)
+	s.scheduleMany(append(keyed(time.Hour, "a", "a%", "a%1", "a&", "a_", `a\`, "ab", "z"), timer.Timer{Destination: "other", Key: "a%"}))
+	for prefix, want := range map[string]int{"": 10, "a": 9, "a%": 3, "a_": 1, `a\`: 1, "A": 0, "z": 1, "zz": 0} {
+		n, err := s.timers.Count(t.Context(), s.pool, "mail", prefix)
+		require.NoError(t, err)
+		require.Equal(t, want, n, prefix)
+	}
+	require.Equal(t, timer.Changes{Changed: 2, TooLate: 1}, s.moveAll("a%", time.Hour))
+	require.Equal(t, timer.Changes{Changed: 2, TooLate: 1}, s.cancelAll("a%"))
+	require.Equal(t, timer.Changes{Changed: 1}, s.cancelAll("z"))
+	require.Zero(t, s.moveAll("z", time.Hour))
+	require.Equal(t, []int{6, 2}, []int{s.count("timers"), s.count("outbox")})
+}
+
+func TestBadPrefixesAreRefused(t *testing.T) {
+	t.Parallel()
+	timers, err := timer.New(timer.Config{})
+	require.NoError(t, err)
+	_, err = timers.CancelAll(t.Context(), nil, "mail", "")
+	require.ErrorIs(t, err, timer.ErrInvalidKey)
+	_, err = timers.MoveAll(t.Context(), nil, "mail", "", time.Hour)
+	require.ErrorIs(t, err, timer.ErrInvalidKey)
+	_, err = timers.Count(t.Context(), nil, "mail", "\xff")
+	require.ErrorIs(t, err, timer.ErrInvalidKey)
+	_, err = timers.Resend(t.Context(), nil, "", "")
+	require.ErrorIs(t, err, ladder.ErrInvalidDestination)
+}
+
+func TestMoveAllShiftsAllOrNone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	all := s.scheduleMany(append(keyed(time.Hour, "k1"), keyed(365*24*time.Hour, "k2")...))
+	requireShift := func(want time.Duration) {
+		t.Helper()
+		for i, entry := range s.list("mail", timer.ListOptions{}) {
+			require.Equal(t, want, entry.Due.Sub(all[i].Due))
+			require.Equal(t, all[i].MessageID, entry.MessageID)
+		}
+	}
+	for _, by := range []time.Duration{48 * time.Hour, math.MaxInt64} {
+		_, err := s.timers.MoveAll(t.Context(), s.pool, "mail", "k", by)
+		var tooLong *ladder.DelayTooLongError
+		require.ErrorAs(t, err, &tooLong)
+		require.ErrorIs(t, err, ladder.ErrDelayTooLong)
+		require.Greater(t, tooLong.Delay, tooLong.Horizon)
+	}
+	requireShift(0)
+	s.moveAll("k", 1)
+	requireShift(time.Microsecond)
+	s.moveAll("k", -time.Minute-1999)
+	requireShift(-time.Minute)
+	s.moveAll("k", math.MinInt64)
+	require.Equal(t, 2000, s.list("mail", timer.ListOptions{})[0].Due.UTC().Year())
+}
+
+func TestPrefixCallsWaitForOtherTransactions(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	var changes timer.Changes
+	for name, call := range map[string]func(prefix string) (timer.Changes, error){
+		"move": func(p string) (timer.Changes, error) {
+			return s.timers.MoveAll(t.Context(), s.pool, "mail", p, time.Hour)
+		},
+		"cancel": func(p string) (timer.Changes, error) { return s.timers.CancelAll(t.Context(), s.pool, "mail", p) },
+	} {
+		s.scheduleMany(append(keyed(0, name+"1"), keyed(time.Hour, name+"2", name+"3")...))
+		tx := s.claiming()
+		_, err := s.timers.MoveAll(t.Context(), tx, "mail", name+"2", time.Hour)
+		require.NoError(t, err)
+		s.blockedBy(tx, func() (err error) { changes, err = call(name); return err })()
+		require.Equal(t, timer.Changes{Changed: 2, TooLate: 1}, changes, name)
+	}
+	require.Equal(t, 2, s.count("timers"))
+	require.Equal(t, 1, s.count("timers WHERE due > now() + interval '150 min'"), "both shifts count")
+}
+
+// Groups of timers fall due while they are cancelled or moved, and a relay runs.
+func TestPrefixCallsRaceWithARelay(t *testing.T) {
+	t.Parallel()
+	const groups, size = 20, 40
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	s.relay(newPublisher(t, url), timer.RelayConfig{})
+	var (
+		ids     [groups][]timer.Scheduled
+		changed [groups]int
+	)
+	for g := range groups {
+		ids[g] = s.scheduleMany(keyed(time.Hour, numberedKeys(fmt.Sprint(g, ":"), size)...))
+	}
+	_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.timers SET due = now() + split_part(key, ':', 2)::int * interval '20 ms'`)
+	require.NoError(t, err)
+	inbox.wait(t, 1)
+	for g := range groups {
+		if g%2 == 0 {
+			changed[g] = s.cancelAll(fmt.Sprint(g, ":")).Changed
+		} else {
+			changed[g] = s.moveAll(fmt.Sprint(g, ":"), time.Hour).Changed
+		}
+	}
+	t.Log(changed)
+	_, err = s.pool.Exec(t.Context(), `DELETE FROM `+s.schema+`.timers WHERE due > now() + interval '30 min'`)
+	require.NoError(t, err)
+	s.expect(inbox, nil, nil)
+
+	came := map[string]bool{}
+	for _, a := range inbox.wait(t, 1+groups*size-total(changed[:])) {
+		came[a.MessageId] = true
+	}
+	for g := range groups {
+		missing := 0
+		for _, scheduled := range ids[g] {
+			if !came[scheduled.MessageID] {
+				missing++
+			}
+		}
+		require.Equal(t, changed[g], missing, "%sgroup %d", brokertest.LostOrEarly, g)
+	}
+}
+
+func total(numbers []int) (sum int) {
+	for _, n := range numbers {
+		sum += n
+	}
+	return sum
+}
+
+func TestPrefixCallsReadOnlyTheirRange(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.scheduleMany(keyed(time.Hour, append(numberedKeys("a", 3000), append(numberedKeys("z", 3000), "k1", "k2")...)...))
+	_, err := s.pool.Exec(t.Context(), `ANALYZE `+s.schema+`.timers`)
+	require.NoError(t, err)
+	for _, mode := range []string{"force_generic_plan", "force_custom_plan"} {
+		tx := s.openTx()
+		_, err := tx.Exec(t.Context(), `SET LOCAL plan_cache_mode = `+mode)
+		require.NoError(t, err)
+		before := s.rowsRead(tx)
+		_, err = s.timers.Count(t.Context(), tx, "mail", "k")
+		require.NoError(t, err)
+		_, err = s.timers.MoveAll(t.Context(), tx, "mail", "k", time.Hour)
+		require.NoError(t, err)
+		_, err = s.timers.CancelAll(t.Context(), tx, "mail", "k")
+		require.NoError(t, err)
+		require.Less(t, s.rowsRead(tx)-before, 100, mode)
+		require.NoError(t, tx.Rollback(t.Context()))
+	}
+}
