@@ -102,7 +102,7 @@ WITH parsed AS MATERIALIZED (
 ), locked AS MATERIALIZED (
     SELECT r.*, o.message_id FROM (
         SELECT ordinality, destination, key FROM results
-        WHERE NOT if_absent AND (SELECT max(retry_at) FROM ladder.outbox) = 'infinity' ORDER BY destination, key
+        WHERE NOT if_absent AND (SELECT min(retry_at) FROM ladder.outbox) = '-infinity' ORDER BY destination, key
     ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isUnsendableSQL + `
         ORDER BY message_id FOR UPDATE) AS o
 ), dropped AS (

@@ -2,7 +2,6 @@ package timer
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"time"
 
@@ -35,27 +34,32 @@ AND next <= now() ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED`
 // would stop the schedules.
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
-// recurSQL advances schedules and claims their runs. $1 is an array of advanced.
+// recurSQL advances schedules and claims their runs. Its arguments are those of dueSchedules.
 const recurSQL = `
 WITH advanced AS (
     UPDATE ladder.recurring AS r SET next = a.next
-    FROM jsonb_to_recordset($1::text::jsonb) AS a (destination text, key text, next timestamptz, run text, due timestamptz, headers jsonb)
+    FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[]) AS a (destination, key, run, headers, due, next)
     WHERE r.destination = a.destination AND r.key = a.key
-    RETURNING r.destination, a.run, a.due, r.content_type, r.headers || a.headers AS headers, r.body
+    RETURNING r.destination, a.run, a.due, a.next, r.content_type, r.headers || a.headers::jsonb AS headers, r.body
 )
 INSERT INTO ladder.outbox (` + movedSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
-FROM advanced WHERE run IS NOT NULL` + claimedSQL
+FROM advanced WHERE due < next` + claimedSQL
 
-// advanced is a schedule with its next instant, and the run that is due, if any.
-type advanced struct {
-	Destination string            `json:"destination"`
-	Key         string            `json:"key"`
-	Next        time.Time         `json:"next"`
-	Run         string            `json:"run,omitempty"`
-	Due         time.Time         `json:"due"`
-	Headers     map[string]string `json:"headers"`
-	skipped     bool
+// dueSchedules are schedules, each with its run. A run is empty if all its instants were skipped.
+type dueSchedules struct {
+	destinations, keys, runKeys, headers []string
+	from, until                          []time.Time
+	skipped                              []int // indexes
+}
+
+func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
+	if skipped {
+		d.skipped = append(d.skipped, len(d.keys))
+	}
+	d.destinations, d.keys = append(d.destinations, destination), append(d.keys, key)
+	d.runKeys, d.headers = append(d.runKeys, r.key(key)), append(d.headers, r.headersJSON())
+	d.from, d.until = append(d.from, r.from), append(d.until, r.until)
 }
 
 // untilNextRun returns the time until the next run is due, or sweepPause if there is none.
@@ -78,30 +82,26 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 
 // claim advances a batch of due schedules and adds their runs to the outbox, in one transaction.
 func (s *scheduler) claim(ctx context.Context) (batch []claimedTimer, taken int, err error) {
-	var due []advanced
+	var due dueSchedules
 	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
-		if due, err = s.lockDue(ctx, tx); err != nil || len(due) == 0 {
+		if due, err = s.lockDue(ctx, tx); err != nil || len(due.keys) == 0 {
 			return err
 		}
-		list, err := json.Marshal(due)
-		if err != nil {
-			return err
-		}
-		batch, err = collectClaimed(tx.Query(ctx, s.timers.sql(recurSQL), string(list)))
+		batch, err = collectClaimed(tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.from, due.until))
 		return err
 	})
 	if err != nil {
 		return nil, 0, err // if it did commit, the runs are sent after 30 seconds
 	}
 	s.reportSkipped(ctx, due)
-	return batch, len(due), nil
+	return batch, len(due.keys), nil
 }
 
 // lockDue locks a batch of due schedules, and computes their runs.
-func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx) (due []advanced, err error) {
+func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx) (due dueSchedules, err error) {
 	rows, err := tx.Query(ctx, s.timers.sql(dueSchedulesSQL), s.unreadable)
 	if err != nil {
-		return nil, err
+		return due, err
 	}
 	var (
 		destination, key, expression, zone string
@@ -115,11 +115,7 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx) (due []advanced, err
 			return nil
 		}
 		r, skipped := dueRun(times, time.Duration(skipLate)*time.Microsecond, next, now)
-		a := advanced{Destination: destination, Key: key, Next: r.until, Due: r.from.UTC(), skipped: skipped}
-		if !r.isEmpty() {
-			a.Run, a.Headers = r.key(key), r.headers()
-		}
-		due = append(due, a)
+		due.add(destination, key, r, skipped)
 		return nil
 	})
 	return due, err
@@ -133,16 +129,16 @@ func (s *scheduler) leave(ctx context.Context, times string, details ...any) {
 	}
 }
 
-func (s *scheduler) reportSkipped(ctx context.Context, due []advanced) {
-	skipped := slices.DeleteFunc(slices.Clone(due), func(a advanced) bool { return !a.skipped })
-	if len(skipped) == 0 {
+func (s *scheduler) reportSkipped(ctx context.Context, due dueSchedules) {
+	if len(due.skipped) == 0 {
 		return
 	}
+	first := due.skipped[0]
 	s.logger.WarnContext(ctx, "timer relay: dropped runs that were later than SkipLate",
-		"schedules", len(skipped), "destination", skipped[0].Destination, "key", skipped[0].Key)
+		"schedules", len(due.skipped), "destination", due.destinations[first], "key", due.keys[first])
 	if observer, ok := s.observer.(SkipObserver); ok {
-		for _, a := range skipped {
-			observer.RunsSkipped(a.Destination)
+		for _, i := range due.skipped {
+			observer.RunsSkipped(due.destinations[i])
 		}
 	}
 }

@@ -3,7 +3,6 @@ package timer
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -184,10 +183,6 @@ func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (fo
 		return false, err
 	}
 	added := run{from: now, until: times.Next(now)}
-	headers, err := json.Marshal(added.headers())
-	if err != nil {
-		return false, err
-	}
-	err = t.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), string(headers)).Scan(&found)
+	err = t.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON()).Scan(&found)
 	return found, err
 }

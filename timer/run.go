@@ -1,6 +1,7 @@
 package timer
 
 import (
+	"encoding/json"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -19,7 +20,7 @@ const (
 type run struct{ from, until time.Time }
 
 // dueRun returns the run of a schedule that has been due since next. skipped reports that the
-// first instants were too late. If all were, the run is empty.
+// first instants were too late. If all were, the run is empty: from is until.
 func dueRun(times cron.Schedule, skipLate time.Duration, next, now time.Time) (r run, skipped bool) {
 	r = run{from: next, until: times.Next(now)}
 	if earliest := now.Add(-skipLate); skipLate > 0 && next.Before(earliest) {
@@ -27,8 +28,6 @@ func dueRun(times cron.Schedule, skipLate time.Duration, next, now time.Time) (r
 	}
 	return r, skipped
 }
-
-func (r run) isEmpty() bool { return !r.from.Before(r.until) }
 
 // key returns the key under which [Timers.List] shows the run until it is sent.
 func (r run) key(schedule string) string { return schedule + "@" + r.from.UTC().Format(time.RFC3339) }
@@ -38,6 +37,11 @@ func (r run) headers() map[string]string {
 	return map[string]string{
 		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.Format(time.RFC3339), headerZone: zone.String(),
 	}
+}
+
+func (r run) headersJSON() string {
+	object, _ := json.Marshal(r.headers()) //nolint:errchkjson // strings cannot fail
+	return string(object)
 }
 
 // Span returns the time that a run of a schedule covers, in the schedule's zone. from is when it

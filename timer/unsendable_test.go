@@ -15,7 +15,7 @@ func (s *site) unsendable(key string, attempts int) timer.Scheduled {
 	s.Helper()
 	scheduled := s.schedule(timer.Timer{Destination: "mail", Key: key})
 	s.claim(1)
-	_, err := s.pool.Exec(s.Context(), `UPDATE `+s.schema+`.outbox SET retry_at = 'infinity', error = 'too large', attempts = $2 WHERE key = $1`, key, attempts)
+	_, err := s.pool.Exec(s.Context(), `UPDATE `+s.schema+`.outbox SET retry_at = '-infinity', error = 'too large', attempts = $2 WHERE key = $1`, key, attempts)
 	require.NoError(s, err)
 	return scheduled
 }
