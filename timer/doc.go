@@ -10,6 +10,11 @@
 // A timer without a delay is a transactional outbox: the message is published if and only if the
 // transaction commits.
 //
+// [Timers.Repeat] sends a message again and again, by a cron expression in a time zone:
+//
+//	_, err = timers.Repeat(ctx, tx, timer.Recurring{
+//		Destination: "digest", Key: "customer-42", Cron: "30 8 * * MON", Zone: "Europe/Berlin"})
+//
 // By the database's clock, a timer is never sent early. It is sent at least once, always with the
 // same MessageId. Use [Timers.FirstTime] to apply its effect exactly once.
 package timer

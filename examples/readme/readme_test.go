@@ -37,12 +37,16 @@ func TestCodeIsCompiled(t *testing.T) {
 	t.Parallel()
 	for document, source := range map[string]string{
 		"README.md": "timers/readme_test.go", "docs/retries.md": "readme/retries_test.go", "docs/testing.md": "readme/retries_test.go",
-		"docs/production.md": "readme/retries_test.go", "docs/timers.md": "timers/main.go", "docs/interop.md": "readme/interop_test.go",
+		"docs/production.md": "readme/retries_test.go", "docs/timers.md": "timers/main.go timers/cron/main.go", "docs/interop.md": "readme/interop_test.go",
 		"docs/observability.md": "observability/main.go", "docs/watermill.md": "watermill/main.go",
 	} {
 		name := strings.TrimSuffix(filepath.Base(document), ".md")
 		var compiled []string
-		for _, found := range regexp.MustCompile(`(?s)// `+name+`: \w+\n+(.*?)\n+\t?// `+name+`: end\n`).FindAllStringSubmatch(read(t, "examples/"+source), -1) {
+		var sources strings.Builder
+		for file := range strings.FieldsSeq(source) {
+			sources.WriteString(read(t, "examples/"+file))
+		}
+		for _, found := range regexp.MustCompile(`(?s)// `+name+`: \w+\n+(.*?)\n+\t?// `+name+`: end\n`).FindAllStringSubmatch(sources.String(), -1) {
 			code := found[1] + "\n"
 			if strings.HasPrefix(code, "\t") {
 				code = regexp.MustCompile(`(?m)^\t`).ReplaceAllString(code, "")

@@ -1,0 +1,93 @@
+// Command cron sends a customer a digest each Monday. To see one now, run this beside it:
+//
+//	ladder timers run digest customer-42
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// timers: cron
+
+// subscribe schedules a customer's digest. db can be the transaction that stores the customer.
+func subscribe(ctx context.Context, timers *timer.Timers, db timer.DB, customer string) error {
+	_, err := timers.Repeat(ctx, db, timer.Recurring{
+		Destination: "digest", Key: customer, Body: []byte(customer),
+		Cron: "30 8 * * MON", Zone: "Europe/Berlin",
+	})
+	return err
+}
+
+// digest handles a run. If several have waited in the queue, it skips all but the newest.
+func digest(_ context.Context, d *ladder.Delivery) error {
+	if timer.Superseded(d) {
+		return nil
+	}
+	from, until, _ := timer.Span(d)
+	log.Printf("digest for %s, from %s until %s", d.Body, from.Format(time.RFC1123), until.Format(time.RFC1123))
+	return nil
+}
+
+// timers: end
+
+func main() {
+	rabbit := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")
+	database := cmp.Or(os.Getenv("LADDER_DATABASE"), "postgres://postgres:postgres@localhost:5432/postgres")
+	if err := run(context.Background(), rabbit, database); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, rabbitURL, databaseURL string) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	pool, err := pgxpool.New(ctx, databaseURL)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	timers, timersErr := timer.New(timer.Config{})
+	l, ladderErr := ladder.New(ladder.Config{})
+	if err := errors.Join(timersErr, ladderErr); err != nil {
+		return err
+	}
+	if err := timers.Migrate(ctx, pool); err != nil {
+		return err
+	}
+	if err := subscribe(ctx, timers, pool, "customer-42"); err != nil {
+		return err
+	}
+	log.Print("customer-42 gets a digest each Monday at 08:30 in Berlin")
+
+	rabbit := &ladder.Connection{URLs: []string{rabbitURL}}
+	consumer, consumerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "digests", Destinations: []string{"digest"}})
+	publisher, publisherErr := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
+	if err := errors.Join(consumerErr, publisherErr); err != nil {
+		return err
+	}
+	relay, err := timers.NewRelay(pool, publisher, timer.RelayConfig{})
+	if err != nil {
+		return err
+	}
+	work, ctx := errgroup.WithContext(ctx)
+	work.Go(func() error { return consumer.Run(ctx, digest) })
+	select {
+	case <-consumer.Ready(): // a message that no queue is bound for would be parked
+	case <-ctx.Done():
+	}
+	work.Go(func() error { return relay.Run(ctx) })
+	return errors.Join(work.Wait(), publisher.Close(context.WithoutCancel(ctx)))
+}
