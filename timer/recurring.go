@@ -33,8 +33,9 @@ type Recurring struct {
 	Cron string
 	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC".
 	Zone string
-	// SkipLate drops runs that a relay cannot send within this time, for example during an outage.
-	// It must be at least a second. Defaults to 0: one run stands for all that were missed.
+	// SkipLate drops runs that are more than this late when a relay finds them, for example after an
+	// outage. A run that a relay has taken is never dropped. SkipLate must be at least a second.
+	// Defaults to 0: one run stands for all that were missed.
 	SkipLate time.Duration
 	// ContentType, Headers and Body are those of each message, as for a [Timer].
 	ContentType string

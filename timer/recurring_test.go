@@ -51,13 +51,13 @@ CREATE FUNCTION ladder.now() RETURNS timestamptz LANGUAGE sql STABLE
 	require.NoError(s, err)
 	s.Cleanup(shifted.pool.Close)
 	c := clockSite{&shifted}
-	c.setClock(at, 0)
+	c.setClock(at)
 	return c
 }
 
-func (s clockSite) setClock(at string, speed int) {
+func (s clockSite) setClock(at string) {
 	s.Helper()
-	s.run(fmt.Sprintf(`UPDATE ladder.clock SET at = '%s', since = pg_catalog.clock_timestamp(), speed = %d`, at, speed))
+	s.run(`UPDATE ladder.clock SET at = '` + at + `'`)
 }
 
 // start runs a relay, and returns the mailbox that gets its messages.
@@ -72,7 +72,7 @@ func (s clockSite) start(config timer.RelayConfig) *mailbox {
 // pass sets the clock, and waits until the relay has sent all runs that are due then.
 func (s clockSite) pass(at string) {
 	s.Helper()
-	s.setClock(at, 0)
+	s.setClock(at)
 	require.Eventually(s, func() bool {
 		return s.ask(s.pool, `EXISTS (SELECT FROM ladder.recurring WHERE next <= now() AND NOT paused)
 			OR EXISTS (SELECT FROM ladder.outbox) OR EXISTS (SELECT FROM ladder.timers)`) == "false"
@@ -165,7 +165,7 @@ func TestRepeatChangesOnlyWhatDiffers(t *testing.T) {
 	require.True(t, s.repeat(daily))
 	require.Equal(t, "06-01 09:00 EDT", s.next("digest"))
 
-	s.setClock("2021-06-03T00:00Z", 0)
+	s.setClock("2021-06-03T00:00Z")
 	require.True(t, s.do(s.timers.PauseRepeat, "digest"))
 	require.False(t, s.repeat(daily), "a start of the program")
 	daily.Body, daily.Cron = []byte("new"), "0 10 * * *"
@@ -193,7 +193,7 @@ func TestRepeatDuringARunDoesNotDoubleIt(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return s.ask(s.pool, fmt.Sprintf(`SELECT count(*) FROM pg_stat_activity WHERE %d = ANY (pg_blocking_pids(pid))`, pid)) == "1"
 	}, patience.Limit, 5*time.Millisecond)
-	s.setClock("2021-06-01T08:00:01Z", 0)
+	s.setClock("2021-06-01T08:00:01Z")
 	require.NoError(t, relay.Commit(t.Context()))
 	require.NoError(t, group.Wait())
 	require.Equal(t, "06-01 20:00 UTC", s.next("a"))
@@ -214,7 +214,7 @@ func TestTransactionsDecideAboutSchedules(t *testing.T) {
 		require.NoError(t, err)
 	}
 	inbox := s.start(timer.RelayConfig{})
-	s.setClock("2021-06-01T08:00Z", 0)
+	s.setClock("2021-06-01T08:00Z")
 	require.Equal(t, "other", string(inbox.wait(t, 1)[0].Body), "open transactions hold up no other schedule")
 	require.NoError(t, committed.Commit(t.Context()))
 	require.NoError(t, undone.Rollback(t.Context()))
@@ -301,7 +301,7 @@ func TestOverdueSchedulesAreReported(t *testing.T) {
 	t.Parallel()
 	s := newClockSite(t, "2021-06-01T07:00Z")
 	s.repeat(timer.Recurring{Key: "a", Cron: "0 8 * * *"})
-	s.setClock("2021-06-01T11:00Z", 0)
+	s.setClock("2021-06-01T11:00Z")
 	require.GreaterOrEqual(t, s.measured().lastOverdue(), 3*time.Hour)
 	require.Equal(t, "06-01 08:00 UTC", s.next("a"))
 }
@@ -312,7 +312,7 @@ func TestUnreadableSchedulesStayOverdueAndHoldUpNoOthers(t *testing.T) {
 	s.repeat(timer.Recurring{Key: "known", Cron: "0 8 * * *"})
 	s.run(`INSERT INTO ladder.recurring (destination, key, cron, zone, skip_late, next, content_type, headers, body)
 		SELECT 'mail', 'new ' || i, '@daily', 'Mars/Olympus', '0', now(), '', '{}', '' FROM generate_series(1, 600) AS i`)
-	s.setClock("2021-06-01T08:00Z", 0)
+	s.setClock("2021-06-01T08:00Z")
 	logged := make(brokertest.Log, 100)
 	inbox := s.start(timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
 	require.Equal(t, "known", string(inbox.wait(t, 1)[0].Body))
