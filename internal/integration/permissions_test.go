@@ -76,8 +76,11 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 		require.NoError(t, p.PublishBatch(patience.Context(t), make20(t)))
 	}
 	got.waitFor(t, 1+rounds*20)
-	// A channel can continue with the permissions that RabbitMQ has checked for it before.
-	assert.Greater(t, b.fetched.Load(), int32(1))
+	// A channel can continue with the permissions that RabbitMQ has checked for it before. With
+	// holding queues, one channel can carry all these messages.
+	if !brokertest.UsesHolding(t, url) {
+		assert.Greater(t, b.fetched.Load(), int32(1))
+	}
 	assert.LessOrEqual(t, b.fetched.Load(), int32(1+2*rounds), "the first login, and each time one to find out and one to continue")
 }
 
