@@ -3,8 +3,8 @@ package ladderui
 import (
 	"context"
 	"fmt"
-	"html/template"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,15 +12,12 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// timersPerPage is the size of a page of timers.
-const timersPerPage = 100
-
 type timerPage struct {
-	Destinations        []string
-	Destination, Search string // Destination is "" for all
-	CanAct              bool
-	Timers              []listedTimer
-	Here, Next          template.URL
+	listing
+	Timers    []listedTimer
+	Stuck     []string // destinations with unsendable timers
+	MoreStuck bool
+	Together  *together
 }
 
 type listedTimer struct {
@@ -28,91 +25,101 @@ type listedTimer struct {
 	Destination string
 }
 
-// timers shows timers, after cancelling or moving one for a POST.
-func (h *handler) timers(r *request) (any, error) {
-	query := r.URL.Query() // the form has the destination of one timer
-	page := &timerPage{Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange}
+// timers shows timers, after changing one for a POST.
+func (h *handler) timers(r *request) (_ any, err error) {
+	ctx, page := r.Context(), &timerPage{listing: newListing(r, "timers")}
+	page.Unsendable = r.URL.Query().Get("unsendable") != ""
 	if r.isPost() {
-		r.report(h.change(r))
+		r.reportOn(h.change(r, page))
 	}
-	var err error
-	if page.Destinations, err = h.Timers.Destinations(r.Context(), h.Database); err == nil {
-		err = h.listTimers(r.Context(), page, query.Get("from"), query.Get("after"))
+	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
+		return nil, err
 	}
+	if err := h.findUnsendable(ctx, page); err != nil {
+		return nil, err
+	}
+	err = page.fill(func(destination string, options timer.ListOptions) (keys []string, err error) {
+		entries, err := h.Timers.List(ctx, h.Database, destination, options)
+		for _, e := range entries {
+			page.Timers, keys = append(page.Timers, listedTimer{e, destination}), append(keys, e.Key)
+		}
+		return keys, err
+	})
 	if err != nil {
 		return nil, err
 	}
 	return page, nil
 }
 
-// listTimers fills a page with the timers that follow a key of the destination from.
-func (h *handler) listTimers(ctx context.Context, page *timerPage, from, after string) error {
-	link := func(from, after string) template.URL {
-		return address("timers", "destination", page.Destination, "search", page.Search, "from", from, "after", after)
+// change changes the timer that a form names.
+func (h *handler) change(r *request, page *timerPage) (key, done string, err error) {
+	ctx, destination := r.Context(), r.PostForm.Get("destination")
+	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
+		return "", "", err
 	}
-	page.Here = link(from, after)
-	destinations := page.Destinations
-	if page.Destination != "" {
-		destinations = []string{page.Destination}
-	}
-	for _, destination := range destinations {
-		if destination < from {
-			continue
-		}
-		options := timer.ListOptions{Contains: page.Search, Limit: timersPerPage - len(page.Timers)}
-		if destination == from {
-			options.After = after
-		}
-		entries, err := h.Timers.List(ctx, h.Database, destination, options)
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			page.Timers = append(page.Timers, listedTimer{e, destination})
-		}
-		if len(page.Timers) >= timersPerPage {
-			page.Next = link(destination, entries[len(entries)-1].Key)
-			break
-		}
-	}
-	return nil
-}
-
-// change cancels or moves the timer that a form names.
-func (h *handler) change(r *request) (string, error) {
-	destination := r.PostForm.Get("destination")
-	key, err := url.QueryUnescape(r.PostForm.Get("key"))
-	if err != nil {
-		return "", err
-	}
-	var verdict timer.Verdict
-	var done string
 	switch r.PostForm.Get("do") {
 	case "cancel":
-		verdict, err = h.Timers.Cancel(r.Context(), h.Database, destination, key)
-		done = "is cancelled: its message will not be sent."
+		done, err = h.cancel(ctx, destination, key)
 	case "move":
-		var due time.Time
-		if due, err = instant(r.PostForm.Get("due"), r.PostForm.Get("zone"), time.Now()); err != nil {
-			return "", err
+		done, err = h.move(r, destination, key)
+	case "delete":
+		done, err = h.deleteUnsendable(ctx, destination, key)
+	case "resend":
+		if page.Together, err = h.resentWith(ctx, destination, key); err == nil && page.Together == nil {
+			done, err = h.resend(ctx, destination, key)
 		}
-		verdict, err = h.Timers.Move(r.Context(), h.Database, destination, key, due)
-		done = "is due " + commandline.FromNow(time.Until(due)) + ", at " + utc(due) + " UTC."
+	case "resend together":
+		done, err = h.resend(ctx, destination, key)
 	default:
-		return "", errUnknown(r)
+		err = errUnknown(r)
 	}
-	switch verdict {
-	case timer.TooLate:
-		done = "is already being sent: it is too late."
-	case timer.Absent:
-		done = "does not exist: it was sent or cancelled."
-	default:
-	}
+	return key, done, err
+}
+
+const absent = "does not exist: it was sent or cancelled."
+
+func (h *handler) cancel(ctx context.Context, destination, key string) (string, error) {
+	before, err := h.withKey(ctx, destination, key)
 	if err != nil {
 		return "", err
 	}
-	return key + " " + done, nil
+	verdict, err := h.Timers.Cancel(ctx, h.Database, destination, key)
+	switch {
+	case verdict == timer.Cancelled:
+		return "is cancelled: its message will not be sent.", err
+	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isLeaving):
+		return "is deleted, but an earlier attempt may have delivered its message.", err
+	case verdict == timer.TooLate:
+		return "is already being sent: it is too late.", err
+	}
+	return absent, err
 }
+
+func (h *handler) move(r *request, destination, key string) (string, error) {
+	due, err := instant(r.PostForm.Get("due"), r.PostForm.Get("zone"), time.Now())
+	if err != nil {
+		return "", err
+	}
+	verdict, err := h.Timers.Move(r.Context(), h.Database, destination, key, due)
+	switch {
+	case verdict == timer.TooLate:
+		return "is already being sent, or is unsendable: it is too late.", err
+	case verdict != timer.Moved:
+		return absent, err
+	}
+	return "is due " + commandline.FromNow(time.Until(due)) + ", at " + utc(due) + " UTC.", err
+}
+
+// withKey returns the timers with a key. One may wait while older ones are being sent, or are
+// unsendable.
+func (h *handler) withKey(ctx context.Context, destination, key string) ([]timer.Entry, error) {
+	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // a page never splits a key
+	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
+}
+
+func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
+func isLeaving(e timer.Entry) bool    { return e.Attempts > 0 && !e.Unsendable }
+func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
 // instant parses a delay from now, or a time in a zone.
 func instant(text, zoneName string, now time.Time) (due time.Time, err error) {

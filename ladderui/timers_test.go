@@ -1,49 +1,27 @@
 package ladderui_test
 
 import (
-	"context"
-	crypto "crypto/rand"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/patience"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
-	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// siteWithTimers returns a site whose page shows timers.
-func siteWithTimers(t *testing.T) (s *site, timers *timer.Timers, db timer.DB) {
-	t.Helper()
-	pool, err := pgxpool.New(t.Context(), postgrestest.URL(t))
-	require.NoError(t, err)
-	t.Cleanup(pool.Close)
-	schema := "test_" + strings.ToLower(crypto.Text())
-	timers, err = timer.New(timer.Config{Schema: schema})
-	require.NoError(t, err)
-	require.NoError(t, timers.Migrate(patience.Context(t), pool))
-	t.Cleanup(func() {
-		_, err := pool.Exec(context.Background(), `DROP SCHEMA `+schema+` CASCADE`)
-		require.NoError(t, err)
-	})
-	return newSite(t, func(c *ladderui.Config) { c.Timers, c.Database = timers, pool }), timers, pool
-}
-
 func TestOneCustomersTimer(t *testing.T) {
 	t.Parallel()
-	s, timers, db := siteWithTimers(t)
+	s := newTimerSite(t)
+	timers, db := s.timers, s.pool
 	due := time.Now().Add(72 * time.Hour)
 	for i := range 130 {
 		to := []string{destination, "invoice"}[i/60%2]
 		_, err := timers.Schedule(patience.Context(t), db, timer.Timer{Destination: to, Key: fmt.Sprintf("trial:Customer-%03d:end", i), At: due})
 		require.NoError(t, err)
 	}
-	page := s.open("", true)
+	page := s.open("explain", true)
 	page.click(`//a[.="Timers"]`)
 	page.sees("Customer-129", "Customer-089", "due in 3d", "are in Europe/Berlin")
 	page.click(`//a[.="More timers"]`)
@@ -71,7 +49,8 @@ func TestOneCustomersTimer(t *testing.T) {
 
 func TestTimersWithoutScripts(t *testing.T) {
 	t.Parallel()
-	s, timers, db := siteWithTimers(t)
+	s := newTimerSite(t)
+	timers, db := s.timers, s.pool
 	for _, key := range []string{"trial:1", "other\nline"} {
 		_, err := timers.Schedule(patience.Context(t), db, timer.Timer{Destination: destination, Key: key, At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)

@@ -1,0 +1,79 @@
+package ladderui
+
+import (
+	"html/template"
+	"strings"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// keysPerPage is the size of a page of timers or schedules.
+const keysPerPage = 100
+
+// A listing is a page of timers or schedules, sorted by destination and key.
+type listing struct {
+	Destinations        []string
+	Destination, Search string // Destination is "" for all
+	Unsendable          bool
+	CanAct              bool
+	Next                template.URL
+	page                string
+	from, after         string // the destination and the key that the previous page ended with
+}
+
+func newListing(r *request, page string) listing {
+	query := r.URL.Query() // a form has the destination of one entry
+	return listing{
+		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange,
+		page: page, from: query.Get("from"), after: query.Get("after"),
+	}
+}
+
+// Link returns the address of this page, with some parameters changed.
+func (l *listing) Link(changes ...string) template.URL {
+	pairs := []string{"destination", l.Destination, "search", l.Search, "from", l.from, "after", l.after}
+	if l.Unsendable {
+		pairs = append(pairs, "unsendable", "1")
+	}
+	return address(l.page, append(pairs, changes...)...)
+}
+
+// fill calls add for one destination after another, until the page is full. add returns the keys
+// that it has added.
+func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
+	destinations, room := l.Destinations, keysPerPage
+	if l.Destination != "" {
+		destinations = []string{l.Destination}
+	}
+	for _, destination := range destinations {
+		if destination < l.from {
+			continue
+		}
+		options := timer.ListOptions{Contains: l.Search, Unsendable: l.Unsendable, Limit: room}
+		if destination == l.from {
+			options.After = l.after
+		}
+		keys, err := add(destination, options)
+		if err != nil {
+			return err
+		}
+		if room -= len(keys); room <= 0 {
+			l.Next = l.Link("from", destination, "after", keys[len(keys)-1])
+			break
+		}
+	}
+	return nil
+}
+
+// A keyed result is a text about a timer or a schedule. The key is apart, so that backticks and
+// times in it stay as they are.
+type keyed struct{ Key, Text string }
+
+// reportOn is report for the change of one timer or schedule.
+func (r *request) reportOn(key, done string, err error) {
+	if err != nil {
+		r.write("error", err)
+	} else if done != "" {
+		r.write("keyed", keyed{key, done})
+	}
+}

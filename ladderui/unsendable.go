@@ -1,0 +1,83 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// namedDestinations is the number of destinations that the notice about unsendable timers names.
+const namedDestinations = 5
+
+var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
+
+// findUnsendable finds the first destinations with unsendable timers, whatever the page selects.
+func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
+	for _, destination := range page.Destinations {
+		entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Limit: 1})
+		switch {
+		case err != nil:
+			return err
+		case len(entries) == 0:
+		case len(page.Stuck) == namedDestinations:
+			page.MoreStuck = true
+			return nil
+		default:
+			page.Stuck = append(page.Stuck, destination)
+		}
+	}
+	return nil
+}
+
+// deleteUnsendable spares a waiting timer with the same key, which may be the correction.
+func (h *handler) deleteUnsendable(ctx context.Context, destination, key string) (string, error) {
+	entries, err := h.withKey(ctx, destination, key)
+	switch {
+	case err != nil:
+		return "", err
+	case !slices.ContainsFunc(entries, isUnsendable):
+		return "", errNotUnsendable
+	case slices.ContainsFunc(entries, isWaiting):
+		return "", errors.New("nothing was done: a waiting timer has the same key. Cancel that one to delete both, or wait until it is sent")
+	}
+	return h.cancel(ctx, destination, key)
+}
+
+// together has the unsendable timers whose keys are longer than Key and begin with it. Resend takes
+// a prefix, so the operator must agree to send them too.
+type together struct {
+	Destination, Key string
+	Others           []timer.Entry
+	More             bool
+}
+
+// resentWith returns nil if Resend would take only the timer with this key.
+func (h *handler) resentWith(ctx context.Context, destination, key string) (*together, error) {
+	others, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Prefix: key, After: key, Limit: keysPerPage})
+	if err != nil || len(others) == 0 {
+		return nil, err
+	}
+	return &together{destination, key, others, len(others) >= keysPerPage}, nil
+}
+
+func (h *handler) resend(ctx context.Context, destination, key string) (string, error) {
+	entries, err := h.withKey(ctx, destination, key) // this also rules out the empty prefix
+	if err != nil {
+		return "", err
+	}
+	if !slices.ContainsFunc(entries, isUnsendable) {
+		return "", errNotUnsendable
+	}
+	n, err := h.Timers.Resend(ctx, h.Database, destination, key)
+	switch {
+	case err != nil:
+		return "", err
+	case n == 0:
+		return "", errNotUnsendable
+	case n > 1:
+		return "and " + count(n-1, "other timer") + " are back with the relays, which try again.", nil
+	}
+	return "is back with the relays, which try again.", nil
+}

@@ -1,0 +1,73 @@
+package ladderui_test
+
+import (
+	"net/http"
+	"net/url"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestFindUnsendableTimers(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule(destination, "waits")
+	s.claimed(destination, "leaves", 1, "now")
+	require.NotContains(t, s.get("timers"), "given up")
+	contains(t, s.get("timers?unsendable=1"), "There are no unsendable timers")
+	s.claimed("pay&x", hostile, 1, "-infinity")
+	contains(t, s.get("timers?search=waits&destination="+destination), "given up on timers for pay&x.", "ladder timers schedule")
+	page := s.get("timers?unsendable=1")
+	contains(t, page, hostile, "Unsendable: too <large>")
+	require.NotRegexp(t, "leaves|being sent|New time", page)
+	s.readOnly("timers", "resend", "Unsendable:")
+	for _, to := range []string{"a", "b", "c", "d", "e"} {
+		s.claimed(to, "k", 1, "-infinity")
+	}
+	contains(t, s.get("timers"), "for a, b, c, d, e and other destinations")
+}
+
+func TestSendAgainAsksAboutLongerKeys(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for _, key := range []string{hostile, "order:4", "order:42", "order:5"} {
+		s.claimed(destination, key, 1, "-infinity")
+	}
+	unsendable := func() (keys []string) {
+		for _, e := range s.list(destination) {
+			if e.Unsendable {
+				keys = append(keys, e.Key)
+			}
+		}
+		return keys
+	}
+	resend := s.form("timers?unsendable=1", "resend")
+	contains(t, resend(), hostile+" is back with the relays")
+	contains(t, resend(), "not unsendable any more")
+	contains(t, s.form("timers?unsendable=1", "resend")(), "Nothing was sent yet", "together with them:\norder:42")
+	form := url.Values{"do": {"resend together"}, "destination": {destination}}
+	contains(t, s.text(http.MethodPost, "timers", form), "nothing was done") // an empty key would select all
+	require.Len(t, unsendable(), 3)
+	form.Set("key", "order:4")
+	contains(t, s.text(http.MethodPost, "timers", form), "order:4 and 1 other timer are back")
+	require.Equal(t, []string{"order:5"}, unsendable())
+}
+
+func TestDeleteUnsendableTimers(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.claimed(destination, hostile, 1, "-infinity")
+	contains(t, s.form("timers", "delete")(), hostile+" is cancelled: its message will not be sent")
+	s.claimed(destination, "tried", 2, "-infinity")
+	contains(t, s.get("timers"), "An earlier attempt may have delivered")
+	contains(t, s.form("timers", "delete")(), "tried is deleted, but an earlier attempt may have delivered", "There are no timers")
+
+	s.claimed(destination, "pay", 2, "-infinity")
+	stale := s.form("timers", "delete")
+	s.schedule(destination, "pay") // the correction
+	contains(t, stale(), "not unsendable any more")
+	s.claimed(destination, "pay", 2, "-infinity")
+	contains(t, stale(), "a waiting timer has the same key")
+	require.Len(t, s.list(destination), 2)
+	contains(t, s.form("timers", "cancel")(), "pay is deleted, but an earlier attempt", "There are no timers")
+}
