@@ -1,5 +1,6 @@
 // Package ladderui is a web page for operators of a ladder. It shows findings, queues and messages.
 // It can pause a queue, and search, retry, correct, export and delete failed and parked messages.
+// With a database, it also shows and changes timers and schedules.
 //
 //	page, err := ladderui.New(ladderui.Config{Operator: operator, Authorize: isAdministrator})
 //	mux.Handle("/admin/ladder/", page)
@@ -43,8 +44,8 @@ type Config struct {
 	// ReadOnly disables all changes, whatever MayChange reports. Defaults to false.
 	ReadOnly bool
 
-	// Timers and Database add a page with the timers. Database is a *pgxpool.Pool, for example. Set
-	// both or neither. Defaults to no such page.
+	// Timers and Database add pages with the timers and schedules. Database is a *pgxpool.Pool, for
+	// example. Set both or neither. Defaults to no such pages.
 	Timers   *timer.Timers
 	Database timer.DB
 }
@@ -69,6 +70,7 @@ type handler struct {
 	turns   turns // to read a queue
 	tasks   turns // to glance, and to read the levels
 	glances glances
+	forms   forms
 }
 
 // A request is an authorized request for a page.
@@ -130,13 +132,24 @@ var pages = map[string]struct {
 	title string
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
+	// redirect handles a POST that a reload must not repeat, and returns the address of its result.
+	// Without an address, show follows.
+	redirect    func(*handler, *request) (template.URL, error)
+	needsTimers bool
 }{
-	"":         {"Overview", (*handler).home},
-	"messages": {"Messages", (*handler).list},
-	"message":  {"Message", (*handler).single},
-	"timers":   {"Timers", (*handler).timers},
-	"findings": {"Findings", (*handler).findings},
-	"explain":  {"Explain a delay", (*handler).explain},
+	"":          {title: "Overview", show: (*handler).home},
+	"messages":  {title: "Messages", show: (*handler).list},
+	"message":   {title: "Message", show: (*handler).single},
+	"timers":    {title: "Timers", show: (*handler).timers, needsTimers: true},
+	"schedules": {title: "Schedules", show: (*handler).schedules, redirect: (*handler).runNow, needsTimers: true},
+	"findings":  {title: "Findings", show: (*handler).findings},
+	"explain":   {title: "Explain a delay", show: (*handler).explain},
+}
+
+// has reports whether the handler serves a page.
+func (h *handler) has(name string) bool {
+	page, known := pages[name]
+	return known && (!page.needsTimers || h.Timers != nil)
 }
 
 // ServeHTTP serves the page. Its links are relative, so it need not know where it is mounted.
@@ -162,7 +175,6 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		path, _, _ = strings.Cut(r.RequestURI, "?")
 	}
 	name := path[strings.LastIndexByte(path, '/')+1:]
-	_, known := pages[name]
 	switch {
 	case r.isPost() && !r.mayChange:
 		refuse(w, http.StatusForbidden, "This page is read-only for you.")
@@ -178,7 +190,7 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		h.answerWaiting(w, r)
 	case name == "messages.csv":
 		h.download(w, r)
-	case known && (name != "timers" || h.Timers != nil):
+	case h.has(name):
 		h.answer(w, r, name)
 	default:
 		refuse(w, http.StatusNotFound, "Page not found. The address of the start page ends with a slash.")
@@ -200,8 +212,8 @@ type frame struct {
 type link struct{ Name, Title string }
 
 func (h *handler) links() (links []link) {
-	for _, name := range []string{"", "timers", "findings", "explain"} {
-		if name != "timers" || h.Timers != nil {
+	for _, name := range []string{"", "timers", "schedules", "findings", "explain"} {
+		if h.has(name) {
 			links = append(links, link{name, pages[name].title})
 		}
 	}
@@ -211,12 +223,25 @@ func (h *handler) links() (links []link) {
 // answer writes the head of the page first, because the rest can take a while.
 func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 	out := patient{w}
+	var failure error
+	if redirect := pages[name].redirect; redirect != nil && r.isPost() {
+		var to template.URL
+		if to, failure = redirect(h, r); to != "" {
+			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
+			w.WriteHeader(http.StatusSeeOther)
+			_, _ = out.Write(nil) // renews the deadline
+			return
+		}
+	}
 	write := func(part string, data any) {
 		_, _ = out.Write(execute(part, data)) // if the browser disconnects, the request's context ends
 		_ = http.NewResponseController(w).Flush()
 	}
 	write("top", frame{pages[name].title, h.Operator.Ladder().String(), h.links(), !r.mayChange})
 	r.write = write
+	if failure != nil {
+		write("error", failure)
+	}
 	content, err := pages[name].show(h, r)
 	if err != nil {
 		write("error", err)

@@ -20,6 +20,11 @@ if (zone && zone !== "Etc/Unknown") {
   for (const name of document.querySelectorAll(".zone")) name.textContent = zone;
 }
 
+// The second click of a double click could reach another replica, or the next page.
+for (const button of document.querySelectorAll("[data-once]")) {
+  button.addEventListener("click", (event) => { if (event.detail > 1) event.preventDefault(); });
+}
+
 // update leaves equal parts alone, so that they keep the focus and screen readers do not repeat them.
 function update(part, fresh) {
   if (part && fresh && part.innerHTML !== fresh.innerHTML) part.replaceChildren(...fresh.childNodes);

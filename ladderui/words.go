@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"crypto/rand"
 	"html/template"
 	"net/url"
 	"regexp"
@@ -22,6 +23,7 @@ var functions = template.FuncMap{
 	"plain":  plain,
 	"escape": url.QueryEscape, // browsers change line breaks in form values
 	"parts":  parts,
+	"random": rand.Text,
 }
 
 // A part is a piece of a text for people: plain, a command, or a time that page.js shows in the

@@ -1,0 +1,116 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/url"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// overdueAfter allows for a busy relay, and for a clock that differs from the database's.
+const overdueAfter = time.Minute
+
+var errNoSchedule = errors.New("nothing was done: this schedule does not exist any more")
+
+type schedulePage struct {
+	listing
+	Schedules []listedSchedule
+}
+
+type listedSchedule struct {
+	timer.ScheduleEntry
+	Destination string
+}
+
+// Missed reports whether a paused schedule has missed a run.
+func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
+
+// Overdue reports whether a relay should have sent the next run by now.
+func (s listedSchedule) Overdue() bool { return !s.Paused && time.Since(s.Next[0]) > overdueAfter }
+
+// schedules shows schedules, after pausing, resuming or ending one for a POST.
+func (h *handler) schedules(r *request) (any, error) {
+	if query := r.URL.Query(); r.isPost() && r.PostForm.Get("do") != "run" {
+		r.reportOn(h.changeSchedule(r))
+	} else if done := receiptIn(query); done != nil && query.Has("ran") {
+		r.write("ran", struct {
+			*receipt
+			Key string
+		}{done, query.Get("ran")})
+	}
+	page := &schedulePage{listing: newListing(r, "schedules")}
+	if err := h.listSchedules(r.Context(), page); err != nil {
+		return nil, fmt.Errorf("cannot list the schedules: %w", err)
+	}
+	return page, nil
+}
+
+func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err error) {
+	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
+		return err
+	}
+	if len(page.Destinations) == 0 { // Destinations ignores a missing table or grant
+		if _, err := h.Timers.Schedules(ctx, h.Database, "any", timer.ListOptions{Limit: 1}); err != nil {
+			return err
+		}
+	}
+	return page.fill(func(destination string, options timer.ListOptions) (keys []string, err error) {
+		entries, err := h.Timers.Schedules(ctx, h.Database, destination, options)
+		for _, e := range entries {
+			page.Schedules, keys = append(page.Schedules, listedSchedule{e, destination}), append(keys, e.Key)
+		}
+		return keys, err
+	})
+}
+
+// changeSchedule pauses, resumes or ends the schedule that a form names.
+func (h *handler) changeSchedule(r *request) (key, done string, err error) {
+	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
+		return "", "", err
+	}
+	var change func(context.Context, timer.DB, string, string) (bool, error)
+	switch r.PostForm.Get("do") {
+	case "pause":
+		change, done = h.Timers.PauseRepeat, "is paused. Runs that are already on their way still arrive."
+	case "resume":
+		change, done = h.Timers.ResumeRepeat, "is resumed."
+	case "end":
+		change, done = h.Timers.EndRepeat, "is ended. A program that calls `Repeat` at its start creates it again."
+	default:
+		return "", "", errUnknown(r)
+	}
+	found, err := change(r.Context(), h.Database, r.PostForm.Get("destination"), key)
+	if err == nil && !found {
+		err = errNoSchedule
+	}
+	return key, done, err
+}
+
+// runNow adds a run of the schedule that a form names. It leaves other forms to schedules.
+func (h *handler) runNow(r *request) (template.URL, error) {
+	if r.PostForm.Get("do") != "run" {
+		return "", nil
+	}
+	key, err := url.QueryUnescape(r.PostForm.Get("key"))
+	if err != nil {
+		return "", err
+	}
+	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
+		found, err := h.Timers.RunNow(ctx, h.Database, r.PostForm.Get("destination"), key)
+		switch {
+		case errors.Is(err, timer.ErrInvalidKey), errors.Is(err, timer.ErrInvalidSchedule), errors.Is(err, ladder.ErrInvalidDestination):
+			return "", err
+		case err != nil:
+			return "", fmt.Errorf("the run may have been added, so check before you try again: %w", err)
+		case !found:
+			return "", errNoSchedule
+		}
+		here := newListing(r, "schedules")
+		return here.Link("ran", key), nil
+	})
+}
