@@ -141,6 +141,7 @@ var pages = map[string]struct {
 	"messages":  {title: "Messages", show: (*handler).list},
 	"message":   {title: "Message", show: (*handler).single},
 	"timers":    {title: "Timers", show: (*handler).timers, needsTimers: true},
+	"prefix":    {title: "Cancel or move many timers", show: (*handler).prefix, redirect: (*handler).changeAll, needsTimers: true},
 	"schedules": {title: "Schedules", show: (*handler).schedules, redirect: (*handler).runNow, needsTimers: true},
 	"findings":  {title: "Findings", show: (*handler).findings},
 	"explain":   {title: "Explain a delay", show: (*handler).explain},

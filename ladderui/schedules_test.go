@@ -150,4 +150,5 @@ func (s *timerSite) checkOnlyTimersWork(t *testing.T, advice string) {
 	s.schedule(destination, "a:1", "b:1")
 	contains(t, s.get("schedules"), advice)
 	contains(t, s.form("timers", "cancel")(), "a:1 is cancelled", "b:1")
+	contains(t, s.form(prefixPath("b:", "move", "1h"), "")(), "Moved 1 timer")
 }

@@ -1,0 +1,173 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// sampleSize is the number of timers that a confirmation shows.
+const sampleSize = 5
+
+// A prefixPage cancels or moves the timers whose keys begin with a prefix. A GET asks for a
+// confirmation, a POST makes the change, and the GET after it shows the result.
+type prefixPage struct {
+	Destinations                []string
+	Destination, Prefix, Action string
+	Typed                       string // By, as it was typed
+	By                          time.Duration
+	CanAct                      bool
+
+	Asks    bool
+	Count   int
+	Sample  []timer.Entry
+	Witness timer.Entry // a waiting timer, whose time shows a move
+
+	Done    *receipt
+	Changes timer.Changes
+}
+
+func newPrefixPage(r *request) *prefixPage {
+	query := r.URL.Query()
+	return &prefixPage{
+		Destination: query.Get("destination"), Prefix: query.Get("prefix"), Action: query.Get("action"),
+		Typed: strings.TrimSpace(query.Get("by")), CanAct: r.mayChange,
+	}
+}
+
+// Link returns the address of this page, with some parameters changed.
+func (p *prefixPage) Link(changes ...string) template.URL {
+	return address("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.Typed}, changes...)...)
+}
+
+// Shift returns "3h later" or "1d earlier".
+func (p *prefixPage) Shift() string {
+	if p.By < 0 {
+		return commandline.InWords(p.By.Abs()) + " earlier"
+	}
+	return commandline.InWords(p.By) + " later"
+}
+
+// check validates the request, and sets By.
+func (p *prefixPage) check() (err error) {
+	switch {
+	case p.Destination == "" || p.Prefix == "":
+		return errors.New("enter a destination, and the beginning of the keys")
+	case p.Action == "cancel":
+		return nil
+	case p.Action != "move":
+		return fmt.Errorf("unknown action %.100q", p.Action)
+	}
+	if p.By, err = commandline.ParseDuration(p.Typed); err != nil || p.By == 0 {
+		return fmt.Errorf("cannot move by %.100q: enter a duration such as 3h for later, or -1d for earlier", p.Typed)
+	}
+	return nil
+}
+
+// prefix shows the form, a confirmation or a result. After a POST that has failed, it asks again.
+func (h *handler) prefix(r *request) (_ any, err error) {
+	page, query := newPrefixPage(r), r.URL.Query()
+	if !page.CanAct {
+		return page, nil
+	}
+	if page.Action != "" {
+		err = page.check()
+	}
+	switch done := receiptIn(query); {
+	case err != nil && r.isPost(): // changeAll has reported it
+	case err != nil:
+		r.write("error", err)
+	case page.Action == "":
+	case done != nil:
+		changed, _ := strconv.Atoi(query.Get("changed"))
+		late, _ := strconv.Atoi(query.Get("late"))
+		page.Done, page.Changes = done, timer.Changes{Changed: changed, TooLate: late}
+		return page, nil
+	default:
+		if err := h.preview(r.Context(), page); err != nil || page.Count > 0 {
+			return page, err
+		}
+	}
+	page.Destinations, err = h.Timers.Destinations(r.Context(), h.Database)
+	return page, err
+}
+
+// preview counts the timers, and fetches the first ones.
+func (h *handler) preview(ctx context.Context, page *prefixPage) (err error) {
+	entries, err := h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix})
+	if err != nil {
+		return err
+	}
+	if page.Count, err = h.Timers.Count(ctx, h.Database, page.Destination, page.Prefix); err != nil {
+		return err
+	}
+	for _, e := range entries { // the one that is due last is the least likely to be sent meanwhile
+		if isWaiting(e) && e.Due.After(page.Witness.Due) {
+			page.Witness = e
+		}
+	}
+	page.Sample, page.Asks = entries[:min(len(entries), sampleSize)], true
+	return nil
+}
+
+// changeAll cancels or moves the timers of a confirmation.
+func (h *handler) changeAll(r *request) (template.URL, error) {
+	page := newPrefixPage(r)
+	if err := page.check(); err != nil {
+		return "", err
+	}
+	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
+		err := h.asConfirmed(ctx, page, r.PostForm)
+		if err != nil {
+			return "", fmt.Errorf("nothing was done: %w", err)
+		}
+		var c timer.Changes
+		if page.Action == "cancel" {
+			c, err = h.Timers.CancelAll(ctx, h.Database, page.Destination, page.Prefix)
+		} else {
+			c, err = h.Timers.MoveAll(ctx, h.Database, page.Destination, page.Prefix, page.By)
+		}
+		switch {
+		case errors.Is(err, ladder.ErrDelayTooLong):
+			return "", fmt.Errorf("nothing was done: %w", err)
+		case err != nil:
+			return "", fmt.Errorf("the timers may have changed, so check them before you try again: %w", err)
+		}
+		return page.Link("changed", strconv.Itoa(c.Changed), "late", strconv.Itoa(c.TooLate)), nil
+	})
+}
+
+// asConfirmed returns an error if there are more timers than the confirmation has counted, or if
+// they have moved since. Unlike forms.once, it also notices a move by another replica or operator.
+func (h *handler) asConfirmed(ctx context.Context, page *prefixPage, form url.Values) error {
+	counted, err := strconv.Atoi(form.Get("count"))
+	if err != nil {
+		return errors.New("the form is incomplete")
+	}
+	n, err := h.Timers.Count(ctx, h.Database, page.Destination, page.Prefix)
+	if err != nil {
+		return err
+	}
+	if n > counted {
+		return fmt.Errorf("you confirmed %s, but now there are %s", count(counted, "timer"), number(n))
+	}
+	key, err := url.QueryUnescape(form.Get("witness"))
+	if err != nil || key == "" || page.Action != "move" {
+		return err
+	}
+	entries, err := h.withKey(ctx, page.Destination, key)
+	if err == nil && !slices.ContainsFunc(entries, func(e timer.Entry) bool { return strconv.FormatInt(e.Due.UnixMicro(), 10) == form.Get("due") }) {
+		err = errors.New("these timers have changed since they were counted, and may have been moved already: check their times")
+	}
+	return err
+}
