@@ -9,8 +9,8 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// The methods in this file make [Observer] implement timer.Observer, without importing package
-// timer.
+// The methods in this file make [Observer] implement timer.Observer, timer.StoppedObserver and
+// timer.SkipObserver, without importing package timer.
 
 // timerMetrics has the metrics of timers.
 type timerMetrics struct {
@@ -20,7 +20,12 @@ type timerMetrics struct {
 	pending  metric.Int64ObservableGauge
 	overdue  metric.Float64ObservableGauge
 
-	last atomic.Pointer[timersWaiting]
+	skipped    metric.Int64Counter
+	unsendable metric.Int64ObservableGauge
+	paused     metric.Int64ObservableGauge
+
+	last    atomic.Pointer[timersWaiting]
+	stopped atomic.Pointer[timersStopped]
 }
 
 // timersWaiting is a report of a relay.
@@ -28,6 +33,12 @@ type timersWaiting struct {
 	at      time.Time
 	pending int64
 	overdue time.Duration
+}
+
+// timersStopped is a relay's report of the messages that wait for an operator.
+type timersStopped struct {
+	at                 time.Time
+	unsendable, paused int64
 }
 
 // reportLife is how long a report is exported. A relay reports every 15 seconds, so after this time
@@ -40,7 +51,10 @@ func (t *timerMetrics) register(m *maker, base []attribute.KeyValue) error {
 	t.failed = m.counter("ladder.timers.failed", "{attempt}", "Failed attempts to send a timer.")
 	t.lateness = m.histogram("ladder.timers.lateness", "Time from when a timer was due until the broker confirmed its message.", latenessBounds)
 	t.pending = m.gauge("ladder.timers.pending", "{timer}", "Estimate of the timers waiting in the database.")
-	t.overdue = m.secondsGauge("ladder.timers.overdue", "How late the oldest unsent timer is.")
+	t.overdue = m.secondsGauge("ladder.timers.overdue", "How late the oldest unsent timer, or run of a schedule, is.")
+	t.skipped = m.counter("ladder.timers.skipped", "{skip}", "Times that a schedule dropped one or more late runs.")
+	t.unsendable = m.gauge("ladder.timers.unsendable", "{timer}", "Timers that relays have given up on.")
+	t.paused = m.gauge("ladder.timers.paused", "{schedule}", "Paused schedules that have missed a run.")
 	if m.err != nil {
 		return m.err
 	}
@@ -49,8 +63,12 @@ func (t *timerMetrics) register(m *maker, base []attribute.KeyValue) error {
 			to.ObserveInt64(t.pending, last.pending, setOf(base, nil))
 			to.ObserveFloat64(t.overdue, last.overdue.Seconds(), setOf(base, nil))
 		}
+		if last := t.stopped.Load(); last != nil && time.Since(last.at) < reportLife {
+			to.ObserveInt64(t.unsendable, last.unsendable, setOf(base, nil))
+			to.ObserveInt64(t.paused, last.paused, setOf(base, nil))
+		}
 		return nil
-	}, t.pending, t.overdue)
+	}, t.pending, t.overdue, t.unsendable, t.paused)
 	return err
 }
 
@@ -68,4 +86,15 @@ func (o *Observer) TimerFailed(_ string, err error) {
 // TimersWaiting records how many timers are waiting, and how late the oldest unsent one is.
 func (o *Observer) TimersWaiting(pending int64, overdue time.Duration) {
 	o.timers.last.Store(&timersWaiting{time.Now(), pending, overdue})
+}
+
+// TimersStopped records how many timers are unsendable, and how many paused schedules have missed a
+// run.
+func (o *Observer) TimersStopped(unsendable, paused int64) {
+	o.timers.stopped.Store(&timersStopped{time.Now(), unsendable, paused})
+}
+
+// RunsSkipped counts that a schedule has dropped one or more late runs.
+func (o *Observer) RunsSkipped(string) {
+	o.timers.skipped.Add(context.Background(), 1, o.with())
 }

@@ -27,12 +27,16 @@ func TestTimers(t *testing.T) {
 		o.TimerFailed("reminders", errors.New("something else"))
 		o.TimersWaiting(5, time.Hour)
 		o.TimersWaiting(7, 1500*time.Millisecond)
+		o.TimersStopped(9, 9)
+		o.TimersStopped(3, 0)
+		o.RunsSkipped("reminders")
+		o.RunsSkipped("digests")
 		s := o.collect(t)
 		counted := map[string]float64{
-			"ladder.timers.sent{}": 101, "ladder.timers.lateness{}": 101,
+			"ladder.timers.sent{}": 101, "ladder.timers.lateness{}": 101, "ladder.timers.skipped{}": 2,
 			"ladder.timers.failed{error.type=nacked}": 1, "ladder.timers.failed{error.type=other}": 1,
 		}
-		all := map[string]float64{"ladder.timers.pending{}": 7, "ladder.timers.overdue{}": 1.5}
+		all := map[string]float64{"ladder.timers.pending{}": 7, "ladder.timers.overdue{}": 1.5, "ladder.timers.unsendable{}": 3, "ladder.timers.paused{}": 0}
 		maps.Copy(all, counted)
 		assert.Equal(t, all, s.of("ladder.timers."))
 		assert.InDelta(t, 100, s["ladder.timers.lateness{}"].sum, 0)
