@@ -104,7 +104,8 @@ func (r *alertRules) file() ruleFile {
 	if r.canHold() {
 		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
 	}
-	rules = append(rules, r.publishFails(), r.messagesFail(), r.isLate(), r.finding(), r.inspectionFails(), r.timersOverdue())
+	rules = append(rules, r.publishFails(), r.messagesFail(), r.isLate(), r.finding(), r.inspectionFails(),
+		r.timersOverdue(), r.timersUnsendable(), r.schedulesPaused())
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
 }
 
@@ -289,16 +290,34 @@ func (r *alertRules) inspectionFails() alertRule {
 		"The program that inspects it cannot reach the broker or lacks permissions. See its log, or run `ladder inspect`.")
 }
 
-// timersOverdue finds timers that no relay sends. All relays of a program report the same value.
-// Old values count only while no relay reports, because a relay that was replaced may have been
-// late. If all relays of a program are gone, nothing reports at all. The last line finds programs
-// that reported within the last day but not within the window.
+func byJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
+
+// ofRelays is a gauge of each program's relays, which all report the same value. Old values count
+// only while no relay reports, because the last value of a relay that was replaced is out of date.
+func ofRelays(gauge string) string {
+	return fmt.Sprintf("(%s or %s)", byJob(gauge), byJob(last(gauge)))
+}
+
+// timersOverdue finds timers and runs of schedules that no relay sends. If all relays of a program
+// are gone, nothing reports at all. The last line finds programs that reported within the last day
+// but not within the window.
 func (r *alertRules) timersOverdue() alertRule {
 	now := r.ours("ladder_timers_overdue_seconds")
-	by := func(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
-	expr := fmt.Sprintf("(%s or %s) > 60\nor %s unless %s", by(now), by(last(now)), by(lastKnown(now, "1d")), by(last(now)))
+	expr := fmt.Sprintf("%s > 60\nor %s unless %s", ofRelays(now), byJob(lastKnown(now, "1d")), byJob(last(now)))
 	return r.rule("LadderTimersOverdue", "critical", "5m", expr, "Timers of {{ $labels.job }} are not sent",
-		"A timer has been due for over a minute, or no relay is running. See the log of {{ $labels.job }}. `ladder timers list` with a destination shows the errors of its timers.")
+		"A timer or a run of a schedule has been due for over a minute, or no relay is running. See the log of {{ $labels.job }}. "+
+			"`ladder timers list` with a destination shows the errors of its timers. `ladder timers schedules` shows overdue schedules.")
+}
+
+func (r *alertRules) timersUnsendable() alertRule {
+	return r.rule("LadderTimersUnsendable", "critical", "1m", ofRelays(r.ours("ladder_timers_unsendable"))+" > 0", "Timers of {{ $labels.job }} cannot be sent",
+		"Relays have given up on {{ $value }} timers. They stay until you resend, correct or cancel them. Run `ladder timers list --unsendable` to see why.")
+}
+
+// schedulesPaused finds pauses that may have been forgotten.
+func (r *alertRules) schedulesPaused() alertRule {
+	return r.rule("LadderSchedulesPaused", "warning", "60m", ofRelays(r.ours("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
+		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules` to see them, and `ladder timers resume` to end a pause.")
 }
 
 // promDuration formats a duration for Prometheus, in a single unit.

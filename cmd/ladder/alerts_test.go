@@ -300,6 +300,8 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 	const up, severe = "ladder_inspection_up", `ladder_severity="error",ladder_code="no-majority"`
 	overdue := program("ladder_timers_overdue_seconds", "")
 	notSent := []firing{{"LadderTimersOverdue", "job=shop", ""}}
+	unsendable, paused := program("ladder_timers_unsendable", ""), program("ladder_timers_paused", "")
+	givenUpOn := []firing{{"LadderTimersUnsendable", "job=shop", "2"}}
 	comesLate := []firing{{"LadderLate", "messaging_destination_name=mailer", ""}}
 
 	// wentWrong is what happened before Prometheus began to scrape.
@@ -435,6 +437,13 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 		"no program has timers":       {func(s scraped) { delete(s, overdue) }, scenario{}},
 		"timers of another ladder":    {counts(strings.Replace(overdue, "3x1s", "4x1s", 1), "90x1000"), scenario{}},
 
+		"timers are unsendable": {both(counts(unsendable, "0x40 2x1000"), counts(strings.Replace(unsendable, `"p"`, `"q"`, 1), "0x40 2x1000")), scenario{alerts: givenUpOn}},
+		"unsendable timers are resent, and a relay is replaced": {func(s scraped) {
+			s[unsendable], s[strings.Replace(unsendable, `"p"`, `"q"`, 1)] = "2x54 stale", "_x55 0x1000"
+		}, scenario{}},
+		"a schedule is paused":             {counts(paused, "1x1000"), scenario{interval: "1m", at: "59m"}},
+		"a schedule is paused for an hour": {counts(paused, "1x1000"), scenario{interval: "1m", at: "65m", alerts: []firing{{"LadderSchedulesPaused", "job=shop", "1"}}}},
+
 		"classic queues are at-most-once": {counts(letters("expired", "classic", "at_most_once"), "0+1x1000"), scenario{}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -452,7 +461,7 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 				s.series[late(seconds)] = "0+1x1000"
 			}
 			s.series[program(up, "")], s.series[program("ladder_connections", "")] = "1x1000", "2x1000"
-			s.series[overdue] = "0x1000"
+			s.series[overdue], s.series[unsendable], s.series[paused] = "0x1000", "0x1000", "0x1000"
 			if c.change != nil {
 				c.change(s.series)
 			}

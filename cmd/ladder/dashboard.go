@@ -334,14 +334,18 @@ func (q *queries) dashboard() dashboard {
 		row(8, q.holdingPanels()...)
 	}
 	row(8,
-		lines("Timers", perSecond, "Timers that relays have sent, and failed attempts by kind of error. This row is empty if no program uses timers.",
+		lines("Timers", perSecond, "Timers that relays have sent, failed attempts by kind of error, and how often schedules dropped late runs. This row is empty if no program uses timers.",
 			ask("sent", "sum(rate(%s[$__rate_interval]))", q.ours("ladder_timers_sent_total")),
-			ask("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.ours("ladder_timers_failed_total"))),
+			ask("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.ours("ladder_timers_failed_total")),
+			ask("skipped", "sum(rate(%s[$__rate_interval]))", q.ours("ladder_timers_skipped_total"))),
 		lines("Timer lateness", seconds, "From when a timer is due until the broker has its message.", q.quantiles("ladder_timers_lateness_seconds")...),
-		lines("Overdue timers", seconds, "For how long the oldest unsent timer has been due.",
+		lines("Overdue timers", seconds, "For how long the oldest unsent timer, or run of a schedule, has been due.",
 			ask("{{job}}", "max by (job) (%s)", q.ours("ladder_timers_overdue_seconds"))),
 		lines("Waiting timers", count, "Timers in the database. An estimate.",
 			ask("{{job}}", "max by (job) (%s)", q.ours("ladder_timers_pending"))),
+		lines("Stopped timers", count, "Timers that relays have given up on, and paused schedules that have missed a run. Both wait for an operator.",
+			ask("{{job}} unsendable", "max by (job) (%s)", q.ours("ladder_timers_unsendable")),
+			ask("{{job}} paused", "max by (job) (%s)", q.ours("ladder_timers_paused"))),
 	)
 	return d
 }

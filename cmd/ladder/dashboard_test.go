@@ -132,6 +132,8 @@ func programs(t *testing.T, l *ladder.Ladder) scraped {
 	telemetry.TimerSent("mail", time.Second)
 	telemetry.TimerFailed("mail", ladder.ErrNacked)
 	telemetry.TimersWaiting(1, 2*time.Minute)
+	telemetry.TimersStopped(2, 1)
+	telemetry.RunsSkipped("mail")
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
 		b.Consume(ladder.ConsumerConfig{Queue: "mailer", Destinations: []string{"mail"}, Connection: &ladder.Connection{Observer: telemetry}, Retry: ladder.FixedSteps{time.Second}},
 			func(context.Context, *ladder.Delivery) error { return errors.New("an error") })
@@ -158,6 +160,7 @@ func TestAlertsAndDashboardKnowWhatProgramsExport(t *testing.T) {
 			{"LadderPublishFails", "error_type=invalid", ""},
 			{"LadderMessagesFail", "messaging_destination_name=mailer", ""},
 			{"LadderFinding", "ladder_code=no-majority", "1"},
+			{"LadderTimersUnsendable", "job=shop", "2"},
 		},
 	}
 	for _, expression := range expressionsOf(t, s.arguments...) {
@@ -166,7 +169,10 @@ func TestAlertsAndDashboardKnowWhatProgramsExport(t *testing.T) {
 	require.Greater(t, len(s.present), 20)
 	s.check(t)
 	s.at, s.alerts = "7m", []firing{
-		{"LadderFinding", "ladder_code=no-majority", "1"}, {"LadderTimersOverdue", "job=shop", ""}, {"LadderQueueMissing", "", "0"},
+		{"LadderFinding", "ladder_code=no-majority", "1"},
+		{"LadderTimersOverdue", "job=shop", ""},
+		{"LadderQueueMissing", "", "0"},
+		{"LadderTimersUnsendable", "job=shop", "2"},
 	}
 	s.check(t)
 }
@@ -178,7 +184,7 @@ func TestDashboardHasTheDocumentedMetricsOfTimers(t *testing.T) {
 	document, err := os.ReadFile("../../docs/observability.md")
 	require.NoError(t, err)
 	names := regexp.MustCompile("(?m)^- `(ladder_timers_\\w+)`").FindAllStringSubmatch(string(document), -1)
-	assert.Len(t, names, 5)
+	assert.Len(t, names, 8)
 	_, text := dashboardOf(t)
 	for _, name := range names {
 		assert.Contains(t, text, name[1])
