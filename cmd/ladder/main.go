@@ -65,7 +65,7 @@ type commandLine struct {
 	Resume      resumeCommand      `cmd:"" help:"End the pause of a queue."`
 	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`
 	Failed      failedCommands     `cmd:"" help:"List, replay or drop messages that a consumer gave up on."`
-	Timers      timersCommands     `cmd:"" help:"List, cancel or move timers in PostgreSQL."`
+	Timers      timersCommands     `cmd:"" help:"List and change timers and schedules in PostgreSQL."`
 	Realign     realignCommand     `cmd:"" help:"Bring late messages back on time after the broker was down."`
 	Move        moveCommand        `cmd:"" help:"Move all waiting messages to another ladder."`
 	Migrate     migrateCommand     `cmd:"" help:"Replace an old ladder with this one, in two steps."`

@@ -25,7 +25,11 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-var _ timer.Observer = (*ladderotel.Observer)(nil)
+var (
+	_ timer.Observer        = (*ladderotel.Observer)(nil)
+	_ timer.StoppedObserver = (*ladderotel.Observer)(nil)
+	_ timer.SkipObserver    = (*ladderotel.Observer)(nil)
+)
 
 // A timerSite is a schema that only one test uses.
 type timerSite struct {
@@ -63,7 +67,33 @@ func (s *timerSite) schedule(db timer.DB, key string, delay time.Duration, body 
 // do runs ladder timers.
 func (s *timerSite) do(arguments ...string) ran {
 	s.Helper()
-	return command(s.T, append([]string{"--database", s.url, "--schema", s.schema, patient, "timers"}, arguments...)...)
+	return command(s.T, s.line(arguments...)...)
+}
+
+func (s *timerSite) line(arguments ...string) []string {
+	return append([]string{"--database", s.url, "--schema", s.schema, patient, "timers"}, arguments...)
+}
+
+// answering runs ladder timers on a terminal.
+func (s *timerSite) answering(answer string, arguments ...string) ran {
+	s.Helper()
+	return onTerminal(s.T, func() string { return answer }, s.line(arguments...)...)
+}
+
+// exec runs a statement that names the schema "ladder".
+func (s *timerSite) exec(statement string, args ...any) {
+	s.Helper()
+	_, err := s.pool.Exec(s.Context(), strings.ReplaceAll(statement, "ladder.", s.schema+"."), args...)
+	require.NoError(s, err)
+}
+
+// never is the time of the next attempt for an unsendable timer.
+const never = "-infinity"
+
+// leaving adds a timer that a relay has claimed.
+func (s *timerSite) leaving(destination, key, retryAt string, attempts int) {
+	s.Helper()
+	s.exec(`INSERT INTO ladder.outbox VALUES ($1, $2, now(), gen_random_uuid(), '', '{}', '', $3::text::timestamptz, $4, 'too large')`, destination, key, retryAt, attempts)
 }
 
 // listed returns the timers that the command lists.
@@ -159,9 +189,9 @@ func TestTimersCancelAndMove(t *testing.T) {
 	assert.Equal(t, ran{1, absent, ""}, s.do("move", "reminders", "a", "--delay", "0s"))
 }
 
-// The relay can never publish a message that is larger than its publisher allows, so the timer
-// stays in the state of being sent.
-func TestTimersThatAreBeingSent(t *testing.T) {
+// The relay can never publish a message that is larger than its publisher allows, so it gives up
+// on the timer.
+func TestTimersThatARelayGivesUpOn(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
 	l, err := ladder.New(ladder.Config{Levels: 2})
@@ -185,17 +215,28 @@ func TestTimersThatAreBeingSent(t *testing.T) {
 	s.schedule(s.pool, key, 0, "more than ten bytes")
 	eventually(t, func() bool { return len(s.listed()) == 1 && s.listed()[0].Error != "" })
 	r := s.do("list", "reminders")
-	assert.Regexp(t, `(now|ago) +[-0-9a-f]{36} +\d+ +".*too large`, r.out)
+	assert.Regexp(t, `(now|ago) +[-0-9a-f]{36} +\d+ +unsendable: ".*too large`, r.out)
 	for _, text := range []string{r.out, s.do("list", "reminders", "--output", "json").out} {
 		assert.NotRegexp(t, "[\x00-\x08\x0b-\x1f\x7f-\u009f\u202e]", text)
 		assert.NotContains(t, text, "\nladder: all is well")
 	}
+	assert.True(t, s.listed("--unsendable")[0].Unsendable)
+
+}
+
+func TestTimersThatAreBeingSent(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.leaving("reminders", "a", "2100-01-01", 1)
 	const late = "It is too late. The message is being sent, or has already arrived.\n"
-	assert.Equal(t, ran{1, late, ""}, s.do("cancel", "reminders", key, "--yes"))
-	assert.Equal(t, ran{1, late, ""}, s.do("move", "reminders", key, "--delay", "1h"))
-	r = s.do("cancel", "reminders", key, "--yes", "--output", "json")
+	assert.Equal(t, ran{1, late, ""}, s.do("cancel", "reminders", "a", "--yes"))
+	assert.Equal(t, ran{1, late, ""}, s.do("move", "reminders", "a", "--delay", "1h"))
+	r := s.do("cancel", "reminders", "a", "--yes", "--output", "json")
 	assert.Equal(t, 1, r.code)
 	assert.JSONEq(t, `{"verdict": "too late"}`, r.out)
+
+	s.leaving("reminders", "a", never, 2)
+	assert.Equal(t, ran{1, late, ""}, s.do("cancel", "reminders", "a", "--yes"), "the other one is still on its way")
 }
 
 func TestTimersOfADatabaseThatDoesNotAnswer(t *testing.T) {

@@ -1,0 +1,328 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/alecthomas/kong"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// A timerSelection is one timer, or all timers with a prefix.
+type timerSelection struct {
+	Destination string  `arg:"" help:"The destination of the timer."`
+	Key         *string `arg:"" optional:"" help:"The key of the timer."`
+	Prefix      *string `help:"In place of a key: all timers whose keys begin with this. End it with a separator, because order:4 also selects order:42." placeholder:"TEXT"`
+}
+
+func (s *timerSelection) check() error {
+	switch {
+	case s.Key != nil && s.Prefix != nil:
+		return fmt.Errorf("%w: the key %q and --prefix %q exclude each other: pass one of them", errUsage, *s.Key, *s.Prefix)
+	case s.Key == nil && s.Prefix == nil:
+		return fmt.Errorf("%w: pass a key or --prefix: %s shows the keys", errUsage, commandline.For("timers list", s.Destination))
+	}
+	return checkNotBlank("prefix", s.Prefix)
+}
+
+// all describes the timers with the prefix.
+func (s *timerSelection) all() string {
+	return fmt.Sprintf("the timers for %s whose keys begin with %q", s.Destination, *s.Prefix)
+}
+
+// count returns the function that counts the timers with the prefix for a question.
+func (s *timerSelection) count(flags *ladderFlags) func(context.Context) (string, error) {
+	return func(ctx context.Context) (string, error) {
+		var n int
+		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+			n, err = timers.Count(ctx, db, s.Destination, *s.Prefix)
+			return err
+		})
+		return countOf(n, "timer"), err
+	}
+}
+
+// withKey returns the timers with the key. One can wait, and older ones can be on their way or
+// unsendable.
+func (s *timerSelection) withKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
+	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: *s.Key})
+	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
+}
+
+// unsendable counts the unsendable timers with the prefix. Of those, retried have had an earlier
+// attempt, which may have delivered them.
+func (s *timerSelection) unsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
+	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPage}
+	for {
+		page, err := timers.List(ctx, db, s.Destination, options)
+		for _, e := range page {
+			all++
+			if e.Attempts > 1 {
+				retried++
+			}
+			options.After = e.Key
+		}
+		if err != nil || len(page) < options.Limit {
+			return all, retried, err
+		}
+	}
+}
+
+func isUnsendable(e timer.Entry) bool { return e.Unsendable }
+
+// judged prints the outcome for one timer. It returns an error if the timer was not changed.
+func (s *timerSelection) judged(ctx context.Context, flags *ladderFlags, with streams, verdict timer.Verdict, done string) error {
+	outcome := timersOutcome{text: done, json: map[string]any{"verdict": verdict}}
+	switch verdict {
+	case timer.TooLate:
+		outcome.text, outcome.failed = "It is too late. The message is being sent, or has already arrived.", true
+	case timer.Absent:
+		outcome.text, outcome.failed = "There is no such timer. It was sent or cancelled, or never existed.", true
+	default:
+	}
+	return outcome.print(flags, with)
+}
+
+// tooLateUnsendable is the JSON for an unsendable timer that has the verdict "too late".
+func tooLateUnsendable() map[string]any {
+	return map[string]any{"verdict": timer.TooLate, "unsendable": true}
+}
+
+// prefixChanges is the outcome for the timers with a prefix.
+type prefixChanges struct {
+	timer.Changes
+	Unsendable int `json:"unsendable"` // the part of TooLate that is not being sent
+}
+
+// outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
+func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
+	if c.Changed+c.TooLate == 0 {
+		return timersOutcome{"There are no such timers. They were sent or cancelled, or never existed.", c, true}
+	}
+	o := timersOutcome{text: fmt.Sprintf("%s %s.", verb, countOf(c.Changed, "timer")), json: c}
+	if leaving := c.TooLate - c.Unsendable; leaving > 0 {
+		o.text += fmt.Sprintf("\nIt is too late for %s: being sent, or already arrived.", countOf(leaving, "timer"))
+		o.failed = true
+	}
+	if c.Unsendable > 0 {
+		o.text += "\n" + aboutUnsendable
+	}
+	return o
+}
+
+type timersCancelCommand struct {
+	timerSelection
+	Yes bool `help:"Skip the confirmation."`
+}
+
+// Help is what kong adds to the command's help.
+func (timersCancelCommand) Help() string {
+	return `Exits with 1 if there is no such timer, or if a message is already being sent. If a program has scheduled a new timer with the same
+key in the meantime, the command cancels the new one, but still reports that it is too late.
+
+An unsendable timer is deleted, and the exit code is 0. The command says if an earlier attempt may have delivered its message.
+Schedules are not affected: see "ladder timers end".
+
+Examples:
+  ladder timers cancel reminders trial-ending:42
+  ladder timers cancel reminders --prefix order:42:`
+}
+
+// Run runs the command.
+func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	if c.Prefix != nil {
+		return c.cancelAll(ctx, flags, with)
+	}
+	cancelling := question{what: fmt.Sprintf("Cancel the timer %q for %s", *c.Key, c.Destination), word: "cancel", yes: c.Yes}
+	if err := cancelling.askAboutTimers(ctx, flags, with); err != nil {
+		return err
+	}
+	var verdict timer.Verdict
+	var deleted bool // although it is too late
+	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		before, err := c.withKey(ctx, timers, db)
+		if err != nil {
+			return err
+		}
+		verdict, err = timers.Cancel(ctx, db, c.Destination, *c.Key)
+		if verdict != timer.TooLate || !slices.ContainsFunc(before, isUnsendable) {
+			return err
+		}
+		left, err := c.withKey(ctx, timers, db)
+		deleted = len(left) == 0
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case deleted:
+		return timersOutcome{text: "The unsendable timer is deleted. An earlier attempt may have delivered its message.", json: tooLateUnsendable()}.print(flags, with)
+	}
+	return c.judged(ctx, flags, with, verdict, "The timer is cancelled. Its message will not be sent.")
+}
+
+func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags, with streams) error {
+	cancelling := question{what: "Cancel " + c.all(), count: c.count(flags), word: "cancel", yes: c.Yes}
+	if err := cancelling.askAboutTimers(ctx, flags, with); err != nil {
+		return err
+	}
+	var changes prefixChanges
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+		_, retried, err := c.unsendable(ctx, timers, db)
+		if err != nil {
+			return err
+		}
+		changes.Changes, err = timers.CancelAll(ctx, db, c.Destination, *c.Prefix)
+		changes.Unsendable = min(retried, changes.TooLate)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	deleted := fmt.Sprintf("Deleted %s that an earlier attempt may have delivered.", countOf(changes.Unsendable, "unsendable timer"))
+	return changes.outcome("Cancelled", deleted).print(flags, with)
+}
+
+type timersMoveCommand struct {
+	timerSelection
+	Delay *duration `help:"The new delay from now, such as 3h or 7d." xor:"when"`
+	At    moment    `help:"The new time, such as \"2027-01-02 15:04\" in this machine's zone, or 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
+	By    *shift    `help:"With --prefix: how much later each timer is due, such as 3h. -3h makes them earlier." xor:"when" placeholder:"DURATION"`
+	Yes   bool      `help:"Skip the confirmation of --prefix."`
+}
+
+// A shift is a flag for a duration that can be negative.
+type shift time.Duration
+
+// Decode takes the next argument, even if it begins with a hyphen.
+func (s *shift) Decode(ctx *kong.DecodeContext) error {
+	parsed, err := commandline.ParseDuration(fmt.Sprint(cmp.Or[any](ctx.Scan.Pop().Value, "")))
+	*s = shift(parsed)
+	return err
+}
+
+// Help is what kong adds to the command's help.
+func (timersMoveCommand) Help() string {
+	return `Exits with 1 if there is no such timer, or if a message is already being sent or is unsendable.
+
+With --prefix, the command asks first: running it twice moves the timers twice. Timers that move into the past are sent at once.
+
+Examples:
+  ladder timers move reminders trial-ending:42 --delay 3h
+  ladder timers move reminders trial-ending:42 --at 2027-01-02T15:04:05Z
+  ladder timers move reminders --prefix webinar:7: --by 3h`
+}
+
+// Run runs the command.
+func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	now := time.Now()
+	due := time.Time(c.At)
+	if c.Delay != nil {
+		due = now.Add(time.Duration(*c.Delay))
+	}
+	switch err := c.check(); {
+	case err != nil:
+		return err
+	case c.Prefix != nil:
+		return c.moveAll(ctx, flags, with)
+	case c.By != nil:
+		return fmt.Errorf("%w: --by needs --prefix: for one timer, pass --delay or --at", errUsage)
+	case due.IsZero():
+		return fmt.Errorf("%w: pass --delay or --at", errUsage)
+	case due.Before(now):
+		return fmt.Errorf("%w: %s is in the past: use --delay 0s to send the message now", errUsage, due.Local().Format(time.DateTime))
+	}
+	var verdict timer.Verdict
+	var unmoved []timer.Entry
+	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+		verdict, err = timers.Move(ctx, db, c.Destination, *c.Key, due)
+		if verdict == timer.TooLate {
+			unmoved, err = c.withKey(ctx, timers, db)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(unmoved, isUnsendable):
+		return timersOutcome{"The timer is unsendable, and was not moved. " + resendHint, tooLateUnsendable(), true}.print(flags, with)
+	}
+	return c.judged(ctx, flags, with, verdict, fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now))))
+}
+
+const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
+
+func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, with streams) error {
+	by := time.Duration(given(c.By))
+	if by == 0 {
+		return fmt.Errorf("%w: --prefix needs --by with a duration other than 0, such as 3h or -3h", errUsage)
+	}
+	direction := "later"
+	if by < 0 {
+		direction = "earlier, and send those at once that are then due"
+	}
+	moving := question{what: fmt.Sprintf("Make %s due %s %s", c.all(), inWords(by.Abs()), direction), count: c.count(flags), word: "move", yes: c.Yes}
+	if err := moving.askAboutTimers(ctx, flags, with); err != nil {
+		return err
+	}
+	var changes prefixChanges
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+		unsendable, _, err := c.unsendable(ctx, timers, db)
+		if err != nil {
+			return err
+		}
+		changes.Changes, err = timers.MoveAll(ctx, db, c.Destination, *c.Prefix, by)
+		changes.Unsendable = min(unsendable, changes.TooLate)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	outcome := changes.outcome("Moved", fmt.Sprintf("%s did not move. %s", countOf(changes.Unsendable, "unsendable timer"), resendHint))
+	outcome.failed = outcome.failed || changes.Unsendable > 0
+	return outcome.print(flags, with)
+}
+
+type timersResendCommand struct {
+	Destination string  `arg:"" help:"The destination of the timers."`
+	Prefix      *string `help:"Only timers whose keys begin with this." placeholder:"TEXT"`
+}
+
+// Help is what kong adds to the command's help.
+func (timersResendCommand) Help() string {
+	return `Remove the cause first, for example by raising a limit. "ladder timers list --unsendable" shows it. The messages keep their
+identifiers. Exits with 1 if there are no such unsendable timers.
+
+Examples:
+  ladder timers resend reminders
+  ladder timers resend reminders --prefix order:42:`
+}
+
+// Run runs the command.
+func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	if err := checkNotBlank("prefix", c.Prefix); err != nil {
+		return err
+	}
+	var n int
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
+		n, err = timers.Resend(ctx, db, c.Destination, given(c.Prefix))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --unsendable" shows those that fail again.`, countOf(n, "timer"))
+	if n == 0 {
+		text = fmt.Sprintf("There are no such unsendable timers for %s.", c.Destination)
+	}
+	return timersOutcome{text, map[string]int{"resent": n}, n == 0}.print(flags, with)
+}

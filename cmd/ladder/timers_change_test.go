@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestTimersWithAPrefix(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for _, key := range []string{"a:1", "a:2", "b:1"} {
+		s.schedule(s.pool, key, 10*time.Hour, "")
+	}
+	before := s.listed()
+	moved := func() (by []time.Duration) {
+		for i, e := range s.listed() {
+			by = append(by, e.Due.Sub(before[i].Due))
+		}
+		return by
+	}
+	for line, says := range map[string]string{
+		"cancel reminders --yes":                        "pass a key or --prefix",
+		"cancel reminders a:1 --prefix a: --yes":        "exclude each other",
+		"cancel reminders --prefix= --yes":              "must not be empty",
+		"cancel reminders --prefix a:":                  "pass --yes",
+		"move reminders --prefix a: --by 1h":            "pass --yes",
+		"move reminders --prefix a: --delay 1h --yes":   "--prefix needs --by",
+		"move reminders --prefix a: --by 0s --yes":      "--prefix needs --by",
+		"move reminders --prefix a: --by 1h --delay 1h": "can't be used together",
+		"move reminders --prefix a: --yes --by":         "is not a duration",
+		"move reminders --prefix a: --by 400d --yes":    "delay too long",
+		"move reminders a:1 --by 1h":                    "--by needs --prefix",
+	} {
+		r := s.do(strings.Fields(line)...)
+		assert.Equal(t, 2, r.code, line)
+		assert.Contains(t, r.err, says, line)
+	}
+	r := s.answering("no", "cancel", "reminders", "--prefix", "a:")
+	assert.Equal(t, 2, r.code)
+	assert.Contains(t, r.err, "\n  2 timers\n")
+
+	r = s.answering("move", "move", "reminders", "--prefix", "a:", "--by", "-3h")
+	assert.Equal(t, "Moved 2 timers.\n", r.out)
+	assert.Contains(t, r.err, "due 3h earlier")
+	assert.Equal(t, []time.Duration{-3 * time.Hour, -3 * time.Hour, 0}, moved())
+	assert.Equal(t, ran{0, "Moved 1 timer.\n", ""}, s.do("move", "reminders", "--prefix", "b:", "--by=1d", "--yes"))
+	assert.Equal(t, 24*time.Hour, moved()[2])
+
+	s.leaving("reminders", "a:3", "2100-01-01", 1)
+	r = s.do("move", "reminders", "--prefix", "a:", "--by", "1h", "--yes", "-o", "json")
+	assert.Equal(t, 1, r.code)
+	assert.JSONEq(t, `{"changed": 2, "too_late": 1, "unsendable": 0}`, r.out)
+	assert.Equal(t, ran{1, "Cancelled 2 timers.\nIt is too late for 1 timer: being sent, or already arrived.\n", ""}, s.do("cancel", "reminders", "--prefix", "a:", "--yes"))
+	assert.Equal(t, ran{0, "Cancelled 1 timer.\n", ""}, s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
+	none := ran{1, "There are no such timers. They were sent or cancelled, or never existed.\n", ""}
+	assert.Equal(t, none, s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
+	assert.Equal(t, none, s.do("move", "reminders", "--prefix", "b:", "--by", "1h", "--yes"))
+}
+
+func TestTimersDoNotMoveAfterATimeout(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	scheduled := s.schedule(s.pool, "a:1", time.Hour, "")
+	tx, err := s.pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer func() { _ = tx.Rollback(context.Background()) }()
+	_, err = s.timers.Cancel(t.Context(), tx, "reminders", "a:1")
+	require.NoError(t, err)
+	assert.Equal(t, 3, s.do("move", "reminders", "--prefix", "a:", "--by", "1h", "--yes", "--timeout", "500ms").code)
+	require.NoError(t, tx.Rollback(t.Context()))
+	s.exec(`DO $$ BEGIN LOCK ladder.timers; END $$`) // waits for the abandoned statement
+	assert.True(t, scheduled.Due.Equal(s.listed()[0].Due))
+}
+
+func TestUnsendableTimersAreListedAndResent(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	assert.Equal(t, ran{0, "There are no such timers.\n", ""}, s.do("list", "--unsendable"))
+	s.schedule(s.pool, "waits", time.Hour, "")
+	s.leaving("reminders", "a:1", never, 1)
+	s.leaving("reminders", "b:1", never, 1)
+	s.leaving("reminders", "leaves", "2100-01-01", 1)
+	s.leaving("billing", "z", never, 2)
+
+	r := s.do("list", "--unsendable")
+	assert.Regexp(t, `^destination +key +due.*\nbilling +z .* unsendable: "too large"\nreminders +a:1 .*\nreminders +b:1 .*\n$`, r.out)
+	assert.Contains(t, r.err, "ladder timers resend")
+	r = s.do("list", "--unsendable", "--most", "1", "-o", "json")
+	assert.Regexp(t, `(?s)"destination": "billing".*"unsendable": true`, r.out)
+	assert.Contains(t, r.err, "more than these 1 timers")
+	assert.Regexp(t, `error,unsendable\r\n(reminders,[ab]:1,.*,true\r\n){2}(.*,false\r\n){2}$`, s.do("list", "reminders", "-o", "csv").out)
+	assert.Equal(t, 2, strings.Count(s.do("list", "reminders").out, "unsendable"))
+
+	for _, selection := range []string{"a:1 --delay 1h", "--prefix a: --by 1h --yes"} {
+		r = s.do(strings.Fields("move reminders " + selection)...)
+		assert.Equal(t, 1, r.code)
+		assert.Contains(t, r.out, "ladder timers resend")
+		assert.NotContains(t, r.out, "being sent")
+	}
+	assert.JSONEq(t, `{"resent": 1}`, s.do("resend", "reminders", "--prefix", "a:", "-o", "json").out)
+	assert.Equal(t, "b:1", s.listed("--unsendable")[0].Key)
+	assert.Equal(t, 0, s.do("resend", "reminders").code)
+	assert.Equal(t, ran{1, "There are no such unsendable timers for reminders.\n", ""}, s.do("resend", "reminders"))
+}
+
+func TestUnsendableTimersAreCancelled(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for key, attempts := range map[string]int{"a": 1, "b": 2, "b:1": 1, "b:2": 2, "c": 3} {
+		s.leaving("reminders", key, never, attempts)
+	}
+	assert.Equal(t, ran{0, "The timer is cancelled. Its message will not be sent.\n", ""}, s.do("cancel", "reminders", "a", "--yes"))
+	assert.Equal(t, ran{0, "The unsendable timer is deleted. An earlier attempt may have delivered its message.\n", ""}, s.do("cancel", "reminders", "b", "--yes"))
+	assert.JSONEq(t, `{"verdict": "too late", "unsendable": true}`, s.do("cancel", "reminders", "c", "--yes", "-o", "json").out)
+	assert.Equal(t, ran{0, "Cancelled 1 timer.\nDeleted 1 unsendable timer that an earlier attempt may have delivered.\n", ""},
+		s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
+	assert.Empty(t, s.listed())
+}

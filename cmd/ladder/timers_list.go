@@ -1,0 +1,117 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+type timersListCommand struct {
+	Destination string  `arg:"" optional:"" help:"The destination. Default: list the destinations that have timers or schedules."`
+	Prefix      string  `help:"Only timers whose keys begin with this."`
+	Search      *string `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
+	Unsendable  bool    `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
+	Most        int     `help:"The most timers to list. With -o csv, the default is all." default:"100"`
+}
+
+// Help is what kong adds to the command's help.
+func (timersListCommand) Help() string {
+	return `Examples:
+  ladder timers list reminders --prefix trial-ending:
+  ladder timers list --unsendable`
+}
+
+// A listedTimer is a row of the list of timers.
+type listedTimer struct {
+	Destination string `json:"destination"`
+	timer.Entry
+}
+
+const unsendableHint = `Relays have given up on the unsendable timers. Remove the cause and run "ladder timers resend",
+or correct them with "ladder timers schedule", or delete them with "ladder timers cancel".`
+
+// Run runs the command.
+func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+	most, err := limitOf(c.Most, flags, parsed)
+	switch err = cmp.Or(err, checkNotBlank("search", c.Search)); {
+	case err != nil:
+		return err
+	case c.Destination != "" || c.Unsendable:
+	case c.Search != nil:
+		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)
+	default:
+		return listDestinations(ctx, flags, with)
+	}
+	var unsendable bool
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
+	err = pagedList[timer.Entry, listedTimer]{
+		what: "timers", destination: c.Destination, options: options, most: most,
+		page: (*timer.Timers).List,
+		key:  func(e timer.Entry) string { return e.Key },
+		row: func(destination string, e timer.Entry) listedTimer {
+			unsendable = unsendable || e.Unsendable
+			return listedTimer{destination, e}
+		},
+		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
+	}.run(ctx, flags, with)
+	switch {
+	case err != nil:
+	case unsendable:
+		fmt.Fprintln(with.err, unsendableHint)
+	}
+	return err
+}
+
+func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[listedTimer]) error {
+	switch {
+	case flags.json():
+		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
+	case flags.csv():
+		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable"}
+		return writeCSV(sheet.New(raw(out), heading, func(e listedTimer) []string {
+			due, zone := sheet.Time(e.Due, time.Local)
+			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
+		}), list)
+	}
+	none, first := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // without the column of destinations
+	if c.Destination == "" {
+		none, first = "There are no such timers.", 0
+	}
+	heading := []any{"destination", "key", "due", "", "message", "attempts", "error"}
+	return writeTable(newTable(out, ""), list, none, heading[first:], func(e listedTimer) []any {
+		failure := errorCell(e.Error)
+		if e.Unsendable {
+			failure = "unsendable: " + failure
+		}
+		return []any{e.Destination, e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure}[first:]
+	})
+}
+
+func listDestinations(ctx context.Context, flags *ladderFlags, with streams) error {
+	destinations, err := timerDestinations(ctx, flags, with)
+	switch {
+	case err != nil:
+		return err
+	case flags.json():
+		return writeJSON(with.out, destinations)
+	case flags.csv():
+		return writeCSV(sheet.New(raw(with.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
+	case len(destinations) == 0:
+		_, err = fmt.Fprintln(with.out, "There are no timers.")
+		return err
+	}
+	_, err = fmt.Fprintln(with.out, strings.Join(destinations, "\n"))
+	return err
+}

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"iter"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+const (
+	timersPage = 10_000
+	// mostDestinations is the limit of timer.Timers.Destinations.
+	mostDestinations = 1000
+)
+
+// A pagedList lists timers or schedules. It reads entries of type E, and prints rows of type Row.
+type pagedList[E, Row any] struct {
+	what        string // the plural
+	destination string // empty for all
+	options     timer.ListOptions
+	most        int
+	page        func(*timer.Timers, context.Context, timer.DB, string, timer.ListOptions) ([]E, error)
+	key         func(E) string
+	row         func(destination string, entry E) Row
+	print       func(io.Writer, iter.Seq[Row]) error
+}
+
+func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with streams) error {
+	destinations := []string{l.destination}
+	if l.destination == "" {
+		all, err := timerDestinations(ctx, flags, with)
+		if err != nil {
+			return err
+		}
+		// Without destinations, any name will do to find out that a table or a grant is missing.
+		destinations = all
+		if len(all) == 0 {
+			destinations = []string{"any"}
+		}
+	}
+	var more bool
+	err := printList(with.out, l.print, func(yield func(Row) bool) (err error) {
+		more, err = l.read(ctx, flags, destinations, yield)
+		return err
+	})
+	if err == nil && more {
+		fmt.Fprintf(with.err, "There are more than these %d %s. Use --most to list them.\n", l.most, l.what)
+	}
+	return err
+}
+
+// read yields up to l.most rows. Each page has its own connection and --timeout, so that the output
+// can block.
+func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destinations []string, yield func(Row) bool) (more bool, err error) {
+	left, options := l.most, l.options
+	for len(destinations) > 0 {
+		options.Limit = min(left, timersPage-1) + 1 // one more than is shown, to see whether there are more
+		var page []E
+		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+			page, err = l.page(timers, ctx, db, destinations[0], options)
+			return err
+		})
+		if err != nil {
+			return false, err
+		}
+		for _, entry := range page {
+			if left == 0 || !yield(l.row(destinations[0], entry)) {
+				return true, nil
+			}
+			left--
+		}
+		if len(page) < options.Limit {
+			destinations, options.After = destinations[1:], ""
+		} else {
+			options.After = l.key(page[len(page)-1])
+		}
+	}
+	return false, nil
+}
+
+// timerDestinations returns the destinations that have timers or schedules.
+func timerDestinations(ctx context.Context, flags *ladderFlags, with streams) (destinations []string, err error) {
+	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+		destinations, err = timers.Destinations(ctx, db)
+		return err
+	})
+	if len(destinations) >= mostDestinations {
+		fmt.Fprintf(with.err, "This list covers only the first %d destinations, up to %q. Name a later one to list it.\n", len(destinations), destinations[len(destinations)-1])
+	}
+	return destinations, err
+}
+
+// errorCell returns the cell of a table for an error, which can be empty.
+func errorCell(failure string) string {
+	if failure == "" {
+		return "-"
+	}
+	return fmt.Sprintf("%.200q", failure)
+}
