@@ -17,10 +17,11 @@ import (
 )
 
 type timersCommands struct {
-	List   timersListCommand   `cmd:"" help:"List the timers of a destination, including those that are being sent or are unsendable."`
-	Cancel timersCancelCommand `cmd:"" help:"Cancel a timer, or all with a prefix. Their messages are never sent."`
-	Move   timersMoveCommand   `cmd:"" help:"Change when a timer is due, or all with a prefix."`
-	Resend timersResendCommand `cmd:"" help:"Make relays try unsendable timers again."`
+	List     timersListCommand     `cmd:"" help:"List the timers of a destination, including those that are being sent or are unsendable."`
+	Schedule timersScheduleCommand `cmd:"" help:"Store timers from JSON lines: all of them or none."`
+	Cancel   timersCancelCommand   `cmd:"" help:"Cancel a timer, or all with a prefix. Their messages are never sent."`
+	Move     timersMoveCommand     `cmd:"" help:"Change when a timer is due, or all with a prefix."`
+	Resend   timersResendCommand   `cmd:"" help:"Make relays try unsendable timers again."`
 }
 
 // Help is what kong adds to the command's help.

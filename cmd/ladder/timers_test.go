@@ -80,6 +80,12 @@ func (s *timerSite) answering(answer string, arguments ...string) ran {
 	return onTerminal(s.T, func() string { return answer }, s.line(arguments...)...)
 }
 
+// feed runs ladder timers schedule with an input.
+func (s *timerSite) feed(input string, arguments ...string) ran {
+	s.Helper()
+	return commandWith(s.T, input, s.line(append([]string{"schedule", "reminders"}, arguments...)...)...)
+}
+
 // exec runs a statement that names the schema "ladder".
 func (s *timerSite) exec(statement string, args ...any) {
 	s.Helper()
@@ -222,6 +228,15 @@ func TestTimersThatARelayGivesUpOn(t *testing.T) {
 	}
 	assert.True(t, s.listed("--unsendable")[0].Unsendable)
 
+	assert.Equal(t, 0, s.feed(fmt.Sprintf(`{"key": %s, "delay": "0s", "body": "short"}`, quoteJSON(t, key))).code)
+	eventually(t, func() bool { return len(s.listed()) == 0 })
+}
+
+func quoteJSON(t *testing.T, text string) []byte {
+	t.Helper()
+	quoted, err := json.Marshal(text)
+	require.NoError(t, err)
+	return quoted
 }
 
 func TestTimersThatAreBeingSent(t *testing.T) {

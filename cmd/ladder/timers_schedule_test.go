@@ -1,0 +1,118 @@
+package main
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+	"unicode/utf16"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestTimersAreScheduled(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	at := time.Now().Add(48 * time.Hour).Truncate(time.Second)
+	input := fmt.Sprintf(`{"key": "a", "at": %q, "body": "Grüße \ud83d\ude00\ufffd", "content_type": "text/plain", "headers": {"tenant": "x"}}
+{"key": "b", "at": null, "delay": "3d"}`, at.Format(time.RFC3339))
+	assert.Equal(t, ran{0, "Scheduled 2 timers for reminders.\n", ""}, s.feed(input))
+	first := s.listed()
+	assert.True(t, at.Equal(first[0].Due))
+	assert.InDelta(t, 72, time.Until(first[1].Due).Hours(), 0.5)
+	var stored []string
+	require.NoError(t, s.pool.QueryRow(t.Context(), "SELECT ARRAY[convert_from(body, 'UTF8'), content_type, headers::text] FROM "+s.schema+".timers WHERE key = 'a'").Scan(&stored))
+	assert.Equal(t, []string{"Grüße 😀\ufffd", "text/plain", `{"tenant": "x"}`}, stored)
+
+	file := filepath.Join(t.TempDir(), "timers.jsonl")
+	require.NoError(t, os.WriteFile(file, []byte(input+"\n"+`{"key": "c", "delay": "1h"}`), 0o600))
+	assert.JSONEq(t, `{"scheduled": 1, "replaced": 0, "kept": 2}`, s.feed("", file, "--if-absent", "-o", "json").out)
+	assert.Equal(t, first, s.listed()[:2])
+	assert.Equal(t, "Scheduled 3 timers for reminders. Replaced 3 existing timers.\n", s.feed("", file).out)
+	assert.Equal(t, 2, s.feed("", file+".missing").code)
+}
+
+func TestWrongLinesStoreNothing(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	const timely = `{"key": "b", "delay": "1h", `
+	for line, says := range map[string]string{
+		timely + `"boddy": null}`:                    `unknown field "boddy"`,
+		timely + `"delay": "2h"}`:                    `"delay" occurs twice`,
+		timely + `"at": "2100-01-01"}`:               `either "at" or "delay"`,
+		timely + `"body": {"id": 7}}`:                "must be text",
+		timely + `"body": "\ud83d"}`:                 "half a character",
+		timely + `"body": "` + "\xfc" + `"}`:         "neither UTF-8 nor UTF-16",
+		timely + `"headers": {"a": null}}`:           "must be text",
+		timely + `"headers": []}`:                    "must be an object",
+		timely + `"headers": {"CC": "a"}}`:           "header CC",
+		timely:                                       "one complete JSON object",
+		`{"key": "b", "delay": "1h"} {}`:             "one complete JSON object",
+		`[{"key": "b", "delay": "1h"}]`:              "must be a JSON object",
+		`{"delay": "1h"}`:                            `"key" is missing`,
+		`{"key": "b"}`:                               `either "at" or "delay"`,
+		`{"key": "a", "delay": "1h"}`:                "also on line 1",
+		`{"key": "b", "delay": "5"}`:                 "is not a duration",
+		`{"key": "b", "delay": "-1h"}`:               "in the past",
+		`{"key": "b", "delay": "400d"}`:              "delay too long",
+		`{"key": "b", "at": "01/02/2100"}`:           "is ambiguous",
+		`{"key": "b", "at": "0001-01-01T00:00:00Z"}`: "in the past",
+	} {
+		r := s.feed(`{"key": "a", "delay": "1h"}` + "\n\n" + line)
+		assert.Equal(t, 2, r.code, line)
+		assert.Regexp(t, "nothing was stored: line 3: .*"+says, r.err)
+	}
+	assert.Contains(t, s.feed("\n").err, "has no timers")
+	assert.Empty(t, s.listed())
+}
+
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var encoded []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		encoded = order.AppendUint16(encoded, unit)
+	}
+	return string(encoded)
+}
+
+func TestLinesInAnyEncoding(t *testing.T) {
+	t.Parallel()
+	read := func(input string) (lines []string, err error) {
+		err = eachLine(iotest.OneByteReader(strings.NewReader(input)), maxTimersInput, func(number int, line []byte) error {
+			lines = append(lines, fmt.Sprintf("%d %s", number, line))
+			return nil
+		})
+		return lines, err
+	}
+	const clean = "{ü\u010a\u0a01}\n \n{😀}" // two characters contain the byte of a line feed
+	windows := "\ufeff" + strings.ReplaceAll(clean, "\n", "\r\n") + "\r\n\r\n"
+	for _, text := range []string{clean, windows} {
+		for _, input := range []string{text, inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text)} {
+			lines, err := read(input)
+			require.NoError(t, err)
+			assert.Equal(t, []string{"1 {ü\u010a\u0a01}", "3 {😀}"}, lines)
+		}
+	}
+	for _, damage := range []string{"x", "\x3d\xd8", "\x3d\xd8\n\x00"} {
+		_, err := read(inUTF16(binary.LittleEndian, clean) + damage)
+		require.ErrorContains(t, err, "line 3: the text is neither")
+	}
+}
+
+// endless repeats a text.
+type endless string
+
+func (e endless) Read(into []byte) (int, error) { return copy(into, e), nil }
+
+func TestEndlessInputIsRefused(t *testing.T) {
+	t.Parallel()
+	accept := func(int, []byte) error { return nil }
+	require.ErrorContains(t, eachLine(endless(strings.Repeat("x", 1000)), maxTimersInput, accept), "line 1: must have at most 4 MiB")
+	require.ErrorContains(t, eachLine(endless(strings.Repeat(" ", 1000)+"\n"), 1<<20, accept), "must have at most 1 MiB")
+	require.ErrorIs(t, eachLine(io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(io.ErrClosedPipe)), 1<<20, accept), io.ErrClosedPipe)
+}
