@@ -22,6 +22,12 @@ type timersCommands struct {
 	Cancel   timersCancelCommand   `cmd:"" help:"Cancel a timer, or all with a prefix. Their messages are never sent."`
 	Move     timersMoveCommand     `cmd:"" help:"Change when a timer is due, or all with a prefix."`
 	Resend   timersResendCommand   `cmd:"" help:"Make relays try unsendable timers again."`
+
+	Schedules timersSchedulesCommand `cmd:"" help:"List schedules and their next runs."`
+	Run       timersRunCommand       `cmd:"" help:"Add one run of a schedule now."`
+	Pause     timersPauseCommand     `cmd:"" help:"Stop the runs of a schedule until it is resumed."`
+	Resume    timersResumeCommand    `cmd:"" help:"End the pause of a schedule."`
+	End       timersEndCommand       `cmd:"" help:"Delete a schedule."`
 }
 
 // Help is what kong adds to the command's help.
@@ -32,7 +38,7 @@ these messages is a run. Set the URL of the database, then list them:
   export LADDER_DATABASE=postgres://user:password@host/database
   ladder timers list
   ladder timers list reminders
-`
+  ladder timers schedules`
 }
 
 // errNoDatabase ends a command with exit code 3.

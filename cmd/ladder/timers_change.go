@@ -84,6 +84,7 @@ func (s *timerSelection) judged(ctx context.Context, flags *ladderFlags, with st
 		outcome.text, outcome.failed = "It is too late. The message is being sent, or has already arrived.", true
 	case timer.Absent:
 		outcome.text, outcome.failed = "There is no such timer. It was sent or cancelled, or never existed.", true
+		defer hintAtSchedules(ctx, flags, with, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	default:
 	}
 	return outcome.print(flags, with)
@@ -188,6 +189,7 @@ func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags,
 	if err != nil {
 		return err
 	}
+	defer hintAtSchedules(ctx, flags, with, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
 	deleted := fmt.Sprintf("Deleted %s that an earlier attempt may have delivered.", countOf(changes.Unsendable, "unsendable timer"))
 	return changes.outcome("Cancelled", deleted).print(flags, with)
 }
@@ -287,6 +289,7 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, wit
 	if err != nil {
 		return err
 	}
+	defer hintAtSchedules(ctx, flags, with, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
 	outcome := changes.outcome("Moved", fmt.Sprintf("%s did not move. %s", countOf(changes.Unsendable, "unsendable timer"), resendHint))
 	outcome.failed = outcome.failed || changes.Unsendable > 0
 	return outcome.print(flags, with)

@@ -54,14 +54,14 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	default:
 		return listDestinations(ctx, flags, with)
 	}
-	var unsendable bool
+	var found, unsendable bool
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
 	err = pagedList[timer.Entry, listedTimer]{
 		what: "timers", destination: c.Destination, options: options, most: most,
 		page: (*timer.Timers).List,
 		key:  func(e timer.Entry) string { return e.Key },
 		row: func(destination string, e timer.Entry) listedTimer {
-			unsendable = unsendable || e.Unsendable
+			found, unsendable = true, unsendable || e.Unsendable
 			return listedTimer{destination, e}
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
@@ -70,6 +70,8 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	case err != nil:
 	case unsendable:
 		fmt.Fprintln(with.err, unsendableHint)
+	case !found && !c.Unsendable:
+		hintAtSchedules(ctx, flags, with, c.Destination, options)
 	}
 	return err
 }

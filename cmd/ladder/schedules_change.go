@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// scheduleArguments name a schedule.
+type scheduleArguments struct {
+	Destination string `arg:"" help:"The destination of the schedule."`
+	Key         string `arg:"" help:"The key of the schedule."`
+}
+
+func (a *scheduleArguments) name() string {
+	return fmt.Sprintf("schedule %q for %s", a.Key, a.Destination)
+}
+
+// A scheduleChange is a method of Timers that changes a schedule, and reports whether it exists.
+type scheduleChange func(*timer.Timers, context.Context, timer.DB, string, string) (bool, error)
+
+func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, with streams, change scheduleChange, done string) error {
+	var found bool
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
+		found, err = change(timers, ctx, db, a.Destination, a.Key)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if !found {
+		done = fmt.Sprintf("There is no %s. %s lists the schedules.", a.name(), commandline.For("timers schedules"))
+	}
+	return timersOutcome{done, map[string]bool{"found": found}, !found}.print(flags, with)
+}
+
+type timersRunCommand struct {
+	scheduleArguments
+	Yes bool `help:"Skip the confirmation."`
+}
+
+// Help is what kong adds to the command's help.
+func (timersRunCommand) Help() string {
+	return `Sends one extra message, also for a paused schedule. The regular runs stay as they are. Exits with 1 if there is no such schedule.
+
+Examples:
+  ladder timers run reports digest:42`
+}
+
+// Run runs the command.
+func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	running := question{what: fmt.Sprintf("Send an extra message of the %s now", c.name()), word: "run", yes: c.Yes}
+	if err := running.askAboutTimers(ctx, flags, with); err != nil {
+		return err
+	}
+	return c.apply(ctx, flags, with, (*timer.Timers).RunNow, "An extra run is due now, and a relay will send it. The regular runs stay as they are.")
+}
+
+type timersPauseCommand struct{ scheduleArguments }
+
+// Help is what kong adds to the command's help.
+func (timersPauseCommand) Help() string {
+	return `The pause lasts until "ladder timers resume", even if a program calls Repeat. Runs that are already on their way still arrive.
+Exits with 1 if there is no such schedule.
+
+Examples:
+  ladder timers pause reports digest:42`
+}
+
+// Run runs the command.
+func (c *timersPauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	return c.apply(ctx, flags, with, (*timer.Timers).PauseRepeat, `The schedule is paused until "ladder timers resume". Runs that are already on their way still arrive.`)
+}
+
+type timersResumeCommand struct{ scheduleArguments }
+
+const missedRuns = "If it has missed runs, one run comes at once for all of them, unless SkipLate drops it."
+
+// Help is what kong adds to the command's help.
+func (timersResumeCommand) Help() string {
+	return `The schedule runs again. ` + missedRuns + `
+Exits with 1 if there is no such schedule.
+
+Examples:
+  ladder timers resume reports digest:42`
+}
+
+// Run runs the command.
+func (c *timersResumeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	return c.apply(ctx, flags, with, (*timer.Timers).ResumeRepeat, "The schedule is active. "+missedRuns)
+}
+
+type timersEndCommand struct {
+	scheduleArguments
+	Yes bool `help:"Skip the confirmation."`
+}
+
+const createdAgain = "A program that calls Repeat at its start creates it again."
+
+// Help is what kong adds to the command's help.
+func (timersEndCommand) Help() string {
+	return `The schedule is deleted. ` + createdAgain + ` Use "ladder timers pause" to stop such a
+schedule. Runs that are already on their way still arrive. Exits with 1 if there is no such schedule.
+
+Examples:
+  ladder timers end reports digest:42`
+}
+
+// Run runs the command.
+func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	ending := question{what: "Delete the " + c.name(), word: "end", yes: c.Yes}
+	if err := ending.askAboutTimers(ctx, flags, with); err != nil {
+		return err
+	}
+	return c.apply(ctx, flags, with, (*timer.Timers).EndRepeat, "The schedule is deleted. "+createdAgain)
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+type timersSchedulesCommand struct {
+	Destination string  `arg:"" optional:"" help:"The destination. Default: all."`
+	Prefix      string  `help:"Only schedules whose keys begin with this."`
+	Search      *string `help:"Only schedules whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
+	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100"`
+}
+
+// Help is what kong adds to the command's help.
+func (timersSchedulesCommand) Help() string {
+	return `Programs create schedules with Repeat. The column "zone" belongs to the cron expression. The next runs are in this machine's
+zone. A schedule is active, paused, overdue (a run has been due for over a minute) or unreadable for this version of the command.
+
+Examples:
+  ladder timers schedules
+  ladder timers schedules reports --prefix digest: -o csv > schedules.csv`
+}
+
+// A listedSchedule is a row of the list of schedules.
+type listedSchedule struct {
+	Destination string `json:"destination"`
+	timer.ScheduleEntry
+	State string `json:"state"`
+}
+
+// overdueAfter is how late the run of an overdue schedule is, as for the alert LadderTimersOverdue.
+const overdueAfter = time.Minute
+
+func listSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
+	for i, next := range e.Next {
+		e.Next[i] = next.Local()
+	}
+	state := "active"
+	switch {
+	case e.Paused:
+		state = "paused"
+	case e.Error != "":
+		state = "unreadable"
+	case time.Since(e.Next[0]) > overdueAfter:
+		state = "overdue"
+	}
+	return listedSchedule{destination, e, state}
+}
+
+// Run runs the command.
+func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+	most, err := limitOf(c.Most, flags, parsed)
+	if err := cmp.Or(err, checkNotBlank("search", c.Search)); err != nil {
+		return err
+	}
+	var overdue, unreadable bool
+	err = pagedList[timer.ScheduleEntry, listedSchedule]{
+		what: "schedules", destination: c.Destination, options: timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search)}, most: most,
+		page: (*timer.Timers).Schedules,
+		key:  func(e timer.ScheduleEntry) string { return e.Key },
+		row: func(destination string, e timer.ScheduleEntry) listedSchedule {
+			s := listSchedule(destination, e)
+			overdue, unreadable = overdue || s.State == "overdue", unreadable || s.Error != ""
+			return s
+		},
+		print: func(out io.Writer, list iter.Seq[listedSchedule]) error { return printSchedules(out, flags, list) },
+	}.run(ctx, flags, with)
+	if err != nil {
+		return err
+	}
+	if overdue {
+		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay of this version runs, and see its log: older relays ignore schedules.")
+	}
+	if unreadable {
+		fmt.Fprintln(with.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")
+	}
+	return nil
+}
+
+func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSchedule]) error {
+	switch {
+	case flags.json():
+		return writeJSONList(out, list, func(s listedSchedule) listedSchedule { return s })
+	case flags.csv():
+		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone"}
+		return writeCSV(sheet.New(raw(out), heading, listedSchedule.record), list)
+	}
+	heading := []any{"destination", "key", "cron", "zone", "skip late", "state", "next run (local time)", "", "then", "error"}
+	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.cells)
+}
+
+// record returns the fields for CSV.
+func (s listedSchedule) record() []string {
+	record := []string{s.Destination, s.Key, s.Cron, s.Zone, strconv.FormatFloat(s.SkipLate.Seconds(), 'f', -1, 64), s.State, s.Error}
+	var runs [3]time.Time
+	copy(runs[:], s.Next)
+	for _, at := range runs {
+		clock, zone := sheet.Time(at, time.Local)
+		record = append(record, clock, zone)
+	}
+	return record
+}
+
+// cells returns the cells for a table. Each time names its zone, because clocks can change between
+// two runs.
+func (s listedSchedule) cells() []any {
+	runs := make([]string, len(s.Next))
+	for i, at := range s.Next {
+		runs[i] = at.Format("2006-01-02 15:04 MST")
+	}
+	skipLate := "-"
+	if s.SkipLate > 0 {
+		skipLate = inWords(s.SkipLate)
+	}
+	then := cmp.Or(strings.Join(runs[1:], ", "), "-")
+	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, runs[0], commandline.FromNow(time.Until(s.Next[0])), then, errorCell(s.Error)}
+}
+
+// hintAtSchedules tells the user of a command for timers about schedules that match. It ignores
+// errors, because these commands also work without the table of schedules.
+func hintAtSchedules(ctx context.Context, flags *ladderFlags, with streams, destination string, options timer.ListOptions) {
+	options.Limit = 1
+	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		found, err := timers.Schedules(ctx, db, destination, options)
+		if len(found) > 0 {
+			fmt.Fprintf(with.err, "There are matching schedules, which this command leaves out: see %s.\n", commandline.For("timers schedules", destination))
+		}
+		return err
+	})
+}

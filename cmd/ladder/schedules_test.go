@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+func (s *timerSite) repeat(destination, key string) {
+	s.Helper()
+	_, err := s.timers.Repeat(s.Context(), s.pool, timer.Recurring{Destination: destination, Key: key, Cron: "30 8 1 1 *", Zone: "Asia/Kathmandu", SkipLate: time.Hour})
+	require.NoError(s, err)
+}
+
+func (s *timerSite) schedules(arguments ...string) (listed []listedSchedule) {
+	s.Helper()
+	r := s.do(append([]string{"schedules", "-o", "json"}, arguments...)...)
+	require.Equal(s, 0, r.code, r.err)
+	require.NoError(s, json.Unmarshal([]byte(r.out), &listed))
+	return listed
+}
+
+func TestSchedulesAreListed(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	assert.Equal(t, ran{0, "There are no such schedules.\n", ""}, s.do("schedules"))
+	s.repeat("billing", "active")
+	for _, key := range []string{"overdue", "paused", "unreadable" + strings.ToValidUTF8(hostile, "") + "\n"} {
+		s.repeat("reminders", key)
+	}
+	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 min', paused = key = 'paused' WHERE key IN ('overdue', 'paused')`)
+	s.exec(`UPDATE ladder.recurring SET cron = '@future' WHERE key LIKE 'unreadable%'`)
+
+	all := s.schedules()
+	require.Len(t, all, 4)
+	for _, listed := range all {
+		assert.True(t, strings.HasPrefix(listed.Key, listed.State), listed)
+	}
+	r := s.do("schedules")
+	next := all[0].Next[0].Local()
+	assert.Regexp(t, `\nbilling +active +30 8 1 1 \* +Asia/Kathmandu +1h +active +`+regexp.QuoteMeta(next.Format("2006-01-02 15:04 MST")), r.out)
+	assert.Regexp(t, `unreadable .*invalid schedule`, r.out)
+	assert.Equal(t, 5, strings.Count(r.out, "\n"))
+	assert.NotRegexp(t, "[\x00-\x08\x0b-\x1f\x7f-\u009f\u202e]", r.out)
+	assert.Contains(t, r.err, "a relay of this version")
+	assert.Contains(t, r.err, "cannot read a schedule")
+	assert.Contains(t, s.do("schedules", "-o", "csv").out, "\nbilling,active,30 8 1 1 *,Asia/Kathmandu,3600,active,,"+next.Format(time.DateTime)+",UTC")
+
+	assert.Len(t, s.schedules("reminders"), 3)
+	assert.Len(t, s.schedules("--prefix", "pa"), 1)
+	assert.Len(t, s.schedules("--search", "DUE"), 1)
+	assert.Equal(t, "There are more than these 1 schedules. Use --most to list them.\n", s.do("schedules", "--most", "1").err)
+	for _, line := range []string{"list billing", "cancel billing active --yes", "cancel billing --prefix a --yes"} {
+		assert.Contains(t, s.do(strings.Fields(line)...).err, "ladder timers schedules billing", line)
+	}
+}
+
+func TestSchedulesAreChanged(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.repeat("reminders", "a")
+	assert.Equal(t, 0, s.do("pause", "reminders", "a").code)
+	assert.True(t, s.schedules()[0].Paused)
+	assert.Contains(t, s.do("resume", "reminders", "a").out, "one run comes at once")
+	assert.False(t, s.schedules()[0].Paused)
+
+	for _, verb := range []string{"run", "end"} {
+		assert.Equal(t, 2, s.do(verb, "reminders", "a").code)
+		assert.Equal(t, 2, s.answering("no", verb, "reminders", "a").code)
+	}
+	assert.Empty(t, s.listed())
+	assert.Equal(t, 0, s.answering("run", "run", "reminders", "a").code)
+	assert.Len(t, s.listed(), 1)
+	assert.Contains(t, s.answering("end", "end", "reminders", "a").out, "creates it again")
+	assert.Empty(t, s.schedules())
+
+	for _, verb := range []string{"run --yes", "pause", "resume", "end --yes"} {
+		r := s.do(strings.Fields(verb + " reminders a")...)
+		assert.Equal(t, 1, r.code, verb)
+		assert.Contains(t, r.out, `There is no schedule "a" for reminders.`)
+	}
+	assert.JSONEq(t, `{"found": false}`, s.do("pause", "reminders", "a", "-o", "json").out)
+}
+
+// withoutSchedules checks that commands for schedules fail, and that those for timers work.
+func (s *timerSite) withoutSchedules(code int, says string) {
+	s.Helper()
+	for _, line := range []string{"schedules", "run a b --yes", "pause a b", "resume a b", "end a b --yes"} {
+		r := s.do(strings.Fields(line)...)
+		assert.Equal(s, code, r.code, line)
+		assert.Contains(s, r.err, says, line)
+	}
+	assert.Equal(s, 0, s.feed(`{"key": "a", "delay": "1h"}`).code)
+	for _, line := range []string{"list", "list other", "list --unsendable", "move reminders a --delay 2h", "move reminders --prefix a --by 1h --yes", "cancel reminders a --yes"} {
+		r := s.do(strings.Fields(line)...)
+		assert.Equal(s, ran{0, r.out, ""}, r, line)
+	}
+}
+
+func TestSchedulesNeedMigrate(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.exec(`DROP TABLE ladder.recurring; DROP VIEW ladder.timers_version_2`)
+	s.withoutSchedules(2, "call Migrate")
+	assert.Contains(t, s.do("pause", "a", "b", "--schema", "nowhere").err, "there are no timer tables")
+}
+
+func TestSchedulesNeedAGrant(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	role := s.schema
+	if _, err := s.pool.Exec(t.Context(), "CREATE ROLE "+role+" ROLE CURRENT_USER"); err != nil {
+		t.Skip("needs a user who may create roles:", err)
+	}
+	t.Cleanup(func() {
+		_, err := s.pool.Exec(context.Background(), "DROP OWNED BY "+role+"; DROP ROLE "+role)
+		require.NoError(t, err)
+	})
+	s.exec("GRANT USAGE ON SCHEMA " + s.schema + " TO " + role + "; GRANT ALL ON ladder.timers, ladder.outbox TO " + role)
+	restricted, err := url.Parse(s.url)
+	require.NoError(t, err)
+	query := restricted.Query()
+	query.Set("role", role)
+	restricted.RawQuery = query.Encode()
+	s.url = restricted.String()
+	s.withoutSchedules(4, "grant it")
+}
