@@ -52,7 +52,7 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 	if err := checkSelection(destination, key); err != nil {
 		return "", err
 	}
-	changes, err := t.change(ctx, db, cancelSQL, leavingSQL, destination, key)
+	changes, err := t.store.Delete(ctx, db, destination, key)
 	switch {
 	case err != nil:
 		return "", err
@@ -76,7 +76,7 @@ func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at ti
 	if err := checkSelection(destination, key); err != nil {
 		return "", err
 	}
-	changes, err := t.change(ctx, db, moveSQL, leavingSQL, destination, key, ceil(at))
+	changes, err := t.store.SetDue(ctx, db, destination, key, ceil(at))
 	switch {
 	case err != nil:
 		return "", err
@@ -99,21 +99,29 @@ func checkSelection(destination, key string) error {
 	return nil
 }
 
+func (p postgres) Delete(ctx context.Context, db DB, destination, key string) (Changes, error) {
+	return p.change(ctx, db, cancelSQL, leavingSQL, destination, key)
+}
+
+func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error) {
+	return p.change(ctx, db, moveSQL, leavingSQL, destination, key, due)
+}
+
 // change runs a statement that returns Changes. It then adds the timers that are being sent, which
 // the statement leaving counts.
-func (t *Timers) change(ctx context.Context, db DB, statement, leaving, destination, key string, more ...any) (Changes, error) {
+func (p postgres) change(ctx context.Context, db DB, statement, leaving, destination, key string, more ...any) (Changes, error) {
 	var c Changes
-	if err := t.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
+	if err := p.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
 		return Changes{}, err
 	}
-	return t.addLeaving(ctx, db, c, leaving, destination, key)
+	return p.addLeaving(ctx, db, c, leaving, destination, key)
 }
 
 // addLeaving adds the timers that are being sent to c. That takes a second statement: only a new
 // snapshot shows a timer that a relay has just claimed.
-func (t *Timers) addLeaving(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
+func (p postgres) addLeaving(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
 	var leaving int
-	err := t.queryRow(ctx, db, statement, destination, key).Scan(&leaving)
+	err := p.queryRow(ctx, db, statement, destination, key).Scan(&leaving)
 	c.TooLate += leaving
 	return c, err
 }

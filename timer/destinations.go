@@ -22,16 +22,20 @@ SELECT coalesce(json_agg(destination), '[]')::text FROM (SELECT destination FROM
 
 // Destinations returns the destinations that have timers or schedules, sorted, up to a thousand.
 func (t *Timers) Destinations(ctx context.Context, db DB) ([]string, error) {
-	access, err := t.scheduleAccess(ctx, db)
+	return t.store.UsedDestinations(ctx, db)
+}
+
+func (p postgres) UsedDestinations(ctx context.Context, db DB) ([]string, error) {
+	access, err := p.scheduleAccess(ctx, db)
 	if err != nil {
-		return nil, t.explained(err)
+		return nil, p.explained(err)
 	}
 	next := []string{fmt.Sprintf(nextDestinationFormat, "timers"), fmt.Sprintf(nextDestinationFormat, "outbox")}
 	if access.readable {
 		next = append(next, fmt.Sprintf(nextDestinationFormat, "recurring"))
 	}
 	var page string
-	if err := t.queryRow(ctx, db, fmt.Sprintf(destinationsFormat, strings.Join(next, ", "))).Scan(&page); err != nil {
+	if err := p.queryRow(ctx, db, fmt.Sprintf(destinationsFormat, strings.Join(next, ", "))).Scan(&page); err != nil {
 		return nil, err
 	}
 	var destinations []string

@@ -40,12 +40,16 @@ func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, 
 	if !isText(id) || !isText(queue) {
 		return false, fmt.Errorf("%w: MessageId %q in queue %q: both must be %s", ladder.ErrInvalidMessage, id, queue, text)
 	}
+	return t.store.MarkHandled(ctx, tx, queue, id)
+}
+
+func (p postgres) MarkHandled(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	var transaction string
-	if err := t.queryRow(ctx, tx, transactionSQL).Scan(&transaction); err != nil {
+	if err := p.queryRow(ctx, tx, transactionSQL).Scan(&transaction); err != nil {
 		return false, err
 	}
 	var first, same bool
-	if err := t.queryRow(ctx, tx, firstTimeSQL, queue, id, transaction).Scan(&first, &same); err != nil {
+	if err := p.queryRow(ctx, tx, firstTimeSQL, queue, id, transaction).Scan(&first, &same); err != nil {
 		return false, err
 	}
 	if !same {

@@ -127,12 +127,16 @@ func (t *Timers) List(ctx context.Context, db DB, destination string, options Li
 	if err != nil {
 		return nil, err
 	}
+	return t.store.Page(ctx, db, destination, options)
+}
+
+func (p postgres) Page(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
 	var page string
 	statement, args := options.query(destination)
-	if err := t.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
+	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
 		return nil, err
 	}
 	var entries []Entry
-	err = json.Unmarshal([]byte(page), &entries)
+	err := json.Unmarshal([]byte(page), &entries)
 	return entries, err
 }

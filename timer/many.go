@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // MaxBatch is the number of timers that [Timers.ScheduleMany] accepts in one call.
@@ -31,15 +32,15 @@ func (t *Timers) ScheduleMany(ctx context.Context, db DB, timers []Timer) ([]Sch
 	if err != nil || len(records) == 0 {
 		return nil, err
 	}
-	return t.storeMany(ctx, db, records)
+	return t.store.PutMany(ctx, db, records)
 }
 
 // checkMany validates timers and returns their records.
-func (t *Timers) checkMany(timers []Timer) ([]record, error) {
+func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 	if len(timers) > MaxBatch {
 		return nil, fmt.Errorf("%w: %d timers in one call, MaxBatch is %d", ladder.ErrMessageTooLarge, len(timers), MaxBatch)
 	}
-	records := make([]record, len(timers))
+	records := make([]storage.Record, len(timers))
 	indexes := make(map[[2]string]int, len(timers))
 	var size int
 	for i, timer := range timers {
@@ -115,13 +116,12 @@ FROM results FULL JOIN (SELECT ordinality, max(attempts) AS attempts FROM droppe
 
 const ifAbsentSQL = `CASE WHEN excluded.message_id IN (SELECT id FROM given WHERE if_absent) THEN`
 
-// storeMany stores records, of which there is at least one.
-func (t *Timers) storeMany(ctx context.Context, db DB, records []record) ([]Scheduled, error) {
+func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) ([]Scheduled, error) {
 	all := make([]Scheduled, 0, len(records))
-	if err := t.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), records, &all); err != nil {
+	if err := p.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), records, &all); err != nil {
 		return nil, err
 	}
-	if err := t.yield(ctx, db, records, all); err != nil {
+	if err := p.yield(ctx, db, records, all); err != nil {
 		return nil, err
 	}
 	for i := range all {
@@ -144,7 +144,7 @@ SELECT EXISTS (SELECT FROM gone)`
 // yield withdraws the timers that IfAbsent has stored although they have a rival, and corrects
 // their results. A rival was both scheduled and claimed while scheduleManySQL ran or waited for a
 // lock. It causes no conflict, and only a new snapshot shows it.
-func (t *Timers) yield(ctx context.Context, db DB, records []record, results []Scheduled) error {
+func (p postgres) yield(ctx context.Context, db DB, records []storage.Record, results []Scheduled) error {
 	type newTimer struct {
 		Index       int    `json:"index"`
 		Destination string `json:"destination"`
@@ -161,12 +161,12 @@ func (t *Timers) yield(ctx context.Context, db DB, records []record, results []S
 		return nil
 	}
 	var rivals map[int]Scheduled
-	if err := t.queryJSON(ctx, db, sized(rivalsSQL, len(stored)), stored, &rivals); err != nil {
+	if err := p.queryJSON(ctx, db, sized(rivalsSQL, len(stored)), stored, &rivals); err != nil {
 		return err
 	}
 	for i, rival := range rivals {
 		var withdrawn bool
-		if err := t.queryRow(ctx, db, withdrawSQL, records[i].Destination, records[i].Key, results[i].MessageID).Scan(&withdrawn); err != nil {
+		if err := p.queryRow(ctx, db, withdrawSQL, records[i].Destination, records[i].Key, results[i].MessageID).Scan(&withdrawn); err != nil {
 			return err
 		}
 		if withdrawn { // outside a transaction, a relay can be faster

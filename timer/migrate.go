@@ -34,7 +34,9 @@ func (t *Timers) migration(steps []schemaStep) string {
 // An upgrade takes effect completely or not at all. If open transactions block it, Migrate lets
 // other statements pass and retries until ctx ends. In a transaction, call Migrate first and commit
 // soon: changed tables stay locked until then.
-func (t *Timers) Migrate(ctx context.Context, db DB) error { return t.migrate(ctx, db, schemaSteps) }
+func (t *Timers) Migrate(ctx context.Context, db DB) error { return t.store.Upgrade(ctx, db) }
+
+func (p postgres) Upgrade(ctx context.Context, db DB) error { return p.migrate(ctx, db, schemaSteps) }
 
 func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 	if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {

@@ -63,7 +63,11 @@ func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix strin
 	if err := checkSelection(destination, prefix); err != nil {
 		return Changes{}, err
 	}
-	return t.change(ctx, db, cancelAllSQL, allLeavingSQL, destination, prefix)
+	return t.store.DeletePrefix(ctx, db, destination, prefix)
+}
+
+func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
+	return p.change(ctx, db, cancelAllSQL, allLeavingSQL, destination, prefix)
 }
 
 // MoveAll adds by, which may be negative, to the due time of all timers whose keys begin with
@@ -77,19 +81,23 @@ func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string,
 	if err := checkSelection(destination, prefix); err != nil {
 		return Changes{}, err
 	}
-	var (
-		c       Changes
-		longest int64
-	)
 	horizon := t.config.Horizon.Microseconds()
-	if err := t.queryRow(ctx, db, moveAllSQL, destination, prefix, ceilMicros(by), horizon).Scan(&c.Changed, &longest); err != nil {
-		return Changes{}, err
-	}
+	c, longest, err := t.store.Shift(ctx, db, destination, prefix, ceilMicros(by), horizon)
 	if longest > horizon {
 		delay := time.Duration(min(longest, math.MaxInt64/int64(time.Microsecond))) * time.Microsecond
 		return Changes{}, &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
 	}
-	return t.addLeaving(ctx, db, c, allLeavingSQL, destination, prefix)
+	return c, err
+}
+
+func (p postgres) Shift(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error) {
+	if err := p.queryRow(ctx, db, moveAllSQL, destination, prefix, by, horizon).Scan(&c.Changed, &longest); err != nil {
+		return Changes{}, 0, err
+	}
+	if longest <= horizon {
+		c, err = p.addLeaving(ctx, db, c, allLeavingSQL, destination, prefix)
+	}
+	return c, longest, err
 }
 
 // Count returns the number of timers whose keys begin with prefix, which may be empty. It includes
@@ -98,7 +106,10 @@ func (t *Timers) Count(ctx context.Context, db DB, destination, prefix string) (
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
 	}
-	var n int
-	err := t.queryRow(ctx, db, countSQL, destination, prefix).Scan(&n)
+	return t.store.CountPrefix(ctx, db, destination, prefix)
+}
+
+func (p postgres) CountPrefix(ctx context.Context, db DB, destination, prefix string) (n int, err error) {
+	err = p.queryRow(ctx, db, countSQL, destination, prefix).Scan(&n)
 	return n, err
 }

@@ -88,13 +88,16 @@ func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, 
 	if err != nil {
 		return false, err
 	}
+	return t.store.PutSchedule(ctx, db, r, headers, times)
+}
 
+func (p postgres) PutSchedule(ctx context.Context, db DB, r Recurring, headers string, times cron.Schedule) (changed bool, err error) {
 	var now time.Time
-	if err := t.queryRow(ctx, db, clockSQL).Scan(&now); err != nil {
+	if err := p.queryRow(ctx, db, clockSQL).Scan(&now); err != nil {
 		return false, err
 	}
 	next := times.Next(now)
-	err = t.queryRow(ctx, db, repeatSQL, r.Destination, r.Key, r.Cron, r.Zone, r.SkipLate.Microseconds(), next.UTC(), times.Next(next).UTC(),
+	err = p.queryRow(ctx, db, repeatSQL, r.Destination, r.Key, r.Cron, r.Zone, r.SkipLate.Microseconds(), next.UTC(), times.Next(next).UTC(),
 		r.ContentType, headers, append([]byte{}, r.Body...)).Scan(&changed)
 	return changed, err
 }
@@ -131,7 +134,11 @@ func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) 
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err
 	}
-	err = t.queryRow(ctx, db, endRepeatSQL, destination, key).Scan(&ended)
+	return t.store.DeleteSchedule(ctx, db, destination, key)
+}
+
+func (p postgres) DeleteSchedule(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
+	err = p.queryRow(ctx, db, endRepeatSQL, destination, key).Scan(&ended)
 	return ended, err
 }
 
@@ -151,7 +158,11 @@ func (t *Timers) setPaused(ctx context.Context, db DB, destination, key string, 
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err
 	}
-	err = t.queryRow(ctx, db, pauseSQL, destination, key, paused).Scan(&found)
+	return t.store.SetPaused(ctx, db, destination, key, paused)
+}
+
+func (p postgres) SetPaused(ctx context.Context, db DB, destination, key string, paused bool) (found bool, err error) {
+	err = p.queryRow(ctx, db, pauseSQL, destination, key, paused).Scan(&found)
 	return found, err
 }
 
@@ -174,16 +185,20 @@ func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (fo
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err
 	}
+	return t.store.AddRun(ctx, db, destination, key)
+}
+
+func (p postgres) AddRun(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	var expression, zone string
 	var now time.Time
-	if err := t.queryRow(ctx, db, timesSQL, destination, key).Scan(&expression, &zone, &now); err != nil {
+	if err := p.queryRow(ctx, db, timesSQL, destination, key).Scan(&expression, &zone, &now); err != nil {
 		return false, ignoreNoRows(err)
 	}
 	times, err := parseSchedule(expression, zone)
 	if err != nil {
 		return false, err
 	}
-	added := run{from: now, until: times.Next(now)}
-	err = t.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON()).Scan(&found)
+	added := addedRun(times, now)
+	err = p.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON()).Scan(&found)
 	return found, err
 }

@@ -29,6 +29,9 @@ func dueRun(times cron.Schedule, skipLate time.Duration, next, now time.Time) (r
 	return r, skipped
 }
 
+// addedRun returns the run that [Timers.RunNow] adds.
+func addedRun(times cron.Schedule, now time.Time) run { return run{from: now, until: times.Next(now)} }
+
 // key returns the key under which [Timers.List] shows the run until it is sent.
 func (r run) key(schedule string) string { return schedule + "@" + r.from.UTC().Format(time.RFC3339) }
 

@@ -41,21 +41,24 @@ func (t *Timers) Schedules(ctx context.Context, db DB, destination string, optio
 	if options.Unsendable {
 		return nil, fmt.Errorf("%w: Unsendable: selects timers, not schedules", ladder.ErrInvalidConfig)
 	}
-
-	var page string
-	var now time.Time
-	search, args := options.search(destination)
-	if err := t.queryRow(ctx, db, fmt.Sprintf(schedulesFormat, search), args...).Scan(&page, &now); err != nil {
-		return nil, err
-	}
-	var entries []ScheduleEntry
-	if err := json.Unmarshal([]byte(page), &entries); err != nil {
+	entries, now, err := t.store.SchedulePage(ctx, db, destination, options)
+	if err != nil {
 		return nil, err
 	}
 	for i := range entries {
 		entries[i].complete(now)
 	}
 	return entries, nil
+}
+
+func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, options ListOptions) (entries []ScheduleEntry, now time.Time, err error) {
+	var page string
+	search, args := options.search(destination)
+	if err := p.queryRow(ctx, db, fmt.Sprintf(schedulesFormat, search), args...).Scan(&page, &now); err != nil {
+		return nil, now, err
+	}
+	err = json.Unmarshal([]byte(page), &entries)
+	return entries, now, err
 }
 
 // complete adds the runs that follow the stored one.

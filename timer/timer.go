@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // Config configures [Timers]. Its zero value is fine.
@@ -53,8 +54,10 @@ var ErrInvalidKey = errors.New("ladder: invalid timer key")
 // Timers schedules, cancels and lists timers. It has no connection: pass the database or a
 // transaction to each method. It is safe for concurrent use.
 type Timers struct {
-	config Config
-	schema *strings.Replacer // puts the schema's name into statements
+	config    Config
+	schema    *strings.Replacer // puts the schema's name into statements
+	store     store
+	firstYear int // earlier in package timertest, whose clock starts in 2000
 }
 
 // New returns Timers with the given configuration. An error wraps [ladder.ErrInvalidConfig].
@@ -71,7 +74,10 @@ func New(config Config) (*Timers, error) {
 		return nil, fmt.Errorf("%w: MaxMessageBytes %d: must be positive", ladder.ErrInvalidConfig, config.MaxMessageBytes)
 	}
 	quoted := `"` + config.Schema + `"`
-	return &Timers{config, strings.NewReplacer("ladder.", quoted+".", "SCHEMA ladder;", "SCHEMA "+quoted+";", "'ladder'", "'"+quoted+"'")}, nil
+	t := &Timers{config: config, firstYear: firstYear}
+	t.schema = strings.NewReplacer("ladder.", quoted+".", "SCHEMA ladder;", "SCHEMA "+quoted+";", "'ladder'", "'"+quoted+"'")
+	t.store = postgres{t}
+	return t, nil
 }
 
 func isSpecial(r rune) bool {
@@ -159,38 +165,26 @@ func (t *Timers) Schedule(ctx context.Context, db DB, timer Timer) (Scheduled, e
 	if err != nil {
 		return Scheduled{}, err
 	}
-	return t.storeOne(ctx, db, newRecord(timer, headers))
+	return t.store.Put(ctx, db, newRecord(timer, headers))
 }
 
-// storeOne stores a timer, with a faster statement than storeMany where it can.
-func (t *Timers) storeOne(ctx context.Context, db DB, r record) (Scheduled, error) {
+// Put uses a faster statement than PutMany where it can.
+func (p postgres) Put(ctx context.Context, db DB, r storage.Record) (Scheduled, error) {
 	if r.IfAbsent {
-		all, err := t.storeMany(ctx, db, []record{r})
+		all, err := p.PutMany(ctx, db, []storage.Record{r})
 		if err != nil {
 			return Scheduled{}, err
 		}
 		return all[0], nil
 	}
 	var s Scheduled
-	err := t.queryRow(ctx, db, scheduleSQL, r.Destination, r.Key, r.At, r.Micros, r.ContentType, r.Headers, append([]byte{}, r.Body...)).
+	err := p.queryRow(ctx, db, scheduleSQL, r.Destination, r.Key, r.At, r.Micros, r.ContentType, r.Headers, append([]byte{}, r.Body...)).
 		Scan(&s.Key, &s.MessageID, &s.Due, &s.Replaced)
 	return s, err
 }
 
-// A record is a valid timer in the form that statements take.
-type record struct {
-	Destination string     `json:"destination"`
-	Key         string     `json:"key"`
-	At          *time.Time `json:"at,omitempty"`
-	Micros      int64      `json:"micros"` // the delay, if At is nil
-	ContentType string     `json:"content_type"`
-	Headers     string     `json:"headers"` // JSON
-	Body        []byte     `json:"body,omitempty"`
-	IfAbsent    bool       `json:"if_absent"`
-}
-
-func newRecord(timer Timer, headers string) record {
-	r := record{
+func newRecord(timer Timer, headers string) storage.Record {
+	r := storage.Record{
 		Destination: timer.Destination, Key: timer.Key, Micros: ceilMicros(max(timer.Delay, 0)),
 		ContentType: timer.ContentType, Headers: headers, Body: timer.Body, IfAbsent: timer.IfAbsent,
 	}
@@ -285,8 +279,8 @@ func checkKey(key string) error {
 func (t *Timers) checkDue(delay time.Duration, at time.Time) error {
 	if !at.IsZero() {
 		delay = time.Until(at)
-		if at.Year() < firstYear {
-			return fmt.Errorf("%w: At is in the year %d: must not be before %d", ladder.ErrInvalidMessage, at.Year(), firstYear)
+		if at.Year() < t.firstYear {
+			return fmt.Errorf("%w: At is in the year %d: must not be before %d", ladder.ErrInvalidMessage, at.Year(), t.firstYear)
 		}
 	}
 	if delay > t.config.Horizon {

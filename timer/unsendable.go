@@ -29,7 +29,10 @@ func (t *Timers) Resend(ctx context.Context, db DB, destination, prefix string) 
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
 	}
-	var n int
-	err := t.queryRow(ctx, db, resendSQL, destination, prefix).Scan(&n)
+	return t.store.Revive(ctx, db, destination, prefix)
+}
+
+func (p postgres) Revive(ctx context.Context, db DB, destination, prefix string) (n int, err error) {
+	err = p.queryRow(ctx, db, resendSQL, destination, prefix).Scan(&n)
 	return n, err
 }

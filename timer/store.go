@@ -1,0 +1,75 @@
+package timer
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/cron"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// A store keeps timers and schedules. [Timers] validates all arguments first. The names are
+// exported because package timertest has a store in memory; TestMemoryMatchesPostgreSQL compares
+// the two.
+type store interface {
+	Upgrade(ctx context.Context, db DB) error
+
+	Put(ctx context.Context, db DB, r storage.Record) (Scheduled, error)
+	// PutMany takes at least one record.
+	PutMany(ctx context.Context, db DB, records []storage.Record) ([]Scheduled, error)
+	Delete(ctx context.Context, db DB, destination, key string) (Changes, error)
+	DeletePrefix(ctx context.Context, db DB, destination, prefix string) (Changes, error)
+	SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error)
+	// Shift moves timers unless the longest delay would exceed the horizon, and also returns that
+	// delay. All three numbers are microseconds.
+	Shift(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error)
+	// Revive gives unsendable timers another attempt.
+	Revive(ctx context.Context, db DB, destination, prefix string) (int, error)
+	CountPrefix(ctx context.Context, db DB, destination, prefix string) (int, error)
+	Page(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error)
+	UsedDestinations(ctx context.Context, db DB) ([]string, error)
+
+	MarkHandled(ctx context.Context, tx DB, queue, id string) (first bool, err error)
+
+	// PutSchedule also takes the headers as JSON, and the parsed Cron and Zone.
+	PutSchedule(ctx context.Context, db DB, r Recurring, headers string, times cron.Schedule) (changed bool, err error)
+	DeleteSchedule(ctx context.Context, db DB, destination, key string) (found bool, err error)
+	SetPaused(ctx context.Context, db DB, destination, key string, paused bool) (found bool, err error)
+	AddRun(ctx context.Context, db DB, destination, key string) (found bool, err error)
+	// SchedulePage returns entries with only the first time in Next, and the store's clock.
+	SchedulePage(ctx context.Context, db DB, destination string, options ListOptions) (entries []ScheduleEntry, now time.Time, err error)
+}
+
+// postgres is the store of [New]. Its methods are beside their statements.
+type postgres struct{ *Timers }
+
+func init() {
+	storage.NewTimers = newOver
+	storage.LastAttempt = lastAttempt
+	storage.DueRun = func(key string, times cron.Schedule, skipLate time.Duration, next, now time.Time) storage.Run {
+		r, _ := dueRun(times, skipLate, next, now)
+		return r.shared(key)
+	}
+	storage.AddedRun = func(key string, times cron.Schedule, now time.Time) storage.Run {
+		return addedRun(times, now).shared(key)
+	}
+}
+
+func newOver(config Config, other any, firstYear int) (*Timers, error) {
+	t, err := New(config)
+	if err != nil {
+		return nil, err
+	}
+	s, ok := other.(store)
+	if !ok {
+		return nil, fmt.Errorf("%w: %T is not a store", ladder.ErrInvalidConfig, other)
+	}
+	t.store, t.firstYear = s, firstYear
+	return t, nil
+}
+
+func (r run) shared(schedule string) storage.Run {
+	return storage.Run{Key: r.key(schedule), Headers: r.headers(), From: r.from, Until: r.until}
+}
