@@ -24,6 +24,9 @@ import (
 // every second for a day stays below it. A test lowers it.
 var maxDeliveries = 100_000
 
+// runsPerDelivery makes the limit for runs of schedules higher: a year has 527,040 minutes.
+const runsPerDelivery = 10
+
 var errAckLost = errors.New("laddertest: acknowledgement lost by Broker.LoseAcks")
 
 // A Broker stands in for RabbitMQ with the ladder declared on it. [Run] creates it. Publishers can
@@ -43,10 +46,16 @@ type Broker struct {
 	bound     map[string][]*queue // by destination
 	queues    map[string]*queue
 	order     []*queue      // the queues in the order of their declaration
-	more      chan struct{} // holds a token after a publish; wakes sleep
+	more      chan struct{} // holds a token after a publish or a change of timers; wakes sleep
 	numbers   uint64
 	loseAcks  int
 	driving   bool
+
+	relays   []seam.Relay
+	drain    seam.Drain // the current call of Drain, or 0
+	drains   seam.Drain // the last one
+	awaited  time.Time  // when the last message is due that the current Drain waits for
+	handling *handling  // or nil between handlers
 }
 
 // The types of the values in package seam.
@@ -62,6 +71,7 @@ type message struct {
 	due    time.Time
 	units  uint64
 	target string // destination, or queue if exchange is empty
+	origin seam.Origin
 
 	exchange, key string
 	publishing    amqp.Publishing
@@ -190,7 +200,7 @@ func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 		return err
 	}
 	m.Attempts = 1
-	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.from)
+	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.from, s.broker.originOf(ctx))
 }
 
 func (sender) Ready(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
@@ -222,7 +232,7 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 		b.t.Fatalf("laddertest: Consume(%q): the queue has a consumer already", config.Queue)
 	}
 	publisher := b.publisher(ladder.PublisherConfig{MaxMessageBytes: math.MaxInt}, q)
-	handle, config, err := b.newWorker(b.ladder, config, handler, publisher)
+	handle, config, err := b.newWorker(b.ladder, config, b.undoing(handler), publisher)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -317,11 +327,11 @@ func (b *Broker) LoseAcks(n int) {
 }
 
 // accept adds a message to the ladder or to a queue. from is as in publisher.
-func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue) error {
+func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, origin seam.Origin) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	m := &message{number: b.numbers, due: now, exchange: exchange, key: key, target: key, publishing: msg}
+	m := &message{number: b.numbers, due: now, origin: origin, exchange: exchange, key: key, target: key, publishing: msg}
 	record := Published{At: now, Destination: key, Publishing: msg}
 	record.Publishing.Headers = maps.Clone(msg.Headers)
 	b.originals(record.Publishing.Headers, &record.Publishing.ReplyTo, &record.Publishing.Type)
@@ -355,13 +365,20 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue) 
 	}
 	b.published = append(b.published, record)
 	b.numbers++
+	if origin.Drain != b.drain && m.due.After(b.awaited) {
+		b.awaited = m.due
+	}
 	i, _ := slices.BinarySearchFunc(b.waiting, m, byDue)
 	b.waiting = slices.Insert(b.waiting, i, m)
+	b.wake()
+	return nil
+}
+
+func (b *Broker) wake() {
 	select {
 	case b.more <- struct{}{}:
 	default:
 	}
-	return nil
 }
 
 func byDue(a, b *message) int {
@@ -402,8 +419,12 @@ func (b *Broker) put(q *queue, m *message) {
 // delivery. Messages in a queue without a consumer stay there. Before each delivery, Drain lets the
 // other goroutines of the test run until they block.
 //
-// Drain fails the test after 100000 deliveries. Use [Broker.Advance] if a handler retries or
-// publishes without end. A handler cannot call Drain.
+// Drain also waits for the timers of package timertest, but not for its schedules, which never end.
+// It delivers the runs that fall due meanwhile. It does not wait for their retries, nor for the
+// messages and timers that their handlers publish, schedule or move. The next call of Drain does.
+//
+// Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
+// handler retries or publishes without end. A handler cannot call Drain.
 func (b *Broker) Drain() {
 	b.t.Helper()
 	b.drive("Drain", time.Time{})
@@ -411,7 +432,7 @@ func (b *Broker) Drain() {
 
 // Advance moves the virtual clock forward by d and delivers all messages that fall due until then.
 // The clock ends up later if a handler sleeps longer. A negative d counts as zero. The limit of
-// deliveries is that of [Broker.Drain].
+// deliveries is that of [Broker.Drain], but runs of schedules have no limit.
 func (b *Broker) Advance(d time.Duration) {
 	b.t.Helper()
 	b.drive("Advance", time.Now().Add(max(d, 0)))
@@ -420,47 +441,99 @@ func (b *Broker) Advance(d time.Duration) {
 // drive delivers messages until the given time, or until none is waiting if that is zero.
 func (b *Broker) drive(name string, until time.Time) {
 	b.t.Helper()
-	if !b.enter() {
+	drain, ok := b.enter(until.IsZero())
+	if !ok {
 		b.t.Fatalf("laddertest: %s: already delivering messages; a handler cannot call it", name)
 	}
 	defer b.leave()
-	var last *entry
-	for deliveries := 0; ; {
+	if drain != 0 {
+		until = time.Now() // moves on while there is something to wait for
+	}
+	count := counter{t: b.t, ladder: b.ladder, name: name, draining: drain != 0}
+	b.sendTimers(0) // Drain waits for the runs that are due already
+	for {
 		synctest.Wait()
+		b.sendTimers(drain)
 		q, e, due := b.next(until)
 		switch {
-		case e != nil && deliveries == maxDeliveries:
-			b.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?",
-				name, deliveries, last.raw.MessageId, b.ladder.ParseDelivery(last.raw).Destination, q.name, b.ladder.ParseDelivery(last.raw).Attempt)
 		case e != nil:
-			deliveries++
-			last = e
+			count.add(q, e)
 			b.deliver(q, e)
-		case due.IsZero():
-			return
+			if drain != 0 && e.origin.Drain != drain {
+				until = time.Now()
+			}
+		case drain != 0 && b.awaits(drain):
+			b.sleep(earlier(due, b.nextTimer()))
+			until = time.Now()
+		case time.Now().Before(until):
+			b.sleep(earlier(until, earlier(due, b.nextTimer())))
 		default:
-			b.sleep(due)
+			return
 		}
 	}
 }
 
-func (b *Broker) enter() bool {
+// A counter fails the test if one call of Drain or Advance delivers too many messages.
+type counter struct {
+	t        *testing.T
+	ladder   *ladder.Ladder
+	name     string
+	draining bool
+
+	deliveries, runs int
+	last             *entry // without runs
+}
+
+func (c *counter) add(q *queue, e *entry) {
+	c.t.Helper()
+	switch {
+	case e.origin.Run && c.draining && c.runs == runsPerDelivery*maxDeliveries:
+		c.t.Fatalf("laddertest: %s: stopped after %d runs of schedules: does a handler retry, publish or schedule without end?", c.name, c.runs)
+	case e.origin.Run:
+		c.runs++
+	case c.deliveries == maxDeliveries:
+		last := c.ladder.ParseDelivery(c.last.raw)
+		c.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?",
+			c.name, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt)
+	default:
+		c.deliveries++
+		c.last = e
+	}
+}
+
+// earlier returns the earlier of two times. The zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// enter begins a call of Drain or Advance, unless one is running. It returns 0 for Advance.
+func (b *Broker) enter(draining bool) (drain seam.Drain, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.driving {
-		return false
+		return 0, false
 	}
 	b.driving = true
-	return true
+	if draining {
+		b.drains++
+		b.drain = b.drains
+		if len(b.waiting) > 0 {
+			b.awaited = b.waiting[len(b.waiting)-1].due
+		}
+	}
+	return b.drain, true
 }
 
 func (b *Broker) leave() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.driving = false
+	b.driving, b.drain = false, 0
 }
 
-// sleep moves the clock to the given time, or until a message is published.
+// sleep moves the clock to the given time, or until a message is published or a timer changes.
 func (b *Broker) sleep(until time.Time) {
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
@@ -470,12 +543,11 @@ func (b *Broker) sleep(until time.Time) {
 	}
 }
 
-// next returns the message to deliver now, or else the time to sleep until. Both are zero at the
-// end.
+// next returns the message to deliver now, of those that were due at until. Otherwise it returns
+// when the next message is due, or the zero time.
 func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
 	b.arrive()
 	var from *queue
 	for _, q := range b.order {
@@ -486,16 +558,31 @@ func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 			from = q
 		}
 	}
-	if from != nil && (until.IsZero() || !from.entries[0].due.After(until)) {
+	switch {
+	case from != nil && !from.entries[0].due.After(until):
 		return from, from.entries[0], time.Time{}
-	}
-	if len(b.waiting) > 0 && (until.IsZero() || !b.waiting[0].due.After(until)) {
+	case from != nil:
+		return nil, nil, from.entries[0].due
+	case len(b.waiting) > 0:
 		return nil, nil, b.waiting[0].due
 	}
-	if now.Before(until) {
-		return nil, nil, until
-	}
 	return nil, nil, time.Time{}
+}
+
+// awaits reports whether a call of Drain has a message or a timer to wait for.
+func (b *Broker) awaits(drain seam.Drain) bool {
+	if slices.ContainsFunc(b.attached(), func(r seam.Relay) bool { return r.Awaited(drain) }) {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.awaited.After(time.Now()) {
+		return true
+	}
+	b.arrive()
+	return slices.ContainsFunc(b.order, func(q *queue) bool {
+		return q.consumer != nil && slices.ContainsFunc(q.entries, func(e *entry) bool { return e.origin.Drain != drain })
+	})
 }
 
 // deliver hands a message to its queue's consumer.
@@ -515,6 +602,8 @@ func (b *Broker) deliver(q *queue, e *entry) {
 		raw.Headers["x-delivery-count"] = int64(e.delivered)
 	}
 	e.delivered++
+	end := b.begin(e)
+	defer end()
 	c.handle(b.t.Context(), raw)
 }
 

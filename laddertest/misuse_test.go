@@ -5,13 +5,16 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"sync"
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
@@ -30,6 +33,14 @@ var misuses = map[string]struct {
 		publish(t, b, "mail.due", time.Minute, "hello")
 		b.Drain()
 	}, `Drain: stopped after 1000 deliveries; the last was message "id-hello" (destination "mail.due") in queue "mails", attempt 1`},
+	"endless runs": {func(_ *testing.T, b *laddertest.Broker) {
+		laddertest.SetMaxDeliveries(10)
+		b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.due"}}, newRecorder().handle)
+		r := &endlessRelay{publisher: b.Publisher(), next: time.Now()}
+		r.host = seam.AttachRelay.(func(*laddertest.Broker, seam.Relay) seam.Host)(b, r)
+		b.Advance(200 * time.Second) // has no limit for runs
+		b.Drain()
+	}, `Drain: stopped after 100 runs`},
 	"invalid consumer": {func(_ *testing.T, b *laddertest.Broker) {
 		b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.#"}}, newRecorder().handle)
 	}, `ladder: invalid configuration: Destinations`},
@@ -67,6 +78,32 @@ var misuses = map[string]struct {
 		b.Drain()
 		t.Log("the test went on")
 	}, `seen by the test`},
+}
+
+// An endlessRelay has a run each second, and a timer that is never due.
+type endlessRelay struct {
+	host      seam.Host
+	publisher *ladder.Publisher
+	mu        sync.Mutex
+	next      time.Time
+}
+
+func (*endlessRelay) Awaited(seam.Drain) bool { return true }
+
+func (r *endlessRelay) Next() time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.next
+}
+
+func (r *endlessRelay) Send(during seam.Drain) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.next.After(time.Now()) {
+		r.next = r.next.Add(time.Second)
+		ctx := r.host.WithOrigin(context.Background(), seam.Origin{Drain: during, Run: true})
+		_ = r.publisher.PublishDelayed(ctx, "mail.due", 0, amqp.Publishing{}) // a failure shows as a missing run
+	}
 }
 
 // TestMisuse runs itself in another process for each misuse, because a failing test would fail it

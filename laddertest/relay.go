@@ -1,0 +1,149 @@
+package laddertest
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
+)
+
+// This file connects a Broker with the timers of package timertest. Their relays run only during
+// Drain and Advance.
+
+func init() { seam.AttachRelay = (*Broker).attach }
+
+// A handling is the work of a consumer on one message.
+type handling struct {
+	cause seam.Drain
+	undo  []func() // called if the handler fails
+}
+
+type originKey struct{}
+
+func (b *Broker) attach(r seam.Relay) seam.Host {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.relays = append(b.relays, r)
+	return seam.Host{
+		Wake: b.wake, Cause: b.cause, OnFailure: b.onFailure,
+		WithOrigin: func(ctx context.Context, o seam.Origin) context.Context {
+			return context.WithValue(ctx, originKey{}, o)
+		},
+	}
+}
+
+func (b *Broker) attached() []seam.Relay {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.relays
+}
+
+func (b *Broker) sendTimers(during seam.Drain) {
+	for _, r := range b.attached() {
+		r.Send(during)
+	}
+}
+
+// nextTimer returns when the next timer or run is due, or the zero time.
+func (b *Broker) nextTimer() (due time.Time) {
+	for _, r := range b.attached() {
+		due = earlier(due, r.Next())
+	}
+	return due
+}
+
+// originOf returns the origin of a message that is published with ctx.
+func (b *Broker) originOf(ctx context.Context) seam.Origin {
+	if origin, ok := ctx.Value(originKey{}).(seam.Origin); ok {
+		return origin
+	}
+	return seam.Origin{Drain: b.cause()}
+}
+
+func (b *Broker) cause() seam.Drain {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.handling == nil {
+		return 0
+	}
+	return b.handling.cause
+}
+
+// begin begins the handling of a message.
+func (b *Broker) begin(e *entry) (end func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.handling = &handling{cause: e.origin.Drain}
+	var relaying sync.WaitGroup
+	ended := make(chan struct{})
+	if drain, limit := b.drain, b.numbers+uint64(maxDeliveries); len(b.relays) > 0 {
+		relaying.Go(func() { b.relayUntil(ended, drain, limit) })
+	}
+	return func() {
+		close(ended)
+		relaying.Wait()
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.handling = nil
+	}
+}
+
+// relayUntil sends timers while a handler sleeps, so that a slow handler is no outage of the
+// relays. It stops once limit messages were published: schedules would otherwise keep the clock
+// moving for a handler that blocks for ever, and hide the deadlock.
+func (b *Broker) relayUntil(ended <-chan struct{}, during seam.Drain, limit uint64) {
+	for b.publishes() < limit {
+		var alarm <-chan time.Time
+		if due := b.nextTimer(); !due.IsZero() {
+			// Without a wait, Send would race with a handler that has just scheduled a timer.
+			alarm = time.After(max(time.Until(due), time.Nanosecond))
+		}
+		select {
+		case <-ended:
+			return
+		case <-b.more:
+		case <-alarm:
+			b.sendTimers(during)
+		}
+	}
+}
+
+func (b *Broker) publishes() uint64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.numbers
+}
+
+func (b *Broker) onFailure(undo func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.handling != nil {
+		b.handling.undo = append(b.handling.undo, undo)
+	}
+}
+
+// undoing returns a handler that calls the functions of onFailure after an error or a panic.
+func (b *Broker) undoing(handler ladder.Handler) ladder.Handler {
+	return func(ctx context.Context, d *ladder.Delivery) error {
+		failed := true
+		defer func() {
+			if failed {
+				b.undo()
+			}
+		}()
+		err := handler(ctx, d)
+		failed = err != nil
+		return err
+	}
+}
+
+func (b *Broker) undo() {
+	b.mu.Lock()
+	all := b.handling.undo
+	b.mu.Unlock()
+	for _, undo := range all {
+		undo()
+	}
+}
