@@ -50,6 +50,11 @@
 // time. Jitter in a retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for
 // exact times.
 //
+// # Timers
+//
+// Package [github.com/rabbitladder/ladder/timer/timertest] adds the timers and schedules of package
+// timer to a Broker, without PostgreSQL.
+//
 // # Limits
 //
 // There are no connections: of a [ladder.Connection] only Logger and Observer are used. The Broker

@@ -17,4 +17,6 @@
 //
 // By the database's clock, a timer is never sent early. It is sent at least once, always with the
 // same MessageId. Use [Timers.FirstTime] to apply its effect exactly once.
+//
+// Package timertest has Timers for tests, on a virtual clock and without servers.
 package timer

@@ -36,6 +36,9 @@ type Relay struct {
 // NewRelay returns a relay that takes timers from the database and publishes them. An error wraps
 // [ladder.ErrInvalidConfig].
 func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, config RelayConfig) (*Relay, error) {
+	if _, ok := t.store.(postgres); !ok {
+		return nil, fmt.Errorf("%w: the timers of package timertest take no relay: Broker.Advance and Broker.Drain send them", ladder.ErrInvalidConfig)
+	}
 	if pool == nil || publisher == nil {
 		return nil, fmt.Errorf("%w: a relay needs a pool and a publisher", ladder.ErrInvalidConfig)
 	}

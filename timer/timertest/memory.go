@@ -1,0 +1,328 @@
+package timertest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/timer"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// memory is a store of package timer. Its exported methods are those of that interface, and mirror
+// the statements for PostgreSQL.
+type memory struct {
+	host seam.Host
+
+	mu        sync.Mutex // taken before the broker's
+	timers    index      // by name
+	schedules index      // by name
+	queue     index      // by due: both kinds, unless unsendable or paused
+	causes    map[seam.Drain]int
+	handled   map[[2]string]time.Time // by queue and id
+	numbers   uint64
+}
+
+// A row is a timer or a schedule.
+type row struct {
+	destination, key string
+	number           uint64    // counts from 1, in the order of creation
+	due              time.Time // of a schedule: its next run
+	content
+
+	id         string
+	cause      seam.Drain // memory.causes counts the timers in the queue by it
+	attempts   int        // 0 while the timer waits; otherwise it is in the outbox
+	failure    string
+	unsendable bool
+
+	schedule *schedule // nil for a timer
+}
+
+// content is the message of a row. It is never modified.
+type content struct {
+	contentType string
+	headers     map[string]string
+	body        []byte
+}
+
+func newContent(contentType, headers string, body []byte) (content, error) {
+	c := content{contentType: contentType, body: bytes.Clone(body)}
+	err := json.Unmarshal([]byte(headers), &c.headers)
+	return c, err
+}
+
+func (c content) equal(other content) bool {
+	return c.contentType == other.contentType && maps.Equal(c.headers, other.headers) && bytes.Equal(c.body, other.body)
+}
+
+func newMemory() *memory {
+	byName := func(a, b *row) int {
+		return cmp.Or(strings.Compare(a.destination, b.destination), strings.Compare(a.key, b.key), cmp.Compare(a.number, b.number))
+	}
+	byDue := func(a, b *row) int { return cmp.Or(a.due.Compare(b.due), cmp.Compare(a.number, b.number)) }
+	return &memory{
+		timers: index{compare: byName}, schedules: index{compare: byName}, queue: index{compare: byDue},
+		causes: make(map[seam.Drain]int), handled: make(map[[2]string]time.Time),
+	}
+}
+
+// locked calls f with the lock held. Like a statement, it fails if ctx has ended.
+func locked[T any](ctx context.Context, m *memory, f func() (T, error)) (result T, err error) {
+	if err := ctx.Err(); err != nil {
+		return result, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return f()
+}
+
+// clock returns the time in PostgreSQL's resolution.
+func clock() time.Time { return time.UnixMicro(time.Now().UnixMicro()) }
+
+// newID returns a random UUID.
+func newID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}
+
+// withPrefix returns the rows whose keys have the prefix and are not less than from.
+func withPrefix(x *index, destination, prefix, from string) iter.Seq[*row] {
+	return func(yield func(*row) bool) {
+		for r := range x.from(&row{destination: destination, key: max(prefix, from)}) {
+			if r.destination != destination || !strings.HasPrefix(r.key, prefix) || !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+// withKey returns the rows with a key. Besides a waiting timer, there can be others in the outbox.
+func withKey(x *index, destination, key string) (rows []*row) {
+	for r := range withPrefix(x, destination, key, "") {
+		if r.key != key {
+			break
+		}
+		rows = append(rows, r)
+	}
+	return rows
+}
+
+// selected returns the timers with a prefix, in a slice that changes of the index do not affect.
+func (m *memory) selected(destination, prefix string) []*row {
+	return slices.Collect(withPrefix(&m.timers, destination, prefix, ""))
+}
+
+func (r *row) waits() bool { return r.attempts == 0 }
+
+func (r *row) queued() bool { return !r.unsendable && (r.schedule == nil || !r.schedule.paused) }
+
+func (m *memory) table(r *row) *index {
+	if r.schedule != nil {
+		return &m.schedules
+	}
+	return &m.timers
+}
+
+func (m *memory) insert(r *row) {
+	m.numbers++
+	r.number = m.numbers
+	m.table(r).add(r)
+	m.enqueue(r)
+}
+
+func (m *memory) remove(r *row) {
+	m.dequeue(r)
+	m.table(r).remove(r)
+}
+
+// update calls change, which can modify all of a row except its name and number.
+func (m *memory) update(r *row, change func()) {
+	m.dequeue(r)
+	change()
+	m.enqueue(r)
+}
+
+func (m *memory) enqueue(r *row) {
+	if !r.queued() {
+		return
+	}
+	m.queue.add(r)
+	if r.schedule == nil {
+		m.causes[r.cause]++
+	}
+	m.host.Wake()
+}
+
+func (m *memory) dequeue(r *row) {
+	if !r.queued() {
+		return
+	}
+	m.queue.remove(r)
+	if r.schedule == nil {
+		m.causes[r.cause]--
+		if m.causes[r.cause] == 0 {
+			delete(m.causes, r.cause)
+		}
+	}
+	m.host.Wake()
+}
+
+func (m *memory) Upgrade(ctx context.Context, _ timer.DB) error { return ctx.Err() }
+
+func (m *memory) Put(ctx context.Context, _ timer.DB, record storage.Record) (timer.Scheduled, error) {
+	return locked(ctx, m, func() (timer.Scheduled, error) { return m.put(record) })
+}
+
+func (m *memory) PutMany(ctx context.Context, _ timer.DB, records []storage.Record) ([]timer.Scheduled, error) {
+	return locked(ctx, m, func() (all []timer.Scheduled, err error) {
+		all = make([]timer.Scheduled, len(records))
+		for i, record := range records {
+			if all[i], err = m.put(record); err != nil {
+				return nil, err
+			}
+		}
+		return all, nil
+	})
+}
+
+func (m *memory) put(record storage.Record) (timer.Scheduled, error) {
+	c, err := newContent(record.ContentType, record.Headers, record.Body)
+	if err != nil {
+		return timer.Scheduled{}, err
+	}
+	r := &row{destination: record.Destination, id: newID(), content: c, cause: m.host.Cause()}
+	r.key = cmp.Or(record.Key, r.id)
+	r.due = time.UnixMicro(clock().UnixMicro() + record.Micros)
+	if record.At != nil {
+		r.due = time.UnixMicro(record.At.UnixMicro())
+	}
+	old := withKey(&m.timers, r.destination, r.key)
+	if record.IfAbsent && len(old) > 0 {
+		kept := keep(old)
+		return timer.Scheduled{Key: kept.key, MessageID: kept.id, Due: kept.due, Kept: true}, nil
+	}
+	replaced := m.replace(old)
+	m.insert(r)
+	return timer.Scheduled{Key: r.key, MessageID: r.id, Due: r.due, Replaced: replaced}, nil
+}
+
+// keep returns the timer that IfAbsent reports: the waiting one, or else the latest.
+func keep(rows []*row) *row {
+	if i := slices.IndexFunc(rows, (*row).waits); i >= 0 {
+		return rows[i]
+	}
+	return slices.MaxFunc(rows, func(a, b *row) int { return a.due.Compare(b.due) })
+}
+
+// replace removes the rows that wait or are unsendable, and returns Scheduled.Replaced.
+func (m *memory) replace(rows []*row) bool {
+	attempts := -1
+	for _, r := range rows {
+		if r.waits() || r.unsendable {
+			m.remove(r)
+			attempts = max(attempts, r.attempts)
+		}
+	}
+	return attempts == 0 || attempts == 1
+}
+
+func (m *memory) Delete(ctx context.Context, _ timer.DB, destination, key string) (timer.Changes, error) {
+	return locked(ctx, m, func() (timer.Changes, error) { return m.cancel(withKey(&m.timers, destination, key)), nil })
+}
+
+func (m *memory) DeletePrefix(ctx context.Context, _ timer.DB, destination, prefix string) (timer.Changes, error) {
+	return locked(ctx, m, func() (timer.Changes, error) { return m.cancel(m.selected(destination, prefix)), nil })
+}
+
+func (m *memory) cancel(rows []*row) (c timer.Changes) {
+	for _, r := range rows {
+		if r.waits() || r.unsendable {
+			m.remove(r)
+		}
+		if r.waits() || r.unsendable && r.attempts == 1 {
+			c.Changed++
+		} else {
+			c.TooLate++
+		}
+	}
+	return c
+}
+
+func (m *memory) SetDue(ctx context.Context, _ timer.DB, destination, key string, due time.Time) (timer.Changes, error) {
+	return locked(ctx, m, func() (timer.Changes, error) {
+		return m.move(withKey(&m.timers, destination, key), func(int64) int64 { return due.UnixMicro() }), nil
+	})
+}
+
+func (m *memory) Shift(ctx context.Context, _ timer.DB, destination, prefix string, by, horizon int64) (c timer.Changes, longest int64, err error) {
+	c, err = locked(ctx, m, func() (timer.Changes, error) {
+		rows := m.selected(destination, prefix)
+		for _, r := range rows {
+			if r.waits() {
+				longest = max(longest, r.due.UnixMicro()-clock().UnixMicro()+by)
+			}
+		}
+		if longest > horizon {
+			return timer.Changes{}, nil
+		}
+		earliest := time.Date(firstYear, time.January, 1, 0, 0, 0, 0, time.UTC).UnixMicro()
+		return m.move(rows, func(due int64) int64 { return max(due+by, earliest) }), nil
+	})
+	return c, longest, err
+}
+
+// move changes when the waiting rows are due. to takes and returns Unix microseconds.
+func (m *memory) move(rows []*row, to func(due int64) int64) (c timer.Changes) {
+	for _, r := range rows {
+		if !r.waits() {
+			c.TooLate++
+			continue
+		}
+		// The caller becomes the cause: a run that postpones a timer would keep Drain from ending.
+		m.update(r, func() { r.due, r.cause = time.UnixMicro(to(r.due.UnixMicro())), m.host.Cause() })
+		c.Changed++
+	}
+	return c
+}
+
+func (m *memory) Revive(ctx context.Context, _ timer.DB, destination, prefix string) (int, error) {
+	return locked(ctx, m, func() (n int, _ error) {
+		for _, r := range m.selected(destination, prefix) {
+			if r.unsendable {
+				m.update(r, func() { r.unsendable, r.cause = false, m.host.Cause() })
+				n++
+			}
+		}
+		return n, nil
+	})
+}
+
+func (m *memory) MarkHandled(ctx context.Context, _ timer.DB, queue, id string) (bool, error) {
+	const kept = 30 * 24 * time.Hour // then relays delete the record
+	return locked(ctx, m, func() (bool, error) {
+		name := [2]string{queue, id}
+		if seen, ok := m.handled[name]; ok && time.Since(seen) <= kept {
+			return false, nil
+		}
+		m.handled[name] = time.Now()
+		m.host.OnFailure(func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			delete(m.handled, name)
+		})
+		return true, nil
+	})
+}

@@ -1,0 +1,80 @@
+package timertest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// A relay publishes the timers of a memory. It is a [seam.Relay].
+type relay struct {
+	*memory
+	t         *testing.T
+	publisher *ladder.Publisher
+}
+
+func (r relay) Next() time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if first := r.queue.first(); first != nil {
+		return first.due
+	}
+	return time.Time{}
+}
+
+func (r relay) Awaited(by seam.Drain) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for cause := range r.causes {
+		if cause != by {
+			return true
+		}
+	}
+	return false
+}
+
+func (r relay) Send(during seam.Drain) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := clock()
+	for due := r.queue.first(); due != nil && !due.due.After(now); due = r.queue.first() {
+		if due.schedule == nil {
+			r.remove(due)
+			r.publish(due, false)
+			continue
+		}
+		run := storage.DueRun(due.key, due.schedule.times, due.schedule.skipLate, due.due, now)
+		r.update(due, func() { due.due = run.Until })
+		if run.From.Before(run.Until) {
+			r.publish(due.run(run, during), true)
+		}
+	}
+}
+
+// publish sends a timer that is in no index. If that fails, it stores the timer as unsendable.
+func (r relay) publish(timer *row, isRun bool) {
+	headers := make(amqp.Table, len(timer.headers))
+	for name, value := range timer.headers {
+		headers[name] = value
+	}
+	ctx := r.host.WithOrigin(context.Background(), seam.Origin{Drain: timer.cause, Run: isRun})
+	err := r.publisher.PublishAt(ctx, timer.destination, timer.due,
+		amqp.Publishing{MessageId: timer.id, ContentType: timer.contentType, Headers: headers, Body: timer.body})
+	if err == nil {
+		return
+	}
+	timer.attempts++
+	timer.failure, timer.unsendable = err.Error(), true
+	r.insert(timer)
+	report := r.t.Logf
+	if timer.attempts < int(storage.LastAttempt(err)) {
+		report = r.t.Errorf // a relay would retry, but the Broker has no failures that pass
+	}
+	report("timertest: timer %q of destination %q is unsendable: %v", timer.key, timer.destination, err)
+}

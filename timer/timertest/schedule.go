@@ -1,0 +1,86 @@
+package timertest
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/timer"
+	"github.com/rabbitladder/ladder/timer/internal/cron"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// A schedule is the part of a row that timers lack.
+type schedule struct {
+	cron, zone string
+	times      cron.Schedule
+	skipLate   time.Duration
+	paused     bool
+}
+
+func (m *memory) PutSchedule(ctx context.Context, _ timer.DB, given timer.Recurring, headers string, times cron.Schedule) (bool, error) {
+	c, err := newContent(given.ContentType, headers, given.Body)
+	if err != nil {
+		return false, err
+	}
+	s := &schedule{cron: given.Cron, zone: given.Zone, times: times, skipLate: given.SkipLate.Truncate(time.Microsecond)}
+	return locked(ctx, m, func() (changed bool, _ error) {
+		now := clock()
+		old := withKey(&m.schedules, given.Destination, given.Key)
+		if len(old) == 0 {
+			m.insert(&row{destination: given.Destination, key: given.Key, due: times.Next(now), content: c, schedule: s})
+			return true, nil
+		}
+		r := old[0]
+		sameTimes := r.schedule.cron == s.cron && r.schedule.zone == s.zone
+		if sameTimes && r.schedule.skipLate == s.skipLate && r.equal(c) {
+			return false, nil
+		}
+		m.update(r, func() {
+			if !sameTimes && r.due.After(now) {
+				r.due = times.Next(now)
+			}
+			s.paused = r.schedule.paused
+			r.schedule, r.content = s, c
+		})
+		return true, nil
+	})
+}
+
+// withSchedule calls f with a schedule, and reports whether it exists.
+func (m *memory) withSchedule(ctx context.Context, destination, key string, f func(*row)) (bool, error) {
+	return locked(ctx, m, func() (bool, error) {
+		rows := withKey(&m.schedules, destination, key)
+		if len(rows) > 0 {
+			f(rows[0])
+		}
+		return len(rows) > 0, nil
+	})
+}
+
+func (m *memory) DeleteSchedule(ctx context.Context, _ timer.DB, destination, key string) (bool, error) {
+	return m.withSchedule(ctx, destination, key, m.remove)
+}
+
+func (m *memory) SetPaused(ctx context.Context, _ timer.DB, destination, key string, paused bool) (bool, error) {
+	return m.withSchedule(ctx, destination, key, func(r *row) { m.update(r, func() { r.schedule.paused = paused }) })
+}
+
+func (m *memory) AddRun(ctx context.Context, _ timer.DB, destination, key string) (bool, error) {
+	return m.withSchedule(ctx, destination, key, func(r *row) {
+		added := r.run(storage.AddedRun(key, r.schedule.times, clock()), m.host.Cause())
+		if !slices.ContainsFunc(withKey(&m.timers, destination, added.key), (*row).waits) {
+			m.insert(added)
+		}
+	})
+}
+
+// run returns the timer for a run of this schedule.
+func (r *row) run(run storage.Run, cause seam.Drain) *row {
+	c := r.content
+	c.headers = maps.Clone(c.headers)
+	maps.Copy(c.headers, run.Headers)
+	return &row{destination: r.destination, key: run.Key, due: time.UnixMicro(run.From.UnixMicro()), content: c, id: newID(), cause: cause}
+}
