@@ -180,7 +180,7 @@ SELECT EXISTS (SELECT FROM found)`
 
 // RunNow adds a run of a schedule, also of a paused one, and reports whether the schedule exists.
 // The regular runs stay as they are. The [Span] of the added run reaches from now to the next
-// instant of Cron.
+// instant of Cron. Two calls within one second can add a single run.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err
