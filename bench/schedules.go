@@ -30,8 +30,8 @@ func schedules(ctx context.Context, l *lab) (*section, error) {
 		runs := table{caption: "Lateness of the runs in that time, from the full minute", columns: lateColumns}
 		var p50, p99 []float64
 		for _, variant := range pick(l, []int{1, 3}, []int{0, 1, 2, 3}) {
-			with := []calendar{{}, c}[variant%2]
-			name, k, err := s.recurringKeeper(ctx, variant >= 2, with, waiting)
+			with, isRiver := []calendar{{}, c}[variant%2], variant >= 2
+			name, k, err := s.recurringKeeper(ctx, isRiver, with, waiting)
 			if err != nil {
 				return nil, err
 			}
@@ -46,6 +46,9 @@ func schedules(ctx context.Context, l *lab) (*section, error) {
 			slices.Sort(late)
 			timers.rows = append(timers.rows, append([]string{name}, describe(late)...))
 			p50, p99 = append(p50, milliseconds(percentile(late, 0.5))), append(p99, milliseconds(percentile(late, 0.99)))
+			if want := with.hourly / 60 * int(span.Minutes()); len(s.runs) != want && !l.quick && !isRiver {
+				return nil, fmt.Errorf("%s: %d runs have arrived, not %d", name, len(s.runs), want)
+			}
 			if len(s.runs) > 0 {
 				slices.Sort(s.runs)
 				runs.rows = append(runs.rows, append([]string{name}, describe(s.runs)...))
