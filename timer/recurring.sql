@@ -13,4 +13,5 @@ CREATE TABLE IF NOT EXISTS ladder.recurring (
     body bytea NOT NULL,
     PRIMARY KEY (destination, key)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000, vacuum_truncate = off);
-CREATE INDEX IF NOT EXISTS recurring_next ON ladder.recurring (paused, next);
+-- CREATE INDEX IF NOT EXISTS would lock the table even if the index exists.
+DO $$ BEGIN IF to_regclass('ladder.recurring_next') IS NULL THEN CREATE INDEX recurring_next ON ladder.recurring (paused, next); END IF; END $$;
