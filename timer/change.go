@@ -26,12 +26,12 @@ const (
 const (
 	cancelSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
-dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isUnsendableSQL + ` RETURNING attempts)` + cancelledSQL
+dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isRestingSQL + ` RETURNING attempts)` + cancelledSQL
 
 	// cancelledSQL returns the Changes of a statement that deletes waiting timers (gone) and
 	// unsendable ones (dropped). It reads gone first, and so locks the rows of timers first.
 	cancelledSQL = `
-SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts = 1), (SELECT count(*) FROM dropped WHERE attempts <> 1)`
+SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts <= 1), (SELECT count(*) FROM dropped WHERE attempts > 1)`
 
 	moveSQL = `
 WITH moved AS (UPDATE ladder.timers SET due = $3::timestamptz WHERE destination = $1 AND key = $2 RETURNING true)

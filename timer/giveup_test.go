@@ -45,7 +45,11 @@ func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
 	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
 	require.Eventually(t, func() bool { return plain.lastOverdue() > 59*time.Minute }, patience.Limit, 10*time.Millisecond, "nothing else tells this observer")
 
-	require.Equal(t, timer.Cancelled, s.cancel("mail", "cancelled"))
+	n, err := s.timers.Resend(t.Context(), s.pool, "mail", "")
+	require.NoError(t, err)
+	require.Equal(t, 3, n)
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, patience.Limit, 10*time.Millisecond)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "cancelled"), "neither attempt has reached the broker")
 	corrected := s.schedule(timer.Timer{Destination: "mail", Key: "corrected", Body: []byte("small")})
 	require.Equal(t, corrected.MessageID, inbox.wait(t, 2)[1].MessageId)
 	stop()

@@ -210,7 +210,7 @@ func lastAttempt(err error) int32 {
 	const afterAnHour = 13
 	switch {
 	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
-		return math.MaxInt32 // outages, full queues and missing permissions end
+		return math.MaxInt32 // outages, full queues and missing permissions are temporary
 	case ladder.SafeToRetry(err):
 		return 1
 	}

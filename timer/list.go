@@ -13,7 +13,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// ListOptions selects the timers that [Timers.List] returns. Its zero value selects the first page.
+// ListOptions selects what [Timers.List] and [Timers.Schedules] return. Its zero value selects the
+// first page.
 type ListOptions struct {
 	// Prefix selects the timers whose keys begin with it. Defaults to "", which selects all.
 	Prefix string
@@ -24,6 +25,9 @@ type ListOptions struct {
 	// Unsendable selects only the timers that relays have given up on. Defaults to false, which
 	// selects all.
 	Unsendable bool
+	// Stopped selects only the schedules that are paused or overdue. No index helps with that.
+	// Defaults to false, which selects all.
+	Stopped bool
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string
 	// Limit is the number of timers on a page. Defaults to 100.
@@ -126,6 +130,9 @@ func (t *Timers) List(ctx context.Context, db DB, destination string, options Li
 	options, err := options.checked(destination)
 	if err != nil {
 		return nil, err
+	}
+	if options.Stopped {
+		return nil, fmt.Errorf("%w: Stopped: selects schedules, not timers", ladder.ErrInvalidConfig)
 	}
 	return t.store.Page(ctx, db, destination, options)
 }

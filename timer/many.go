@@ -64,10 +64,9 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 
 // scheduleManySQL takes records as JSON. Its parts:
 //
-//   - given finds the timers that IfAbsent keeps. A claim is atomic, so the snapshot shows a timer in
-//     one of the two tables, also while a relay moves it.
-//   - stored can still meet a timer that is newer than the snapshot. For IfAbsent, it then writes the
-//     old values, because DO NOTHING would not return them.
+//   - given finds the unsendable timers that IfAbsent keeps.
+//   - stored writes the old values of a waiting timer that IfAbsent keeps. DO NOTHING would neither
+//     return them, nor keep relays from sending the timer before the caller commits.
 //   - locked and dropped delete the unsendable timers that were replaced. The sort makes them wait
 //     for stored.
 //
@@ -81,10 +80,8 @@ WITH parsed AS MATERIALIZED (
     SELECT ordinality, destination COLLATE "C", coalesce(nullif(key, ''), id::text) COLLATE "C" AS key, id, if_absent,
         coalesce(at, clock_timestamp() + micros * interval '1 microsecond') AS due, content_type, headers, body, kept_id, kept_due
     FROM parsed AS p LEFT JOIN LATERAL (
-        SELECT message_id, due FROM ladder.timers WHERE p.if_absent AND destination = p.destination AND key = p.key
-        UNION ALL
-        (SELECT message_id, due FROM ladder.outbox WHERE p.if_absent AND destination = p.destination AND key = p.key ORDER BY due DESC)
-        LIMIT 1
+        SELECT message_id, due FROM ladder.outbox WHERE p.if_absent AND destination = p.destination AND key = p.key AND ` + isRestingSQL + `
+        ORDER BY due DESC LIMIT 1
     ) AS kept (kept_id, kept_due) ON true
 ), stored AS (
     INSERT INTO ladder.timers AS t (destination, key, due, message_id, content_type, headers, body)
@@ -103,15 +100,15 @@ WITH parsed AS MATERIALIZED (
 ), locked AS MATERIALIZED (
     SELECT r.*, o.message_id FROM (
         SELECT ordinality, destination, key FROM results
-        WHERE NOT if_absent AND (SELECT min(retry_at) FROM ladder.outbox) = '-infinity' ORDER BY destination, key
-    ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isUnsendableSQL + `
+        WHERE NOT if_absent AND (SELECT min(retry_at) FROM ladder.outbox) <= clock_timestamp() ORDER BY destination, key
+    ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isRestingSQL + `
         ORDER BY message_id FOR UPDATE) AS o
 ), dropped AS (
     DELETE FROM ladder.outbox AS o USING locked AS l
     WHERE o.destination = l.destination AND o.key = l.key AND o.message_id = l.message_id RETURNING ordinality, attempts
 )
 SELECT json_agg(json_build_object('Key', key, 'MessageID', message_id, 'Due', due, 'Kept', message_id <> id,
-    'Replaced', NOT if_absent AND coalesce(attempts = 1, replaced)) ORDER BY ordinality)::text
+    'Replaced', NOT if_absent AND coalesce(attempts <= 1, replaced)) ORDER BY ordinality)::text
 FROM results FULL JOIN (SELECT ordinality, max(attempts) AS attempts FROM dropped GROUP BY ordinality) AS d USING (ordinality)`
 
 const ifAbsentSQL = `CASE WHEN excluded.message_id IN (SELECT id FROM given WHERE if_absent) THEN`
@@ -121,59 +118,10 @@ func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) 
 	if err := p.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), records, &all); err != nil {
 		return nil, err
 	}
-	if err := p.yield(ctx, db, records, all); err != nil {
-		return nil, err
-	}
 	for i := range all {
 		all[i].Due = all[i].Due.Local() //nolint:gosmopolitan // as pgx returns it to Schedule
 	}
 	return all, nil
-}
-
-const (
-	rivalsSQL = `
-SELECT coalesce(json_object_agg(index, json_build_object('Key', key, 'MessageID', message_id, 'Due', due, 'Kept', true)), '{}')::text
-FROM json_to_recordset($1::text::json) AS new (index int, destination text, key text, id uuid), LATERAL (
-    SELECT message_id, due FROM ladder.outbox WHERE destination = new.destination AND key = new.key AND message_id <> new.id LIMIT 1
-) AS rival`
-	withdrawSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 AND message_id = $3::text::uuid RETURNING true)
-SELECT EXISTS (SELECT FROM gone)`
-)
-
-// yield withdraws the timers that IfAbsent has stored although they have a rival, and corrects
-// their results. A rival was both scheduled and claimed while scheduleManySQL ran or waited for a
-// lock. It causes no conflict, and only a new snapshot shows it.
-func (p postgres) yield(ctx context.Context, db DB, records []storage.Record, results []Scheduled) error {
-	type newTimer struct {
-		Index       int    `json:"index"`
-		Destination string `json:"destination"`
-		Key         string `json:"key"`
-		ID          string `json:"id"`
-	}
-	var stored []newTimer
-	for i, r := range records {
-		if r.IfAbsent && !results[i].Kept {
-			stored = append(stored, newTimer{i, r.Destination, r.Key, results[i].MessageID})
-		}
-	}
-	if len(stored) == 0 {
-		return nil
-	}
-	var rivals map[int]Scheduled
-	if err := p.queryJSON(ctx, db, sized(rivalsSQL, len(stored)), stored, &rivals); err != nil {
-		return err
-	}
-	for i, rival := range rivals {
-		var withdrawn bool
-		if err := p.queryRow(ctx, db, withdrawSQL, records[i].Destination, records[i].Key, results[i].MessageID).Scan(&withdrawn); err != nil {
-			return err
-		}
-		if withdrawn { // outside a transaction, a relay can be faster
-			results[i] = rival
-		}
-	}
-	return nil
 }
 
 // sized makes a statement differ by the magnitude of n, so that each has its own cached plan. A plan

@@ -172,14 +172,12 @@ func TestBulkCallsLockInKeyOrder(t *testing.T) {
 	}
 }
 
-func TestIfAbsentKeepsATimerInEveryState(t *testing.T) {
+func TestIfAbsentKeepsTimersThatWaitOrAreUnsendable(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	old := []timer.Scheduled{s.unsendable("a", 1), s.schedule(keyed(0, "b")[0])}
-	s.claim(1)
-	old = append(old, s.schedule(keyed(time.Hour, "c")[0]))
+	old := []timer.Scheduled{s.unsendable("a", 1), s.schedule(keyed(time.Hour, "b")[0])}
 	listed := s.list("mail", timer.ListOptions{})
-	timers := keyed(time.Minute, "a", "b", "c", "d")
+	timers := keyed(time.Minute, "a", "b", "c")
 	for i := range timers {
 		timers[i].IfAbsent = true
 	}
@@ -188,8 +186,8 @@ func TestIfAbsentKeepsATimerInEveryState(t *testing.T) {
 		require.Equal(t, keptAs(old[i]), all[i])
 		require.Equal(t, keptAs(old[i]), s.schedule(timers[i]))
 	}
-	require.False(t, all[3].Kept || all[3].Replaced)
-	require.Equal(t, timer.Cancelled, s.cancel("mail", "d"))
+	require.False(t, all[2].Kept || all[2].Replaced)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "c"))
 	require.Equal(t, listed, s.list("mail", timer.ListOptions{}))
 }
 
@@ -209,32 +207,30 @@ func TestIfAbsentWhileAnotherCallerSchedules(t *testing.T) {
 	require.Equal(t, 1, s.count("timers WHERE body = 'first'"))
 }
 
-func TestIfAbsentWhileARelayClaims(t *testing.T) {
+// A handler can get a message before the relay has deleted it from the outbox. If that kept the key,
+// the handler's next timer would be lost.
+func TestIfAbsentIgnoresATimerThatIsBeingSent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	once := timer.Timer{Destination: "mail", Key: "a", IfAbsent: true}
+	s.schedule(once)
+	var next timer.Scheduled
+	s.blockedBy(s.claiming(), func() (err error) { next, err = s.timers.Schedule(t.Context(), s.pool, once); return err })()
+	require.False(t, next.Kept)
+	s.claim(1)
+	require.False(t, s.schedule(once).Kept)
+}
+
+// The handler of a kept timer sees the data of the transaction that relied on it.
+func TestIfAbsentHoldsTheKeptTimerUntilTheCommit(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	once := timer.Timer{Destination: "mail", Key: "a", IfAbsent: true}
 	first := s.schedule(once)
-	tx := s.claiming()
-	require.Equal(t, keptAs(first), s.schedule(once))
-	require.NoError(t, tx.Commit(t.Context()))
-	require.Zero(t, s.count("timers"))
-}
-
-func TestIfAbsentWhileARivalIsScheduledAndClaimed(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	timers := keyed(time.Hour, "a", "b")
-	timers[1].IfAbsent = true
-	tx := s.openTx()
-	_, err := s.timers.Schedule(t.Context(), tx, timers[0])
+	kept, err := s.timers.Schedule(t.Context(), s.openTx(), once)
 	require.NoError(t, err)
-	var all []timer.Scheduled
-	finish := s.blockedBy(tx, func() (err error) { all, err = s.timers.ScheduleMany(t.Context(), s.pool, timers); return err })
-	rival := s.schedule(timer.Timer{Destination: "mail", Key: "b", IfAbsent: true})
-	s.claim(1)
-	finish()
-	require.Equal(t, keptAs(rival), all[1])
-	require.Zero(t, s.count("timers WHERE key = 'b'"))
+	require.Equal(t, keptAs(first), kept)
+	require.Zero(t, s.count("timers WHERE key IN (SELECT key FROM "+s.schema+".timers FOR UPDATE SKIP LOCKED)"))
 }
 
 func TestBulkCallsWithEachHandleAndEncoding(t *testing.T) {

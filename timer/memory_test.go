@@ -167,6 +167,7 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 		slices.Sort(rest) // timers with the same key have no order
 		return []any{call, options, entries == nil, keys, rest, err}
 	case "Schedules":
+		options.Stopped = c.IntN(4) == 0
 		entries, err := c.timers.Schedules(ctx, c.db, destination, options)
 		return []any{call, options, entries == nil, entries, err}
 	case "Count":

@@ -18,9 +18,10 @@ SELECT coalesce(` + writableSQL + `, (SELECT greatest(reltuples, 0)::bigint FROM
     (SELECT count(*) FROM ladder.outbox WHERE retry_at = '-infinity')`
 
 	// measureSchedulesSQL returns for how many microseconds the oldest run has been due, and how
-	// many paused schedules have missed one.
+	// many paused schedules have missed one. Those count as due only if $1 is true.
 	measureSchedulesSQL = `
-SELECT greatest(0, extract(epoch FROM clock_timestamp() - (SELECT min(next) FROM ladder.recurring WHERE NOT paused)) * 1e6)::bigint,
+SELECT greatest(0, extract(epoch FROM clock_timestamp() - least(
+        (SELECT min(next) FROM ladder.recurring WHERE NOT paused), (SELECT min(next) FROM ladder.recurring WHERE paused AND $1::bool))) * 1e6)::bigint,
     (SELECT count(*) FROM ladder.recurring WHERE paused AND next <= now())`
 )
 
@@ -52,11 +53,11 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	return measurePause, err
 }
 
-func (m *monitor) measure(ctx context.Context, unsendableAreOverdue bool) (now measurement, err error) {
+func (m *monitor) measure(ctx context.Context, stoppedAreOverdue bool) (now measurement, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	var timers, runs int64
-	if err := m.pool.QueryRow(ctx, m.timers.sql(measureSQL), unsendableAreOverdue).Scan(&now.pending, &timers, &now.unsendable); err != nil {
+	if err := m.pool.QueryRow(ctx, m.timers.sql(measureSQL), stoppedAreOverdue).Scan(&now.pending, &timers, &now.unsendable); err != nil {
 		return now, err
 	}
 	access, err := m.timers.scheduleAccess(ctx, m.pool)
@@ -64,7 +65,7 @@ func (m *monitor) measure(ctx context.Context, unsendableAreOverdue bool) (now m
 	case err != nil:
 	case access.usable:
 		m.refused = time.Time{}
-		err = m.pool.QueryRow(ctx, m.timers.sql(measureSchedulesSQL)).Scan(&runs, &now.paused)
+		err = m.pool.QueryRow(ctx, m.timers.sql(measureSchedulesSQL), stoppedAreOverdue).Scan(&runs, &now.paused)
 	case access.used: // they may be due, and nothing else would tell
 		if m.refused.IsZero() {
 			m.refused = time.Now()

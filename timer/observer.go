@@ -34,7 +34,7 @@ func (NopObserver) TimerFailed(string, error) {}
 func (NopObserver) TimersWaiting(int64, time.Duration) {}
 
 // A StoppedObserver is an [Observer] that also learns about messages that wait for an operator. For
-// it, unsendable timers do not count as overdue.
+// other observers, these messages count as overdue.
 type StoppedObserver interface {
 	// TimersStopped is called every 15 seconds. unsendable counts the timers that relays have given
 	// up on. paused counts the paused schedules that have missed a run.

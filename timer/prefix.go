@@ -36,7 +36,7 @@ var (
 
 	cancelAllSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockedSQL + `) > 0 AND ` + hasPrefix("timers") + ` RETURNING true),
-dropped AS (DELETE FROM ladder.outbox WHERE ` + lockUnsendableSQL + ` > 0 AND ` + unsendableSQL + ` RETURNING attempts)` + cancelledSQL
+dropped AS (DELETE FROM ladder.outbox WHERE ` + inOutbox(isRestingSQL) + ` RETURNING attempts)` + cancelledSQL
 
 	// moveAllSQL moves by $3 unless the longest delay would exceed $4, and also returns that delay.
 	// All three are microseconds. No timer moves to before firstYear.

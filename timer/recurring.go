@@ -70,6 +70,9 @@ SELECT EXISTS (SELECT FROM changed)`
 // or Zone moves the next run, and a run that is already due still comes. A paused schedule stays
 // paused. A schedule lasts until [Timers.EndRepeat], even if no program calls Repeat any more.
 //
+// In a transaction, even a call that changes nothing delays the schedule's runs until the commit.
+// Make several calls in the order of their keys, or two transactions can deadlock.
+//
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
 func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, err error) {
@@ -120,16 +123,20 @@ func checkSchedule(destination, key string) error {
 
 const (
 	endRepeatSQL = `
-WITH gone AS (DELETE FROM ladder.recurring WHERE destination = $1::text AND key = $2::text RETURNING true)
+WITH gone AS (DELETE FROM ladder.recurring WHERE destination = $1::text AND key = $2::text RETURNING true),
+dropped AS (
+    DELETE FROM ladder.outbox WHERE destination = $1::text AND key > $2::text || '@' AND key < $2::text || 'A'
+    AND length(key) = length($2::text || '@2000-01-01T00:00:00Z') AND headers -> '` + headerRun + `' IS NOT NULL AND ` + isRestingSQL + `
+)
 SELECT EXISTS (SELECT FROM gone)`
 	pauseSQL = `
 WITH found AS (UPDATE ladder.recurring SET paused = $3::bool WHERE destination = $1::text AND key = $2::text RETURNING true)
 SELECT EXISTS (SELECT FROM found)`
 )
 
-// EndRepeat deletes a schedule, and reports whether there was one. In a transaction, it takes
-// effect when the transaction commits. Runs that have already begun their way to the handler still
-// arrive.
+// EndRepeat deletes a schedule and its unsendable runs, and reports whether there was a schedule.
+// In a transaction, it takes effect when the transaction commits. Runs that are already on their
+// way still arrive.
 func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err

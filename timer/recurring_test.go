@@ -286,6 +286,9 @@ func TestPauseResumeAndRunNow(t *testing.T) {
 	observer := s.measured()
 	require.EqualValues(t, 1, observer.paused.Load())
 	require.Less(t, observer.lastOverdue(), time.Hour)
+	plain := newWatcher()
+	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
+	require.Eventually(t, func() bool { return plain.lastOverdue() > 48*time.Hour }, patience.Limit, 10*time.Millisecond, "nothing else tells this observer")
 
 	require.True(t, s.do(s.timers.RunNow, "a"))
 	s.pass("2021-06-03T12:00Z")
@@ -392,6 +395,32 @@ func TestSchedulesAreListed(t *testing.T) {
 	destinations, err := s.timers.Destinations(t.Context(), db)
 	require.NoError(t, err)
 	require.Equal(t, []string{"bills", "mail", "orders"}, destinations)
+}
+
+func TestStoppedSchedulesAreListed(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	for key, cron := range map[string]string{"a": "59 7 * * *", "b": "58 7 * * *", "c": "@yearly", "d": "@yearly"} {
+		s.repeat(timer.Recurring{Key: key, Cron: cron})
+	}
+	s.do(s.timers.PauseRepeat, "d")
+	s.setClock("2021-06-01T07:59:30Z")
+	var states []string
+	for _, e := range s.schedules(timer.ListOptions{Stopped: true}) {
+		states = append(states, fmt.Sprint(e.Key, " ", e.Overdue, " ", e.Paused))
+	}
+	require.Equal(t, []string{"b true false", "d false true"}, states)
+	require.False(t, s.schedules(timer.ListOptions{Prefix: "a"})[0].Overdue)
+	require.Empty(t, s.schedules(timer.ListOptions{Prefix: "c", Stopped: true}))
+}
+
+// Migration tools run the script in a transaction. Relays lock the tables in the other order.
+func TestMigrationAgainDoesNotWaitForSchedules(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.open(`LOCK ladder.recurring IN ROW EXCLUSIVE MODE`)
+	_, err := s.pool.Exec(patience.Context(t), s.timers.Migration())
+	require.NoError(t, err)
 }
 
 func TestInvalidSchedulesAreRefused(t *testing.T) {

@@ -128,7 +128,7 @@ WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id
 // reviveSQL gives unsendable timers another attempt. A relay runs it when it starts, because it may
 // have a higher limit than the one that gave up.
 const reviveSQL = `
-UPDATE ladder.outbox SET retry_at = now()
+UPDATE ladder.outbox ` + anotherAttemptSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
 
 const cleanSQL = `

@@ -73,7 +73,8 @@ func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 
 // Superseded reports whether a message is a run of a schedule, and the next run is already due. A
 // handler that needs only the newest run can then return nil. That happens when runs have waited in
-// the queue, or for a retry.
+// the queue, or for a retry. The newest run's [Span] does not include theirs, so a handler that
+// needs every span must not skip them.
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
 // schedule has been changed, paused or ended since.

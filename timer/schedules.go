@@ -16,6 +16,9 @@ type ScheduleEntry struct {
 	Zone     string        `json:"zone"`
 	SkipLate time.Duration `json:"skip_late_ns"`
 	Paused   bool          `json:"paused"`
+	// Overdue is true if the schedule is not paused, and its run is over a minute late by the
+	// database's clock.
+	Overdue bool `json:"overdue"`
 	// Next has the times of the next three runs. The first is in the past if that run is overdue, or
 	// waits for the end of a pause.
 	Next []time.Time `json:"next"`
@@ -23,6 +26,9 @@ type ScheduleEntry struct {
 	// has only one time.
 	Error string `json:"error,omitempty"`
 }
+
+// stoppedSQL is the condition of ListOptions.Stopped. Like a search, it lets later keys end the scan.
+const stoppedSQL = ` AND (paused OR next < clock_timestamp() - interval '1 minute' OR NOT starts_with(key, $3::text))`
 
 // schedulesFormat works like listFormat.
 const schedulesFormat = `
@@ -54,6 +60,9 @@ func (t *Timers) Schedules(ctx context.Context, db DB, destination string, optio
 func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, options ListOptions) (entries []ScheduleEntry, now time.Time, err error) {
 	var page string
 	search, args := options.search(destination)
+	if options.Stopped {
+		search += stoppedSQL
+	}
 	if err := p.queryRow(ctx, db, fmt.Sprintf(schedulesFormat, search), args...).Scan(&page, &now); err != nil {
 		return nil, now, err
 	}
@@ -61,8 +70,9 @@ func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, o
 	return entries, now, err
 }
 
-// complete adds the runs that follow the stored one.
+// complete sets Overdue, and adds the runs that follow the stored one.
 func (e *ScheduleEntry) complete(now time.Time) {
+	e.Overdue = !e.Paused && now.Sub(e.Next[0]) > time.Minute
 	times, err := parseSchedule(e.Cron, e.Zone)
 	if err != nil {
 		e.Error = err.Error()

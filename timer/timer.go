@@ -110,9 +110,9 @@ type Timer struct {
 	ContentType string
 	Headers     map[string]string
 	Body        []byte
-	// IfAbsent keeps a timer with the same destination and key, if one waits, is being sent or is
-	// unsendable. A timer that was sent leaves no trace, so its key is free again. IfAbsent needs a
-	// Key. Defaults to false: the new timer replaces the old one.
+	// IfAbsent keeps a timer with the same destination and key, if one waits or is unsendable. The
+	// key is free again as soon as a relay takes the timer, so its handler can schedule the next one.
+	// IfAbsent needs a Key. Defaults to false: the new timer replaces the old one.
 	IfAbsent bool
 }
 
@@ -143,9 +143,9 @@ WITH stored AS (
         content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
     RETURNING key, message_id, due, xmax <> 0 AS replaced
 ), dropped AS (
-    DELETE FROM ladder.outbox WHERE destination = $1::text AND key = $2::text AND ` + isUnsendableSQL + ` RETURNING attempts
+    DELETE FROM ladder.outbox WHERE destination = $1::text AND key = $2::text AND ` + isRestingSQL + ` RETURNING attempts
 )
-SELECT key, message_id::text, due, coalesce((SELECT max(attempts) = 1 FROM dropped), replaced) FROM stored`
+SELECT key, message_id::text, due, coalesce((SELECT max(attempts) <= 1 FROM dropped), replaced) FROM stored`
 
 // Schedule stores a timer. It replaces a waiting or unsendable timer with the same destination and
 // key, unless IfAbsent is set. In a transaction, the timer exists if and only if the transaction

@@ -5,19 +5,29 @@ import (
 	"errors"
 )
 
-// isUnsendableSQL is true for the rows of the outbox that relays have given up on: their retry_at
-// is '-infinity'. If attempts is 1, no attempt can have reached the broker. With an equality,
-// PostgreSQL could choose the index of retry_at, and read all such rows to find one key.
-const isUnsendableSQL = `NOT isfinite(retry_at)`
+// Conditions for rows of the outbox. With an equality, PostgreSQL could choose the index of
+// retry_at, and read all such rows to find one key.
+const (
+	// isUnsendableSQL is true if relays have given up on a timer: its retry_at is '-infinity'. If
+	// attempts is 1, no attempt can have reached the broker.
+	isUnsendableSQL = `NOT isfinite(retry_at)`
+	// isRestingSQL is true if no relay is sending the timer, so that it can be deleted.
+	isRestingSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
+)
 
-// unsendableSQL is the condition for the unsendable timers with a prefix.
-var unsendableSQL = hasPrefix("outbox") + ` AND ` + isUnsendableSQL
+// anotherAttemptSQL revives an unsendable timer. An attempt that cannot have reached the broker no
+// longer counts, so that Cancel can still promise that the message never comes.
+const anotherAttemptSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
 
-// lockUnsendableSQL locks these timers in the order of their keys, and counts them.
-var lockUnsendableSQL = `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + unsendableSQL + ` ORDER BY key, message_id FOR UPDATE) AS locked)`
+// inOutbox returns the condition for the rows of the outbox with a prefix and a state. It first
+// locks them in the order of their keys.
+func inOutbox(state string) string {
+	rows := hasPrefix("outbox") + ` AND ` + state
+	return `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + rows + ` ORDER BY key, message_id FOR UPDATE) AS locked) > 0 AND ` + rows
+}
 
 var resendSQL = `
-WITH resent AS (UPDATE ladder.outbox SET retry_at = now() WHERE ` + lockUnsendableSQL + ` > 0 AND ` + unsendableSQL + ` RETURNING true)
+WITH resent AS (UPDATE ladder.outbox ` + anotherAttemptSQL + ` WHERE ` + inOutbox(isUnsendableSQL) + ` RETURNING true)
 SELECT count(*) FROM resent`
 
 // Resend makes relays try unsendable timers again, for example after a limit was raised. It takes

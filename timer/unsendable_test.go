@@ -68,17 +68,40 @@ func TestUnsendableTimersAreReplaced(t *testing.T) {
 	require.Equal(t, []int{5, 2}, []int{s.count("timers"), s.count("outbox")})
 }
 
-func TestCancelIsTooLateAfterResend(t *testing.T) {
+// Until a relay takes a resent timer, it can be cancelled and corrected.
+func TestResentTimersRestUntilTheyAreClaimed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.unsendable("a", 1)
+	for key, attempts := range map[string]int{"a1": 1, "a2": 2, "b": 1, "c": 1, "d": 1} {
+		s.unsendable(key, attempts)
+	}
 	tx := s.openTx()
 	_, err := s.timers.Resend(t.Context(), tx, "mail", "")
 	require.NoError(t, err)
 	var changes timer.Changes
 	s.blockedBy(tx, func() (err error) { changes, err = s.timers.CancelAll(t.Context(), s.pool, "mail", "a"); return err })()
-	require.Equal(t, timer.Changes{TooLate: 1}, changes)
+	require.Equal(t, timer.Changes{Changed: 1, TooLate: 1}, changes)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "b"))
+	require.True(t, s.schedule(keyed(0, "c")[0]).Replaced)
+	require.True(t, s.scheduleMany(keyed(0, "d"))[0].Replaced)
 	require.Equal(t, 1, s.count("outbox"))
+}
+
+func TestEndRepeatDeletesUnsendableRuns(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, key := range []string{"ann", "ann@home"} {
+		s.repeat(timer.Recurring{Key: key, Cron: "@yearly"})
+		s.do(s.timers.RunNow, key)
+	}
+	s.claim(2)
+	s.run(`UPDATE ladder.outbox SET retry_at = '-infinity'`)
+	s.unsendable("ann@2021-06-01T08:00:00Z", 1) // a timer
+	require.True(t, s.do(s.timers.EndRepeat, "ann"))
+	left := s.list("mail", timer.ListOptions{})
+	require.Len(t, left, 2)
+	require.Equal(t, "ann@2021-06-01T08:00:00Z", left[0].Key)
+	require.Contains(t, left[1].Key, "ann@home@")
 }
 
 func TestResendKeepsTheMessageID(t *testing.T) {

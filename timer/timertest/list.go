@@ -53,6 +53,9 @@ func page(x *index, destination string, o timer.ListOptions) iter.Seq[*row] {
 			if r.key == o.After || o.Unsendable && !r.unsendable || !contains(r.key, o.Contains) {
 				continue
 			}
+			if o.Stopped && !r.schedule.paused && time.Since(r.due) <= time.Minute {
+				continue
+			}
 			if n, last = n+1, r.key; !yield(r) {
 				return
 			}

@@ -42,8 +42,8 @@ type row struct {
 
 	id         string
 	cause      seam.Drain // memory.causes counts the timers in the queue by it
-	attempts   int        // 0 while the timer waits; otherwise it is in the outbox
-	failure    string
+	attempts   int
+	failure    string // empty while the timer waits; otherwise it is in the outbox
 	unsendable bool
 
 	schedule *schedule // nil for a timer
@@ -125,7 +125,10 @@ func (m *memory) selected(destination, prefix string) []*row {
 	return slices.Collect(withPrefix(&m.timers, destination, prefix, ""))
 }
 
-func (r *row) waits() bool { return r.attempts == 0 }
+func (r *row) waits() bool { return r.failure == "" }
+
+// rests reports whether a timer is in the outbox, and no relay is sending it.
+func (r *row) rests() bool { return r.unsendable || r.attempts == 0 && !r.waits() }
 
 func (r *row) queued() bool { return !r.unsendable && (r.schedule == nil || !r.schedule.paused) }
 
@@ -210,8 +213,7 @@ func (m *memory) put(record storage.Record) (timer.Scheduled, error) {
 		r.due = time.UnixMicro(record.At.UnixMicro())
 	}
 	old := withKey(&m.timers, r.destination, r.key)
-	if record.IfAbsent && len(old) > 0 {
-		kept := keep(old)
+	if kept := keep(old); record.IfAbsent && kept != nil {
 		return timer.Scheduled{Key: kept.key, MessageID: kept.id, Due: kept.due, Kept: true}, nil
 	}
 	replaced := m.replace(old)
@@ -219,19 +221,22 @@ func (m *memory) put(record storage.Record) (timer.Scheduled, error) {
 	return timer.Scheduled{Key: r.key, MessageID: r.id, Due: r.due, Replaced: replaced}, nil
 }
 
-// keep returns the timer that IfAbsent reports: the waiting one, or else the latest.
+// keep returns the timer that IfAbsent keeps, or nil: the latest that rests, or the waiting one.
 func keep(rows []*row) *row {
+	if resting := slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return !r.rests() }); len(resting) > 0 {
+		return slices.MaxFunc(resting, func(a, b *row) int { return a.due.Compare(b.due) })
+	}
 	if i := slices.IndexFunc(rows, (*row).waits); i >= 0 {
 		return rows[i]
 	}
-	return slices.MaxFunc(rows, func(a, b *row) int { return a.due.Compare(b.due) })
+	return nil
 }
 
 // replace removes the rows that wait or are unsendable, and returns Scheduled.Replaced.
 func (m *memory) replace(rows []*row) bool {
 	attempts := -1
 	for _, r := range rows {
-		if r.waits() || r.unsendable {
+		if r.waits() || r.rests() {
 			m.remove(r)
 			attempts = max(attempts, r.attempts)
 		}
@@ -249,10 +254,10 @@ func (m *memory) DeletePrefix(ctx context.Context, _ timer.DB, destination, pref
 
 func (m *memory) cancel(rows []*row) (c timer.Changes) {
 	for _, r := range rows {
-		if r.waits() || r.unsendable {
+		if r.waits() || r.rests() {
 			m.remove(r)
 		}
-		if r.waits() || r.unsendable && r.attempts == 1 {
+		if r.waits() || r.rests() && r.attempts <= 1 {
 			c.Changed++
 		} else {
 			c.TooLate++
@@ -303,6 +308,9 @@ func (m *memory) Revive(ctx context.Context, _ timer.DB, destination, prefix str
 		for _, r := range m.selected(destination, prefix) {
 			if r.unsendable {
 				m.update(r, func() { r.unsendable, r.cause = false, m.host.Cause() })
+				if r.attempts == 1 {
+					r.attempts = 0
+				}
 				n++
 			}
 		}

@@ -61,7 +61,18 @@ func (m *memory) withSchedule(ctx context.Context, destination, key string, f fu
 }
 
 func (m *memory) DeleteSchedule(ctx context.Context, _ timer.DB, destination, key string) (bool, error) {
-	return m.withSchedule(ctx, destination, key, m.remove)
+	return locked(ctx, m, func() (bool, error) {
+		for _, r := range m.selected(destination, key+"@") {
+			if _, isRun := r.headers["recurring-run"]; isRun && r.rests() && len(r.key) == len(key+"@2000-01-01T00:00:00Z") {
+				m.remove(r)
+			}
+		}
+		rows := withKey(&m.schedules, destination, key)
+		for _, r := range rows {
+			m.remove(r)
+		}
+		return len(rows) > 0, nil
+	})
 }
 
 func (m *memory) SetPaused(ctx context.Context, _ timer.DB, destination, key string, paused bool) (bool, error) {

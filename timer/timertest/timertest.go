@@ -44,7 +44,7 @@
 // handler had committed before it failed. FirstTime never returns [timer.ErrNoTransaction].
 //
 // Sending takes no time and never fails for a passing reason. So the verdict [timer.TooLate] occurs
-// only for timers that are or were unsendable; see [NewWith]. [timer.Timers.NewRelay] returns an
+// only when an unsendable timer is moved; see [NewWith]. [timer.Timers.NewRelay] returns an
 // error, and there are no events for a [timer.Observer]. Migrate does nothing.
 //
 // Due times may be as early as 1980, because the clock starts in 2000. With PostgreSQL, the limit

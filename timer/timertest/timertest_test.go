@@ -336,7 +336,7 @@ func TestUnsendable(t *testing.T) {
 		require.Contains(s, entries[0].Error, "MaxMessageBytes is 5")
 		require.Equal(s, 1, must(s.timers.Resend(s.Context(), nil, "mail", "")))
 		s.Drain()
-		require.Equal(s, timer.TooLate, s.cancel("too large"))
+		require.Equal(s, timer.Cancelled, s.cancel("too large"))
 		require.Equal(s, timer.Absent, s.cancel("too large"))
 	})
 }

@@ -36,8 +36,8 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 	if timer.Superseded(d) {
 		return nil
 	}
-	from, until, _ := timer.Span(d)
-	log.Printf("digest for %s, from %s until %s", d.Body, from.Format(time.RFC1123), until.Format(time.RFC1123))
+	due, _, _ := timer.Span(d)
+	log.Printf("digest for %s, due %s", d.Body, due.Format(time.RFC1123))
 	return nil
 }
 

@@ -27,7 +27,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	defer pool.Close()
 	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = '2021-01-04T07:30Z'`) // a long outage
 	require.NoError(t, err)
-	require.Regexp(t, `customer-42, from Mon, 04 Jan 2021 08:30:00 CET until Mon, .* 08:30:00 CES?T`, logged.WaitFor(t, "digest for"))
+	require.Contains(t, logged.WaitFor(t, "digest for"), "customer-42, due Mon, 04 Jan 2021 08:30:00 CET")
 	stop()
 	require.NoError(t, <-ended)
 }
