@@ -1,16 +1,11 @@
 package main
 
 import (
-	"encoding/binary"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
-	"testing/iotest"
 	"time"
-	"unicode/utf16"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -70,49 +65,4 @@ func TestWrongLinesStoreNothing(t *testing.T) {
 	}
 	assert.Contains(t, s.feed("\n").err, "has no timers")
 	assert.Empty(t, s.listed())
-}
-
-func inUTF16(order binary.AppendByteOrder, text string) string {
-	var encoded []byte
-	for _, unit := range utf16.Encode([]rune(text)) {
-		encoded = order.AppendUint16(encoded, unit)
-	}
-	return string(encoded)
-}
-
-func TestLinesInAnyEncoding(t *testing.T) {
-	t.Parallel()
-	read := func(input string) (lines []string, err error) {
-		err = eachLine(iotest.OneByteReader(strings.NewReader(input)), maxTimersInput, func(number int, line []byte) error {
-			lines = append(lines, fmt.Sprintf("%d %s", number, line))
-			return nil
-		})
-		return lines, err
-	}
-	const clean = "{ü\u010a\u0a01}\n \n{😀}" // two characters contain the byte of a line feed
-	windows := "\ufeff" + strings.ReplaceAll(clean, "\n", "\r\n") + "\r\n\r\n"
-	for _, text := range []string{clean, windows} {
-		for _, input := range []string{text, inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text)} {
-			lines, err := read(input)
-			require.NoError(t, err)
-			assert.Equal(t, []string{"1 {ü\u010a\u0a01}", "3 {😀}"}, lines)
-		}
-	}
-	for _, damage := range []string{"x", "\x3d\xd8", "\x3d\xd8\n\x00"} {
-		_, err := read(inUTF16(binary.LittleEndian, clean) + damage)
-		require.ErrorContains(t, err, "line 3: the text is neither")
-	}
-}
-
-// endless repeats a text.
-type endless string
-
-func (e endless) Read(into []byte) (int, error) { return copy(into, e), nil }
-
-func TestEndlessInputIsRefused(t *testing.T) {
-	t.Parallel()
-	accept := func(int, []byte) error { return nil }
-	require.ErrorContains(t, eachLine(endless(strings.Repeat("x", 1000)), maxTimersInput, accept), "line 1: must have at most 4 MiB")
-	require.ErrorContains(t, eachLine(endless(strings.Repeat(" ", 1000)+"\n"), 1<<20, accept), "must have at most 1 MiB")
-	require.ErrorIs(t, eachLine(io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(io.ErrClosedPipe)), 1<<20, accept), io.ErrClosedPipe)
 }

@@ -1,0 +1,157 @@
+// Package timerlines reads timers from JSON lines, for the command and the page. It does not import
+// package timer, which would make the root module depend on pgx.
+package timerlines
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/commandline"
+)
+
+// Example is a valid line.
+const Example = `{"key": "trial-ending:42", "delay": "3d", "body": "hello"}`
+
+// A Timer is a line of the input. Its fields are those of timer.Timer.
+type Timer struct {
+	Key         string
+	Delay       time.Duration
+	At          time.Time
+	ContentType string
+	Headers     map[string]string
+	Body        []byte
+}
+
+// Read calls do for each timer in up to most bytes of input. It stops at the first error, which it
+// returns with the line's number. Times must not be before now. Those without an offset are in the
+// zone of now.
+func Read(in io.Reader, most int, now time.Time, do func(Timer) error) error {
+	lineOf := map[string]int{}
+	err := eachLine(in, most, func(number int, line []byte) error {
+		t, err := parseTimer(line, now)
+		switch {
+		case err != nil:
+			return err
+		case lineOf[t.Key] > 0:
+			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOf[t.Key])
+		}
+		lineOf[t.Key] = number
+		return do(t)
+	})
+	if err == nil && len(lineOf) == 0 { // as after a failed command in a pipe
+		return errors.New("the input has no timers: write lines such as " + Example)
+	}
+	return err
+}
+
+// parseTimer parses a line of the input.
+func parseTimer(line []byte, now time.Time) (t Timer, err error) {
+	var at, delay, body string
+	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "body": &body, "content_type": &t.ContentType}
+	err = eachField(line, func(name string, value json.RawMessage) (err error) {
+		switch {
+		case name != "headers" && texts[name] == nil:
+			return fmt.Errorf("unknown field %.100q: the fields are key, at, delay, body, content_type and headers", name)
+		case string(value) == "null":
+		case name == "headers":
+			t.Headers, err = parseHeaders(value)
+		default:
+			*texts[name], err = parseText(name, value)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return t, err
+	case strings.TrimSpace(t.Key) == "":
+		return t, errors.New(`"key" is missing or empty: each timer needs one`)
+	case (at == "") == (delay == ""):
+		return t, errors.New(`a timer needs either "at" or "delay": use "delay": "0s" to send it now`)
+	case at != "":
+		if t.At, err = parseTime(at, now.Location()); err != nil {
+			return t, fmt.Errorf("at %w", err)
+		}
+	default:
+		if t.Delay, err = commandline.ParseDuration(strings.TrimSpace(delay)); err != nil {
+			return t, fmt.Errorf("delay %w", err)
+		}
+	}
+	if t.Delay < 0 || at != "" && t.At.Before(now) {
+		return t, fmt.Errorf(`%.100q is in the past: use "delay": "0s" to send the message now`, cmp.Or(at, delay))
+	}
+	t.Body = []byte(body)
+	return t, nil
+}
+
+func parseTime(text string, zone *time.Location) (time.Time, error) {
+	if at, err := time.Parse(time.RFC3339, text); err == nil {
+		return at, nil
+	}
+	return commandline.ParseTime(text, zone)
+}
+
+func parseHeaders(object json.RawMessage) (map[string]string, error) {
+	if object[0] != '{' {
+		return nil, fmt.Errorf(`headers %.100s: must be an object such as {"tenant": "a"}`, object)
+	}
+	headers := map[string]string{}
+	return headers, eachField(object, func(name string, value json.RawMessage) (err error) {
+		headers[name], err = parseText(fmt.Sprintf("header %.100q:", name), value)
+		return err
+	})
+}
+
+// escapes matches the escapes of JSON. Its group is half a surrogate pair, which package json would
+// replace by U+FFFD.
+var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
+
+func parseText(name string, value json.RawMessage) (text string, err error) {
+	if value[0] != '"' {
+		return "", fmt.Errorf("%s %.100s: must be text in double quotes", name, value)
+	}
+	if err := json.Unmarshal(value, &text); err != nil || !strings.ContainsRune(text, '\ufffd') {
+		return text, err
+	}
+	for _, escape := range escapes.FindAllSubmatch(value, -1) {
+		if escape[1] != nil {
+			return "", fmt.Errorf("%s %.100s: %s is only half a character", name, value, escape[1])
+		}
+	}
+	return text, nil
+}
+
+// eachField calls do for each field of a JSON object. Unlike json.Unmarshal, it rejects a name that
+// occurs twice.
+func eachField(object []byte, do func(name string, value json.RawMessage) error) error {
+	if object[0] != '{' {
+		return fmt.Errorf("%.40q: each line must be a JSON object such as %s", object, Example)
+	}
+	if err := json.Unmarshal(object, new(json.RawMessage)); err != nil {
+		return fmt.Errorf("%w: each line must be one complete JSON object", err)
+	}
+	d, seen := json.NewDecoder(bytes.NewReader(object)), map[string]bool{}
+	_, _ = d.Token() // the brace of a valid object
+	for d.More() {
+		token, _ := d.Token()
+		name, _ := token.(string)
+		if seen[name] {
+			return fmt.Errorf("the field %.100q occurs twice", name)
+		}
+		seen[name] = true
+		var value json.RawMessage
+		if err := d.Decode(&value); err != nil {
+			return err
+		}
+		if err := do(name, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
