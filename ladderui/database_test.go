@@ -136,7 +136,7 @@ func (s *timerSite) readOnly(path, do, text string) {
 	s.Helper()
 	_, page := s.ask(http.MethodGet, path, nil, "Role", "reader")
 	require.Contains(s, page, text)
-	require.NotRegexp(s, `method="post"|(href|action)="prefix`, page)
+	require.NotRegexp(s, `method="post"|(href|action)="(prefix|add)`, page)
 	action, fields := s.fields(path, do)
 	status, _ := s.ask(http.MethodPost, action, fields, "Role", "reader")
 	require.Equal(s, http.StatusForbidden, status)

@@ -45,7 +45,8 @@ type Config struct {
 	ReadOnly bool
 
 	// Timers and Database add pages with the timers and schedules. Database is a *pgxpool.Pool, for
-	// example. Set both or neither. Defaults to no such pages.
+	// example. Set both or neither. Users who may change things can then add timers, and so send any
+	// message to any destination. Defaults to no such pages.
 	Timers   *timer.Timers
 	Database timer.DB
 }
@@ -142,6 +143,7 @@ var pages = map[string]struct {
 	"message":   {title: "Message", show: (*handler).single},
 	"timers":    {title: "Timers", show: (*handler).timers, needsTimers: true},
 	"prefix":    {title: "Cancel or move many timers", show: (*handler).prefix, redirect: (*handler).changeAll, needsTimers: true},
+	"add":       {title: "Add timers", show: (*handler).add, redirect: (*handler).addAll, needsTimers: true},
 	"schedules": {title: "Schedules", show: (*handler).schedules, redirect: (*handler).runNow, needsTimers: true},
 	"findings":  {title: "Findings", show: (*handler).findings},
 	"explain":   {title: "Explain a delay", show: (*handler).explain},

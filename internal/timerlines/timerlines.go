@@ -19,8 +19,9 @@ import (
 // Example is a valid line.
 const Example = `{"key": "trial-ending:42", "delay": "3d", "body": "hello"}`
 
-// A Timer is a line of the input. Its fields are those of timer.Timer.
+// A Timer is a line of the input. Except Line, its fields are those of timer.Timer.
 type Timer struct {
+	Line        int // counted from 1
 	Key         string
 	Delay       time.Duration
 	At          time.Time
@@ -42,7 +43,7 @@ func Read(in io.Reader, most int, now time.Time, do func(Timer) error) error {
 		case lineOf[t.Key] > 0:
 			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOf[t.Key])
 		}
-		lineOf[t.Key] = number
+		t.Line, lineOf[t.Key] = number, number
 		return do(t)
 	})
 	if err == nil && len(lineOf) == 0 { // as after a failed command in a pipe

@@ -1,0 +1,109 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/timerlines"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// maxLinesMiB limits the text of the form. It then fits the 10 MB of a request even if each byte is
+// escaped, and has fewer timers than timer.MaxBatch.
+const maxLinesMiB = 1
+
+// An addPage has the form that adds timers. The GET after a POST also shows the result.
+type addPage struct {
+	Destinations       []string
+	Destination, Lines string
+	Keep, CanAct       bool
+	Example            string
+	MaxMiB             int
+
+	Done                  *receipt
+	Added, Replaced, Kept int
+}
+
+// add shows the form. After a POST that has failed, the form has the user's input.
+func (h *handler) add(r *request) (_ any, err error) {
+	page := &addPage{
+		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), Keep: r.PostForm.Has("keep"),
+		CanAct: r.mayChange, Example: timerlines.Example, MaxMiB: maxLinesMiB,
+	}
+	if !page.CanAct {
+		return page, nil
+	}
+	query := r.URL.Query()
+	page.Done = receiptIn(query)
+	page.Added, _ = strconv.Atoi(query.Get("added"))
+	page.Replaced, _ = strconv.Atoi(query.Get("replaced"))
+	page.Kept, _ = strconv.Atoi(query.Get("kept"))
+	page.Destinations, err = h.Timers.Destinations(r.Context(), h.Database)
+	return page, err
+}
+
+// addAll stores all timers of the form, or none.
+func (h *handler) addAll(r *request) (template.URL, error) {
+	if len(r.PostForm.Get("lines")) > maxLinesMiB<<20 {
+		return "", fmt.Errorf("nothing was stored: the text has over %d MiB: split it, or use `ladder timers schedule`", maxLinesMiB)
+	}
+	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
+		all, lines, err := timersIn(r.PostForm)
+		if err != nil {
+			return "", fmt.Errorf("nothing was stored: %w", err)
+		}
+		results, err := h.Timers.ScheduleMany(ctx, h.Database, all)
+		if err != nil {
+			return "", explainAdding(err, all, lines)
+		}
+		var replaced, kept int
+		for _, result := range results {
+			if result.Kept {
+				kept++
+			} else if result.Replaced {
+				replaced++
+			}
+		}
+		return address("add", "destination", r.PostForm.Get("destination"),
+			"added", strconv.Itoa(len(results)-kept), "replaced", strconv.Itoa(replaced), "kept", strconv.Itoa(kept)), nil
+	})
+}
+
+// timersIn returns the timers of a form, and the numbers of their lines.
+func timersIn(form url.Values) (all []timer.Timer, lines []int, err error) {
+	zone, err := parseZone(form.Get("zone"))
+	if err != nil {
+		return nil, nil, err
+	}
+	err = timerlines.Read(strings.NewReader(form.Get("lines")), maxLinesMiB<<20, time.Now().In(zone), func(t timerlines.Timer) error {
+		lines = append(lines, t.Line)
+		all = append(all, timer.Timer{
+			Destination: form.Get("destination"), Key: t.Key, Delay: t.Delay, At: t.At,
+			ContentType: t.ContentType, Headers: t.Headers, Body: t.Body, IfAbsent: form.Has("keep"),
+		})
+		return nil
+	})
+	return all, lines, err
+}
+
+// explainAdding rewords an error of ScheduleMany, which names an invalid timer by its index. A dry
+// run of each line, as in the command, would store the timers of package timertest.
+func explainAdding(err error, all []timer.Timer, lines []int) error {
+	text := err.Error()
+	for i, t := range all {
+		switch why, found := strings.CutSuffix(text, fmt.Sprintf(" (timer %d, key %.300q)", i, t.Key)); {
+		case found && errors.Is(err, ladder.ErrInvalidDestination):
+			return errors.New("nothing was stored: " + why)
+		case found:
+			return fmt.Errorf("nothing was stored: line %d: %s", lines[i], why)
+		}
+	}
+	return fmt.Errorf("the timers may have been stored, so check before you try again: %w", err)
+}
