@@ -14,7 +14,7 @@ const keysPerPage = 100
 type listing struct {
 	Destinations        []string
 	Destination, Search string // Destination is "" for all
-	Unsendable          bool
+	Unsendable, Stopped bool
 	CanAct              bool
 	Next                template.URL
 	page                string
@@ -24,6 +24,7 @@ type listing struct {
 func newListing(r *request, page string) listing {
 	query := r.URL.Query() // a form has the destination of one entry
 	return listing{
+		Unsendable: page == "timers" && query.Get("unsendable") != "", Stopped: page == "schedules" && query.Get("stopped") != "",
 		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange,
 		page: page, from: query.Get("from"), after: query.Get("after"),
 	}
@@ -34,6 +35,9 @@ func (l *listing) Link(changes ...string) template.URL {
 	pairs := []string{"destination", l.Destination, "search", l.Search, "from", l.from, "after", l.after}
 	if l.Unsendable {
 		pairs = append(pairs, "unsendable", "1")
+	}
+	if l.Stopped {
+		pairs = append(pairs, "stopped", "1")
 	}
 	return address(l.page, append(pairs, changes...)...)
 }
@@ -49,7 +53,7 @@ func (l *listing) fill(add func(destination string, options timer.ListOptions) (
 		if destination < l.from {
 			continue
 		}
-		options := timer.ListOptions{Contains: l.Search, Unsendable: l.Unsendable, Limit: room}
+		options := timer.ListOptions{Contains: l.Search, Unsendable: l.Unsendable, Stopped: l.Stopped, Limit: room}
 		if destination == l.from {
 			options.After = l.after
 		}

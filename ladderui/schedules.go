@@ -12,9 +12,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// overdueAfter allows for a busy relay, and for a clock that differs from the database's.
-const overdueAfter = time.Minute
-
 var errNoSchedule = errors.New("nothing was done: this schedule does not exist any more")
 
 type schedulePage struct {
@@ -29,9 +26,6 @@ type listedSchedule struct {
 
 // Missed reports whether a paused schedule has missed a run.
 func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
-
-// Overdue reports whether a relay should have sent the next run by now.
-func (s listedSchedule) Overdue() bool { return !s.Paused && time.Since(s.Next[0]) > overdueAfter }
 
 // schedules shows schedules, after pausing, resuming or ending one for a POST.
 func (h *handler) schedules(r *request) (any, error) {

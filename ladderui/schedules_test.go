@@ -62,7 +62,7 @@ func TestScheduleStates(t *testing.T) {
 	s.repeat(destination, "digest")
 	require.NotRegexp(t, "Paused|Overdue|Unreadable|skips", s.get("schedules"))
 	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 h'`)
-	contains(t, s.get("schedules"), "Overdue. A run was due 2h", "No relay of this version", "lacks the grant")
+	contains(t, s.get("schedules"), "Overdue. A run was due 2h", "Check that a relay of this version runs, and see its log.")
 	page := s.form("schedules", "pause")()
 	contains(t, page, "Paused. It has missed a run", "one run comes at once for all that it has missed.")
 	require.NotContains(t, page, "Overdue")
@@ -71,7 +71,22 @@ func TestScheduleStates(t *testing.T) {
 	s.exec(`UPDATE ladder.recurring SET paused = false, zone = '<script>Mars'`)
 	page = s.get("schedules")
 	contains(t, page, "Unreadable.", "invalid schedule", "<script>Mars", "Pause")
-	require.NotRegexp(t, "Run now|No relay", page)
+	require.NotContains(t, page, "Run now")
+}
+
+func TestFindStoppedSchedules(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for _, key := range []string{"k-active", "k-late", "k-paused"} {
+		s.repeat(destination, key)
+	}
+	const path = "schedules?stopped=1"
+	contains(t, s.get(path), "There are no paused or overdue schedules")
+	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 min', paused = key = 'k-paused' WHERE key <> 'k-active'`)
+	for _, page := range []string{s.get(path), s.form(path, "run")(), s.form(path, "pause")()} {
+		contains(t, page, "k-late", "k-paused")
+		require.NotContains(t, page, "k-active")
+	}
 }
 
 func TestFindSchedules(t *testing.T) {

@@ -28,7 +28,6 @@ type listedTimer struct {
 // timers shows timers, after changing one for a POST.
 func (h *handler) timers(r *request) (_ any, err error) {
 	ctx, page := r.Context(), &timerPage{listing: newListing(r, "timers")}
-	page.Unsendable = r.URL.Query().Get("unsendable") != ""
 	if r.isPost() {
 		r.reportOn(h.change(r, page))
 	}

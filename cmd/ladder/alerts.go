@@ -306,7 +306,7 @@ func (r *alertRules) timersOverdue() alertRule {
 	expr := fmt.Sprintf("%s > 60\nor %s unless %s", ofRelays(now), byJob(lastKnown(now, "1d")), byJob(last(now)))
 	return r.rule("LadderTimersOverdue", "critical", "5m", expr, "Timers of {{ $labels.job }} are not sent",
 		"A timer or a run of a schedule has been due for over a minute, or no relay is running. See the log of {{ $labels.job }}. "+
-			"`ladder timers list` with a destination shows the errors of its timers. `ladder timers schedules` shows overdue schedules.")
+			"`ladder timers list` with a destination shows the errors of its timers. `ladder timers schedules --stopped` shows overdue schedules.")
 }
 
 func (r *alertRules) timersUnsendable() alertRule {
@@ -317,7 +317,7 @@ func (r *alertRules) timersUnsendable() alertRule {
 // schedulesPaused finds pauses that may have been forgotten.
 func (r *alertRules) schedulesPaused() alertRule {
 	return r.rule("LadderSchedulesPaused", "warning", "60m", ofRelays(r.ours("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
-		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules` to see them, and `ladder timers resume` to end a pause.")
+		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules --stopped` to see them, and `ladder timers resume` to end a pause.")
 }
 
 // promDuration formats a duration for Prometheus, in a single unit.

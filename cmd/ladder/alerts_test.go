@@ -626,4 +626,5 @@ func TestAlertsNameTheirLadder(t *testing.T) {
 	r := command(t, "--name", "shop", "--levels", "12", "alerts")
 	assert.Contains(t, r.out, "Run `ladder --name shop --levels 12 inspect`")
 	assert.NotContains(t, r.out, "`ladder inspect`")
+	assert.Equal(t, 2, strings.Count(r.out, "`ladder --name shop --levels 12 timers schedules --stopped`"))
 }

@@ -22,6 +22,7 @@ type timersSchedulesCommand struct {
 	Destination string  `arg:"" optional:"" help:"The destination. Default: all."`
 	Prefix      string  `help:"Only schedules whose keys begin with this."`
 	Search      *string `help:"Only schedules whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
+	Stopped     bool    `help:"Only schedules that are paused or overdue."`
 	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100"`
 }
 
@@ -32,6 +33,7 @@ zone. A schedule is active, paused, overdue (a run has been due for over a minut
 
 Examples:
   ladder timers schedules
+  ladder timers schedules --stopped
   ladder timers schedules reports --prefix digest: -o csv > schedules.csv`
 }
 
@@ -41,9 +43,6 @@ type listedSchedule struct {
 	timer.ScheduleEntry
 	State string `json:"state"`
 }
-
-// overdueAfter is how late the run of an overdue schedule is, as for the alert LadderTimersOverdue.
-const overdueAfter = time.Minute
 
 func listSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
 	for i, next := range e.Next {
@@ -55,7 +54,7 @@ func listSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
 		state = "paused"
 	case e.Error != "":
 		state = "unreadable"
-	case time.Since(e.Next[0]) > overdueAfter:
+	case e.Overdue:
 		state = "overdue"
 	}
 	return listedSchedule{destination, e, state}
@@ -68,13 +67,14 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 		return err
 	}
 	var overdue, unreadable bool
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Stopped: c.Stopped}
 	err = pagedList[timer.ScheduleEntry, listedSchedule]{
-		what: "schedules", destination: c.Destination, options: timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search)}, most: most,
+		what: "schedules", destination: c.Destination, options: options, most: most,
 		page: (*timer.Timers).Schedules,
 		key:  func(e timer.ScheduleEntry) string { return e.Key },
 		row: func(destination string, e timer.ScheduleEntry) listedSchedule {
 			s := listSchedule(destination, e)
-			overdue, unreadable = overdue || s.State == "overdue", unreadable || s.Error != ""
+			overdue, unreadable = overdue || s.Overdue, unreadable || s.Error != ""
 			return s
 		},
 		print: func(out io.Writer, list iter.Seq[listedSchedule]) error { return printSchedules(out, flags, list) },
@@ -83,7 +83,7 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 		return err
 	}
 	if overdue {
-		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay of this version runs, and see its log: older relays ignore schedules.")
+		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay of this version runs, and see its log.")
 	}
 	if unreadable {
 		fmt.Fprintln(with.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")

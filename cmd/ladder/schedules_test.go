@@ -51,10 +51,11 @@ func TestSchedulesAreListed(t *testing.T) {
 	assert.Regexp(t, `unreadable .*invalid schedule`, r.out)
 	assert.Equal(t, 5, strings.Count(r.out, "\n"))
 	assert.NotRegexp(t, "[\x00-\x08\x0b-\x1f\x7f-\u009f\u202e]", r.out)
-	assert.Contains(t, r.err, "a relay of this version")
+	assert.Contains(t, r.err, "Check that a relay of this version runs, and see its log.\n")
 	assert.Contains(t, r.err, "cannot read a schedule")
 	assert.Contains(t, s.do("schedules", "-o", "csv").out, "\nbilling,active,30 8 1 1 *,Asia/Kathmandu,3600,active,,"+next.Format(time.DateTime)+",UTC")
 
+	assert.Equal(t, all[1:3], s.schedules("--stopped"))
 	assert.Len(t, s.schedules("reminders"), 3)
 	assert.Len(t, s.schedules("--prefix", "pa"), 1)
 	assert.Len(t, s.schedules("--search", "DUE"), 1)
