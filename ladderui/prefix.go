@@ -112,7 +112,7 @@ func (h *handler) preview(ctx context.Context, page *prefixPage) (err error) {
 		return err
 	}
 	for _, e := range entries { // the one that is due last is the least likely to be sent meanwhile
-		if isWaiting(e) && e.Due.After(page.Witness.Due) {
+		if isMovable(e) && e.Due.After(page.Witness.Due) {
 			page.Witness = e
 		}
 	}

@@ -51,7 +51,7 @@ func TestScheduleButtons(t *testing.T) {
 	page.click(`//button[.="Resume"]`)
 	page.sees("digest is resumed", "Next runs")
 	page.click(`//summary`)
-	page.sees("at its start creates it again")
+	page.sees("and its unsendable runs", "at its start creates it again")
 	page.click(`//button[.="End this schedule"]`)
 	page.sees("digest is ended", "There are no schedules")
 }

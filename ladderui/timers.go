@@ -102,7 +102,7 @@ func (h *handler) move(r *request, destination, key string) (string, error) {
 	verdict, err := h.Timers.Move(r.Context(), h.Database, destination, key, due)
 	switch {
 	case verdict == timer.TooLate:
-		return "is already being sent, or is unsendable: it is too late.", err
+		return "is already being sent, is unsendable or was resent: it is too late.", err
 	case verdict != timer.Moved:
 		return absent, err
 	}
@@ -115,6 +115,9 @@ func (h *handler) withKey(ctx context.Context, destination, key string) ([]timer
 	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // a page never splits a key
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
+
+// isMovable is false for a resent timer, which waits with the error of its last attempt.
+func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isLeaving(e timer.Entry) bool    { return e.Attempts > 0 && !e.Unsendable }

@@ -71,3 +71,18 @@ func TestDeleteUnsendableTimers(t *testing.T) {
 	require.Len(t, s.list(destination), 2)
 	contains(t, s.form("timers", "cancel")(), "pay is deleted, but an earlier attempt", "There are no timers")
 }
+
+func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.claimed(destination, "pay:1", 1, "-infinity")
+	page := s.form("timers", "resend")()
+	contains(t, page, "waits for another attempt", "too <large>")
+	require.NotRegexp(t, "New time|being sent", page)
+
+	s.schedule(destination, "pay:2")
+	s.exec(`UPDATE ladder.timers SET due = now() - interval '1 h'`)
+	_, form := s.fields(prefixPath("pay:", "move", "1h"), "")
+	require.Equal(t, "pay%3A2", form.Get("witness"), "only a timer that moves can show a second move")
+	contains(t, s.form("timers", "cancel")(), "pay:1 is cancelled: its message will not be sent")
+}

@@ -101,8 +101,9 @@ const createdAgain = "A program that calls Repeat at its start creates it again.
 
 // Help is what kong adds to the command's help.
 func (timersEndCommand) Help() string {
-	return `The schedule is deleted. ` + createdAgain + ` Use "ladder timers pause" to stop such a
-schedule. Runs that are already on their way still arrive. Exits with 1 if there is no such schedule.
+	return `The schedule and its unsendable runs are deleted. ` + createdAgain + `
+Use "ladder timers pause" to stop such a schedule. Runs that are already on their way still arrive.
+Exits with 1 if there is no such schedule.
 
 Examples:
   ladder timers end reports digest:42`
@@ -110,9 +111,9 @@ Examples:
 
 // Run runs the command.
 func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	ending := question{what: "Delete the " + c.name(), word: "end", yes: c.Yes}
+	ending := question{what: "Delete the " + c.name() + " and its unsendable runs", word: "end", yes: c.Yes}
 	if err := ending.askAboutTimers(ctx, flags, with); err != nil {
 		return err
 	}
-	return c.apply(ctx, flags, with, (*timer.Timers).EndRepeat, "The schedule is deleted. "+createdAgain)
+	return c.apply(ctx, flags, with, (*timer.Timers).EndRepeat, "The schedule and its unsendable runs are deleted. "+createdAgain)
 }

@@ -81,7 +81,10 @@ func TestSchedulesAreChanged(t *testing.T) {
 	assert.Empty(t, s.listed())
 	assert.Equal(t, 0, s.answering("run", "run", "reminders", "a").code)
 	assert.Len(t, s.listed(), 1)
-	assert.Contains(t, s.answering("end", "end", "reminders", "a").out, "creates it again")
+	s.exec(`WITH run AS (DELETE FROM ladder.timers RETURNING *) INSERT INTO ladder.outbox
+		SELECT destination, key, due, message_id, content_type, headers, body, '-infinity', 1, 'too large' FROM run`)
+	assert.Regexp(t, "unsendable runs are deleted.*creates it again", s.answering("end", "end", "reminders", "a").out)
+	assert.Empty(t, s.listed())
 	assert.Empty(t, s.schedules())
 
 	for _, verb := range []string{"run --yes", "pause", "resume", "end --yes"} {

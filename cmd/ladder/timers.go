@@ -27,7 +27,7 @@ type timersCommands struct {
 	Run       timersRunCommand       `cmd:"" help:"Add one run of a schedule now."`
 	Pause     timersPauseCommand     `cmd:"" help:"Stop the runs of a schedule until it is resumed."`
 	Resume    timersResumeCommand    `cmd:"" help:"End the pause of a schedule."`
-	End       timersEndCommand       `cmd:"" help:"Delete a schedule."`
+	End       timersEndCommand       `cmd:"" help:"Delete a schedule and its unsendable runs."`
 }
 
 // Help is what kong adds to the command's help.

@@ -214,7 +214,7 @@ func (s *shift) Decode(ctx *kong.DecodeContext) error {
 
 // Help is what kong adds to the command's help.
 func (timersMoveCommand) Help() string {
-	return `Exits with 1 if there is no such timer, or if a message is already being sent or is unsendable.
+	return `Exits with 1 if there is no such timer, or if a message is already being sent, is unsendable or was resent.
 
 With --prefix, the command asks first: running it twice moves the timers twice. Timers that move into the past are sent at once.
 
@@ -257,6 +257,9 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with st
 		return err
 	case slices.ContainsFunc(unmoved, isUnsendable):
 		return timersOutcome{"The timer is unsendable, and was not moved. " + resendHint, tooLateUnsendable(), true}.print(flags, with)
+	case len(unmoved) == 1 && unmoved[0].Attempts == 0:
+		const text = `The timer waits for another attempt, and was not moved. Until a relay takes it, you can cancel it or schedule it again.`
+		return timersOutcome{text, map[string]any{"verdict": verdict}, true}.print(flags, with)
 	}
 	return c.judged(ctx, flags, with, verdict, fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now))))
 }

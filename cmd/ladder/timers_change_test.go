@@ -121,3 +121,15 @@ func TestUnsendableTimersAreCancelled(t *testing.T) {
 		s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
 	assert.Empty(t, s.listed())
 }
+
+func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.leaving("reminders", "a", never, 1)
+	require.Equal(t, 0, s.do("resend", "reminders").code)
+	assert.Regexp(t, ` 0 +"too large"\n$`, s.do("list", "reminders").out)
+	r := s.do("move", "reminders", "a", "--delay", "1h")
+	assert.Equal(t, 1, r.code)
+	assert.Contains(t, r.out, "waits for another attempt")
+	assert.Equal(t, ran{0, "The timer is cancelled. Its message will not be sent.\n", ""}, s.do("cancel", "reminders", "a", "--yes"))
+}

@@ -18,7 +18,7 @@ import (
 type timersScheduleCommand struct {
 	Destination string `arg:"" help:"The destination of the timers."`
 	File        string `arg:"" optional:"" help:"A file with one JSON object on each line. Default: the standard input." default:"-"`
-	IfAbsent    bool   `help:"Keep timers that already exist, instead of replacing them."`
+	IfAbsent    bool   `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 }
 
 // Help is what kong adds to the command's help.
@@ -32,8 +32,8 @@ A time without an offset is in this machine's zone, and must not be in the past.
 100000 timers and 64 MiB of input, 64 KiB for a body and 366 days for a delay.
 
 A timer replaces a waiting or unsendable one with the same key, so this is also how you correct an unsendable timer. The new message
-has a new identifier. If an earlier attempt has delivered the old one, consumers get both. A timer that was sent leaves no trace:
-running the command again sends it again, even with --if-absent.
+has a new identifier. If an earlier attempt has delivered the old one, consumers get both. The key of a timer that is being sent, or
+was sent, is free: running the command again sends it again, even with --if-absent.
 
 Examples:
   ladder timers schedule reminders timers.jsonl

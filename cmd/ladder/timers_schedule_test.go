@@ -33,6 +33,15 @@ func TestTimersAreScheduled(t *testing.T) {
 	assert.Equal(t, 2, s.feed("", file+".missing").code)
 }
 
+func TestIfAbsentIgnoresTimersThatAreBeingSent(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.leaving("reminders", "leaves", "2100-01-01", 1)
+	s.leaving("reminders", "unsendable", never, 1)
+	assert.Equal(t, "Scheduled 1 timer for reminders.\n", s.feed(`{"key": "leaves", "delay": "1h"}`, "--if-absent").out)
+	assert.Contains(t, s.feed(`{"key": "unsendable", "delay": "1h"}`, "--if-absent").out, "Kept 1 existing timer.")
+}
+
 func TestWrongLinesStoreNothing(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
