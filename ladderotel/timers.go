@@ -92,6 +92,7 @@ func (o *Observer) TimersWaiting(pending int64, overdue time.Duration) {
 // run.
 func (o *Observer) TimersStopped(unsendable, paused int64) {
 	o.timers.stopped.Store(&timersStopped{time.Now(), unsendable, paused})
+	o.timers.skipped.Add(context.Background(), 0, o.with()) // without a 0, rate and increase miss the first skip
 }
 
 // RunsSkipped counts that a schedule has dropped one or more late runs.

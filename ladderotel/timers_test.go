@@ -29,6 +29,7 @@ func TestTimers(t *testing.T) {
 		o.TimersWaiting(7, 1500*time.Millisecond)
 		o.TimersStopped(9, 9)
 		o.TimersStopped(3, 0)
+		assert.Equal(t, map[string]float64{"ladder.timers.skipped{}": 0}, o.collect(t).of("ladder.timers.skipped"))
 		o.RunsSkipped("reminders")
 		o.RunsSkipped("digests")
 		s := o.collect(t)

@@ -105,7 +105,7 @@ func (r *alertRules) file() ruleFile {
 		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
 	}
 	rules = append(rules, r.publishFails(), r.messagesFail(), r.isLate(), r.finding(), r.inspectionFails(),
-		r.timersOverdue(), r.timersUnsendable(), r.schedulesPaused())
+		r.timersOverdue(), r.timersUnsendable(), r.schedulesPaused(), r.runsSkipped())
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
 }
 
@@ -318,6 +318,13 @@ func (r *alertRules) timersUnsendable() alertRule {
 func (r *alertRules) schedulesPaused() alertRule {
 	return r.rule("LadderSchedulesPaused", "warning", "60m", ofRelays(r.ours("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
 		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules --stopped` to see them, and `ladder timers resume` to end a pause.")
+}
+
+// runsSkipped finds runs that SkipLate has dropped.
+func (r *alertRules) runsSkipped() alertRule {
+	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.counted(r.ours("ladder_timers_skipped_total"), promDuration(window)))
+	return r.rule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
+		"The runs were later than SkipLate allows, and will not be sent. See the log of {{ $labels.job }}. `ladder timers run` adds a run.")
 }
 
 // promDuration formats a duration for Prometheus, in a single unit.

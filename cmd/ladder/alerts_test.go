@@ -301,6 +301,7 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 	overdue := program("ladder_timers_overdue_seconds", "")
 	notSent := []firing{{"LadderTimersOverdue", "job=shop", ""}}
 	unsendable, paused := program("ladder_timers_unsendable", ""), program("ladder_timers_paused", "")
+	skipped := program("ladder_timers_skipped_total", "")
 	givenUpOn := []firing{{"LadderTimersUnsendable", "job=shop", "2"}}
 	comesLate := []firing{{"LadderLate", "messaging_destination_name=mailer", ""}}
 
@@ -443,6 +444,10 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 		}, scenario{}},
 		"a schedule is paused":             {counts(paused, "1x1000"), scenario{interval: "1m", at: "59m"}},
 		"a schedule is paused for an hour": {counts(paused, "1x1000"), scenario{interval: "1m", at: "65m", alerts: []firing{{"LadderSchedulesPaused", "job=shop", "1"}}}},
+
+		"the first run is skipped":   {counts(skipped, "0x56 1x1000"), scenario{alerts: []firing{{"LadderRunsSkipped", "job=shop", ""}}}},
+		"a run was skipped long ago": {counts(skipped, "0x4 1x1000"), scenario{}},
+		"no run is skipped":          {counts(skipped, "0x1000"), scenario{}},
 
 		"classic queues are at-most-once": {counts(letters("expired", "classic", "at_most_once"), "0+1x1000"), scenario{}},
 	} {

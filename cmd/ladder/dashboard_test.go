@@ -161,6 +161,7 @@ func TestAlertsAndDashboardKnowWhatProgramsExport(t *testing.T) {
 			{"LadderMessagesFail", "messaging_destination_name=mailer", ""},
 			{"LadderFinding", "ladder_code=no-majority", "1"},
 			{"LadderTimersUnsendable", "job=shop", "2"},
+			{"LadderRunsSkipped", "job=shop", ""},
 		},
 	}
 	for _, expression := range expressionsOf(t, s.arguments...) {
