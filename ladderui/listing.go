@@ -42,14 +42,19 @@ func (l *listing) Link(changes ...string) template.URL {
 	return address(l.page, append(pairs, changes...)...)
 }
 
+// selected returns the destination that the user has selected, or else all.
+func (l *listing) selected() []string {
+	if l.Destination != "" {
+		return []string{l.Destination}
+	}
+	return l.Destinations
+}
+
 // fill calls add for one destination after another, until the page is full. add returns the keys
 // that it has added.
 func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
-	destinations, room := l.Destinations, keysPerPage
-	if l.Destination != "" {
-		destinations = []string{l.Destination}
-	}
-	for _, destination := range destinations {
+	room := keysPerPage
+	for _, destination := range l.selected() {
 		if destination < l.from {
 			continue
 		}

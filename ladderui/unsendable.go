@@ -13,9 +13,9 @@ const namedDestinations = 5
 
 var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
 
-// findUnsendable finds the first destinations with unsendable timers, whatever the page selects.
+// findUnsendable finds the first destinations with unsendable timers among the selected ones.
 func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
-	for _, destination := range page.Destinations {
+	for _, destination := range page.selected() {
 		entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Limit: 1})
 		switch {
 		case err != nil:
