@@ -65,6 +65,20 @@ func TestSchedulesAreListed(t *testing.T) {
 	}
 }
 
+func TestSchedulesOfManyDestinations(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.repeat("a", "first")
+	s.exec(`INSERT INTO ladder.recurring SELECT 'd' || 1000 + i / 2, 'k' || i % 2, cron, zone, skip_late, paused, next, content_type, headers, body
+		FROM ladder.recurring, generate_series(0, 239) AS i`)
+	all := s.schedules("--most", "241")
+	require.Len(t, all, 241)
+	assert.Equal(t, "d1119", all[240].Destination)
+	assert.Equal(t, all[:100], s.schedules())
+	assert.Empty(t, s.do("schedules", "--most", "241").err)
+	assert.Contains(t, s.do("schedules", "--most", "240").err, "There are more")
+}
+
 func TestSchedulesAreChanged(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)

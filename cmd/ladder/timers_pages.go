@@ -13,6 +13,8 @@ import (
 
 const (
 	timersPage = 10_000
+	// destinationsPerPage limits the queries that share one --timeout.
+	destinationsPerPage = 50
 	// mostDestinations is the limit of timer.Timers.Destinations.
 	mostDestinations = 1000
 )
@@ -56,30 +58,56 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with str
 // read yields up to l.most rows. Each page has its own connection and --timeout, so that the output
 // can block.
 func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destinations []string, yield func(Row) bool) (more bool, err error) {
-	left, options := l.most, l.options
-	for len(destinations) > 0 {
-		options.Limit = min(left, timersPage-1) + 1 // one more than is shown, to see whether there are more
-		var page []E
+	left, at := l.most, &listPosition{destinations: destinations}
+	for len(at.destinations) > 0 {
+		var page []located[E]
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			page, err = l.page(timers, ctx, db, destinations[0], options)
+			page, err = l.nextPage(ctx, timers, db, at, min(left, timersPage-1)+1) // one more than is shown, to see whether there are more
 			return err
 		})
 		if err != nil {
 			return false, err
 		}
-		for _, entry := range page {
-			if left == 0 || !yield(l.row(destinations[0], entry)) {
+		for _, e := range page {
+			if left == 0 || !yield(l.row(e.destination, e.entry)) {
 				return true, nil
 			}
 			left--
 		}
-		if len(page) < options.Limit {
-			destinations, options.After = destinations[1:], ""
-		} else {
-			options.After = l.key(page[len(page)-1])
-		}
 	}
 	return false, nil
+}
+
+// A listPosition has the destinations that remain, and the last key that was read of the first.
+type listPosition struct {
+	destinations []string
+	after        string
+}
+
+type located[E any] struct {
+	destination string
+	entry       E
+}
+
+// nextPage reads one destination after another until it has size entries, and advances at.
+func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, at *listPosition, size int) (page []located[E], err error) {
+	options := l.options
+	for _, destination := range at.destinations[:min(len(at.destinations), destinationsPerPage)] {
+		options.After, options.Limit = at.after, size-len(page)
+		entries, err := l.page(timers, ctx, db, destination, options)
+		if err != nil {
+			return nil, err
+		}
+		for _, entry := range entries {
+			page = append(page, located[E]{destination, entry})
+		}
+		if len(page) >= size {
+			at.after = l.key(entries[len(entries)-1])
+			break
+		}
+		at.destinations, at.after = at.destinations[1:], ""
+	}
+	return page, nil
 }
 
 // timerDestinations returns the destinations that have timers or schedules.
