@@ -94,7 +94,7 @@ func checkSelection(destination, key string) error {
 		return err
 	}
 	if key == "" {
-		return fmt.Errorf("%w: it is empty", ErrInvalidKey)
+		return fmt.Errorf("%w: the key or prefix is empty", ErrInvalidKey)
 	}
 	return nil
 }

@@ -178,7 +178,7 @@ func (l *lane) record(ctx context.Context) {
 }
 
 func (l *lane) logFailure(ctx context.Context, o outcome) {
-	details := []any{"destination", o.Destination, "message_id", o.Publishing.MessageId, "error", o.err}
+	details := []any{"destination", o.Destination, "key", o.key, "message_id", o.Publishing.MessageId, "error", o.err}
 	if lastAttempt(o.err) == 1 {
 		l.logger.ErrorContext(ctx, "timer relay: a timer is unsendable: see `ladder timers list --unsendable`", details...)
 		return

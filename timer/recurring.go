@@ -34,7 +34,8 @@ type Recurring struct {
 	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC".
 	Zone string
 	// SkipLate drops runs that are more than this late when a relay finds them, for example after an
-	// outage. A run that a relay has taken is never dropped. SkipLate must be at least a second.
+	// outage. A run can still wait in its queue afterwards: a handler sees that with [Span]. SkipLate
+	// must be at least a second.
 	// Defaults to 0: one run stands for all that were missed.
 	SkipLate time.Duration
 	// ContentType, Headers and Body are those of each message, as for a [Timer].
@@ -186,8 +187,8 @@ SELECT EXISTS (SELECT FROM found)`
 )
 
 // RunNow adds a run of a schedule, also of a paused one, and reports whether the schedule exists.
-// The regular runs stay as they are. The [Span] of the added run reaches from now to the next
-// instant of Cron. Two calls within one second can add a single run.
+// The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
+// covered twice. Two calls within one second can add a single run.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	if err := checkSchedule(destination, key); err != nil {
 		return false, err

@@ -29,8 +29,11 @@ func dueRun(times cron.Schedule, skipLate time.Duration, next, now time.Time) (r
 	return r, skipped
 }
 
-// addedRun returns the run that [Timers.RunNow] adds.
-func addedRun(times cron.Schedule, now time.Time) run { return run{from: now, until: times.Next(now)} }
+// addedRun returns the run that [Timers.RunNow] adds. It covers no time, which the regular runs do.
+func addedRun(times cron.Schedule, now time.Time) run {
+	now = now.In(times.Next(now).Location())
+	return run{from: now, until: now}
+}
 
 // key returns the key under which [Timers.List] shows the run until it is sent.
 func (r run) key(schedule string) string { return schedule + "@" + r.from.UTC().Format(time.RFC3339) }
@@ -51,8 +54,8 @@ func (r run) headersJSON() string {
 // was due, and until is when the next run is due. After an outage, the span includes all runs that
 // were missed. ok is false if the message is not a run.
 //
-// Each span begins where the previous one ends, unless SkipLate has dropped runs, Cron or Zone has
-// changed, or [Timers.RunNow] has added the run.
+// Each span begins where the previous one ends, unless SkipLate has dropped runs, or Cron or Zone
+// has changed. The span of a run that [Timers.RunNow] has added is empty: until is from.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	header := func(name string) string {
 		value, _ := d.Headers[name].(string)
@@ -77,8 +80,8 @@ func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 // needs every span must not skip them.
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
-// schedule has been changed, paused or ended since.
+// schedule has been changed, paused or ended since. A run of [Timers.RunNow] is never superseded.
 func Superseded(d *ladder.Delivery) bool {
-	_, until, ok := Span(d)
-	return ok && !time.Now().Before(until)
+	from, until, ok := Span(d)
+	return ok && from.Before(until) && !time.Now().Before(until)
 }

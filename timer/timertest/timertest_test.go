@@ -239,7 +239,7 @@ func TestPauseRunNowAndEnd(t *testing.T) {
 		s.Advance(time.Hour)
 		require.True(s, must(s.timers.EndRepeat(ctx, nil, "mail", "k")))
 		s.Advance(day)
-		require.Equal(s, []string{"02:30 to 03:00", "01:00 to 03:45", "03:45 to 04:45"}, s.spans("15:04"))
+		require.Equal(s, []string{"02:30 to 02:30", "01:00 to 03:45", "03:45 to 04:45"}, s.spans("15:04"))
 	})
 }
 
