@@ -155,7 +155,7 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 	options := timer.ListOptions{
 		Prefix: oneOf(c, "", "", "a", key), After: oneOf(c, "", "", c.key()), Contains: oneOf(c, "", "", "", "k", "\u212a", "Ä", "b%"), Limit: c.IntN(4),
 	}
-	switch call := oneOf(c, "List", "List", "Schedules", "Count", "Destinations"); call {
+	switch call := oneOf(c, "List", "List", "Schedules", "Count", "Status", "Destinations"); call {
 	case "List":
 		options.Unsendable = c.IntN(4) == 0
 		entries, err := c.timers.List(ctx, c.db, destination, options)
@@ -170,6 +170,10 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 		options.Stopped = c.IntN(4) == 0
 		entries, err := c.timers.Schedules(ctx, c.db, destination, options)
 		return []any{call, options, entries == nil, entries, err}
+	case "Status":
+		status, err := c.timers.Status(ctx, c.db)
+		status.Overdue = status.Overdue.Round(time.Hour)
+		return []any{call, status, err}
 	case "Count":
 		n, err := c.timers.Count(ctx, c.db, destination, options.Prefix)
 		return []any{call, options.Prefix, n, err}

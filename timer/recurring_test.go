@@ -285,6 +285,9 @@ func TestPauseResumeAndRunNow(t *testing.T) {
 	s.pass("2021-06-03T12:00Z")
 	observer := s.measured()
 	require.EqualValues(t, 1, observer.paused.Load())
+	status, err := s.timers.Status(t.Context(), s.pool)
+	require.NoError(t, err)
+	require.Equal(t, timer.Status{Paused: 1}, status)
 	require.Less(t, observer.lastOverdue(), time.Hour)
 	plain := newWatcher()
 	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
@@ -292,7 +295,7 @@ func TestPauseResumeAndRunNow(t *testing.T) {
 
 	require.True(t, s.do(s.timers.RunNow, "a"))
 	s.pass("2021-06-03T12:00Z")
-	want := []string{"b 06-03 08:00 UTC to 07-03 08:00", "a 06-03 12:00 UTC to 06-04 08:00"}
+	want := []string{"b 06-03 08:00 UTC to 07-03 08:00", "a 06-03 12:00 UTC to 06-03 12:00"}
 	require.ElementsMatch(t, want, s.spans(inbox))
 	require.True(t, s.do(s.timers.ResumeRepeat, "a"))
 	s.pass("2021-06-03T12:00Z")
@@ -306,6 +309,9 @@ func TestOverdueSchedulesAreReported(t *testing.T) {
 	s.repeat(timer.Recurring{Key: "a", Cron: "0 8 * * *"})
 	s.setClock("2021-06-01T11:00Z")
 	require.GreaterOrEqual(t, s.measured().lastOverdue(), 3*time.Hour)
+	status, err := s.timers.Status(t.Context(), s.pool)
+	require.NoError(t, err)
+	require.Equal(t, timer.Status{Overdue: 3 * time.Hour}, status)
 	require.Equal(t, "06-01 08:00 UTC", s.next("a"))
 }
 
@@ -354,6 +360,9 @@ func TestSchedulesBeginAfterMigrateAndGrant(t *testing.T) {
 	owner.run(`UPDATE ladder.recurring SET next = now()`)
 	repeatFails("also on those that Migrate has added", 2)
 
+	status, err := user.timers.Status(t.Context(), user.pool)
+	require.NoError(t, err)
+	require.True(t, status.SchedulesUnseen)
 	logged := make(brokertest.Log, 100)
 	user.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
 	logged.WaitFor(t, "runs no schedules: grant")
@@ -457,6 +466,7 @@ func TestSuperseded(t *testing.T) {
 	}
 	require.True(t, timer.Superseded(run("2021-06-02T08:00:00+02:00")))
 	require.False(t, timer.Superseded(run(time.Now().Add(time.Hour).Format(time.RFC3339))))
+	require.False(t, timer.Superseded(run("2021-06-01T08:00:00+02:00")), "a run of RunNow")
 	for _, d := range []*ladder.Delivery{{}, run("soon"), run(int64(1))} {
 		require.False(t, timer.Superseded(d))
 		_, _, ok := timer.Span(d)

@@ -148,7 +148,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	defer loops.Wait()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	m := &monitor{Relay: r, lastAt: time.Now()}
+	m := &monitor{Relay: r, at: time.Now()}
 	loops.Go(func() { r.loop(running, m.report) }) // before Ping, to measure during an outage of the broker too
 	if err := r.publisher.Ping(ctx); err != nil {
 		if ctx.Err() != nil {

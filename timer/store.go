@@ -30,6 +30,7 @@ type store interface {
 	CountPrefix(ctx context.Context, db DB, destination, prefix string) (int, error)
 	Page(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error)
 	UsedDestinations(ctx context.Context, db DB) ([]string, error)
+	Measure(ctx context.Context, db DB) (Status, error)
 
 	MarkHandled(ctx context.Context, tx DB, queue, id string) (first bool, err error)
 

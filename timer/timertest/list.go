@@ -95,6 +95,26 @@ func (m *memory) UsedDestinations(ctx context.Context, _ timer.DB) ([]string, er
 	})
 }
 
+func (m *memory) Measure(ctx context.Context, _ timer.DB) (timer.Status, error) {
+	return locked(ctx, m, func() (s timer.Status, _ error) {
+		now := clock()
+		if first := m.queue.first(); first != nil {
+			s.Overdue = max(now.Sub(first.due), 0)
+		}
+		for r := range m.timers.from(new(row)) {
+			if r.unsendable {
+				s.Unsendable++
+			}
+		}
+		for r := range m.schedules.from(new(row)) {
+			if r.schedule.paused && !r.due.After(now) {
+				s.Paused++
+			}
+		}
+		return s, nil
+	})
+}
+
 // nextDestination returns the first row after those of a destination, or nil.
 func nextDestination(x *index, destination string) *row {
 	for r := range x.from(&row{destination: destination + "\x00"}) {

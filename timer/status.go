@@ -1,0 +1,76 @@
+package timer
+
+import (
+	"context"
+	"math"
+	"time"
+)
+
+// Status says whether timers and schedules flow. Its zero value means that they do.
+type Status struct {
+	// Overdue is how late the oldest unsent timer or run is, apart from those counted below. Up to
+	// a few seconds are normal.
+	Overdue time.Duration `json:"overdue_ns"`
+	// Unsendable counts the timers that relays have given up on.
+	Unsendable int64 `json:"unsendable"`
+	// Paused counts the paused schedules that have missed a run.
+	Paused int64 `json:"paused"`
+	// SchedulesUnseen is true if there may be schedules, but the user may not read them.
+	SchedulesUnseen bool `json:"schedules_unseen"`
+}
+
+// A measurement is a Status with the details that a relay needs.
+type measurement struct {
+	Status
+	access
+	stopped time.Duration // how late the oldest of Unsendable and Paused is
+}
+
+// Each statement returns the time, when the oldest message that should flow is due, when the oldest
+// stopped one was due, and how many are stopped. Times are seconds since 1970.
+const (
+	timersStatusSQL = `
+SELECT extract(epoch FROM clock_timestamp())::float8,
+    extract(epoch FROM least((SELECT min(due) FROM ladder.timers), (SELECT min(due) FROM ladder.outbox WHERE retry_at > '-infinity')))::float8,
+    extract(epoch FROM min(due))::float8, count(*) FROM ladder.outbox WHERE retry_at = '-infinity'`
+	schedulesStatusSQL = `
+SELECT extract(epoch FROM clock_timestamp())::float8,
+    extract(epoch FROM (SELECT min(next) FROM ladder.recurring WHERE NOT paused))::float8,
+    extract(epoch FROM min(next))::float8, count(*) FROM ladder.recurring WHERE paused AND next <= now()`
+)
+
+// Status returns the state of all destinations, as relays report it to their [Observer]. Its cost
+// does not grow with the number of timers and schedules that are not yet due.
+func (t *Timers) Status(ctx context.Context, db DB) (Status, error) { return t.store.Measure(ctx, db) }
+
+func (p postgres) Measure(ctx context.Context, db DB) (Status, error) {
+	m, err := p.measure(ctx, db)
+	return m.Status, err
+}
+
+func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) {
+	add := func(statement string, count *int64) error {
+		var now float64
+		var flowing, stopped *float64
+		err := t.queryRow(ctx, db, statement).Scan(&now, &flowing, &stopped, count)
+		s.Overdue, s.stopped = max(s.Overdue, lateness(flowing, now)), max(s.stopped, lateness(stopped, now))
+		return err
+	}
+	if err := add(timersStatusSQL, &s.Unsendable); err != nil {
+		return s, err
+	}
+	if s.access, err = t.scheduleAccess(ctx, db); err == nil && s.readable {
+		err = add(schedulesStatusSQL, &s.Paused)
+	}
+	s.SchedulesUnseen = s.used && !s.readable
+	return s, err
+}
+
+// lateness returns the time from due until now, at most a century, or 0 if nothing is due.
+func lateness(due *float64, now float64) time.Duration {
+	if due == nil {
+		return 0
+	}
+	const century = 100 * 365 * 24 * time.Hour
+	return time.Duration(math.Round(min(max(now-*due, 0), century.Seconds())*1e6)) * time.Microsecond
+}
