@@ -26,11 +26,19 @@ type inspectCommand struct {
 func (inspectCommand) Help() string {
 	return `Exits with 1 if there are findings. Each says what is wrong and what to do.
 
+With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code.
+
 Examples:
   ladder inspect
   ladder inspect --destinations billing,email.delivery
   ladder inspect --watch
   ladder inspect --output json | jq '.findings[].code'`
+}
+
+// An inspection is the report about the broker, with the timers if a database is configured.
+type inspection struct {
+	*ops.Report
+	Timers *timersCheck `json:"timers,omitempty"`
 }
 
 // Run runs the command.
@@ -40,11 +48,17 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return err
 	}
 	defer o.Close()
-	look := func() (*ops.Report, error) {
+	look := func() (inspection, error) {
 		// Finding stuck dead letters can take twelve seconds.
 		ctx, cancel := deadline.Within(ctx, flags.Timeout+30*time.Second)
 		defer cancel()
-		return o.Inspect(ctx)
+		timers := make(chan *timersCheck, 1)
+		go func() { timers <- flags.checkTimers(ctx) }()
+		report, err := o.Inspect(ctx)
+		if err != nil {
+			cancel()
+		}
+		return inspection{report, <-timers}, err
 	}
 	if c.Watch {
 		return c.watch(ctx, flags, with, look)
@@ -60,16 +74,16 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	return err
 }
 
-func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report *ops.Report) error {
+func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report inspection) error {
 	if flags.json() {
 		return writeJSON(out, report)
 	}
-	return printReport(out, report)
+	return printReport(out, report.Report, report.Timers.problems()...)
 }
 
 // once returns the text of a report or of an error. Watching continues after an error, because the
 // broker may come back.
-func (c *inspectCommand) once(flags *ladderFlags, look func() (*ops.Report, error)) string {
+func (c *inspectCommand) once(flags *ladderFlags, look func() (inspection, error)) string {
 	var b strings.Builder
 	report, err := look()
 	if err == nil {
@@ -82,7 +96,7 @@ func (c *inspectCommand) once(flags *ladderFlags, look func() (*ops.Report, erro
 }
 
 // watch prints reports until ctx ends. On a terminal, each replaces the one before.
-func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, with streams, look func() (*ops.Report, error)) error {
+func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, with streams, look func() (inspection, error)) error {
 	if c.Every < 100*time.Millisecond {
 		return fmt.Errorf("%w: --every %s: must be at least 100ms", errUsage, c.Every)
 	}
@@ -105,8 +119,8 @@ func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, with str
 	return nil //nolint:nilerr // the user ended it
 }
 
-// printReport prints a report for people.
-func printReport(out io.Writer, r *ops.Report) error {
+// printReport prints a report for people, followed by any problems of timers.
+func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	fmt.Fprintf(out, "%s in %s, RabbitMQ %s, %s\n\n", r.Ladder, r.VHost, orUnknown(r.Broker.Version), r.Taken.Format(time.DateTime))
 	t := newTable(out, "  ")
 	t.row("level", "waits", "ready", "dead-lettering", "oldest", "leader")
@@ -156,7 +170,7 @@ func printReport(out io.Writer, r *ops.Report) error {
 	for _, note := range r.Notes {
 		fmt.Fprintf(out, "\nNOTE: %s\n", harmless(note, ""))
 	}
-	printFindings(out, r)
+	printFindings(out, r, timers...)
 	return nil
 }
 
@@ -227,9 +241,12 @@ func waits(level ops.Level) string {
 	return inWords(level.Wait)
 }
 
-func printFindings(out io.Writer, r *ops.Report) {
+func printFindings(out io.Writer, r *ops.Report, timers ...string) {
 	printProblems(out, r.Findings, r.Unseen)
-	if len(r.Findings) == 0 && len(r.Unseen) == 0 {
+	for _, problem := range timers {
+		fmt.Fprintf(out, "\n%s\n", problem)
+	}
+	if len(r.Findings) == 0 && len(r.Unseen) == 0 && len(timers) == 0 {
 		fmt.Fprintln(out, "\nAll is well.")
 	}
 }

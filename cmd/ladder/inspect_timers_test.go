@@ -1,0 +1,54 @@
+package main
+
+import (
+	"encoding/json"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+func TestInspectChecksTimers(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	flags, _ := at(t)
+	do := func(arguments ...string) string {
+		r := command(t, slices.Concat(flags, []string{"--schema", s.schema}, arguments)...)
+		require.Equal(t, 0, r.code, r.out+r.err)
+		return r.out
+	}
+	do("declare")
+	assert.NotContains(t, do("inspect", "-o", "json"), `"timers"`)
+	assert.Contains(t, do("inspect", "--database", s.url), "All is well.")
+
+	s.leaving("reminders", "a", never, 1)
+	s.repeat("reminders", "overdue")
+	s.repeat("reminders", "paused")
+	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 h', paused = key = 'paused'`)
+	out := do("inspect", "--database", s.url)
+	assert.Regexp(t, `(?s)overdue by 2h.*1 unsendable timer\..*list --unsendable.*1 paused schedule missed`, out)
+	assert.NotContains(t, out, "All is well.")
+	var report inspection
+	require.NoError(t, json.Unmarshal([]byte(do("inspect", "--database", s.url, "-o", "json")), &report))
+	assert.Empty(t, report.Findings)
+	assert.EqualValues(t, 1, report.Timers.Unsendable)
+	assert.Empty(t, do("verify", "--database", s.url))
+
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = silent.Close() })
+	out = do("inspect", "--database", "postgres://u:p@"+silent.Addr().String()+"/d")
+	assert.Contains(t, out, "timers could not be checked: the database has not answered within 3s")
+	assert.NotContains(t, out, "All is well.")
+}
+
+func TestProblemsOfTimers(t *testing.T) {
+	t.Parallel()
+	assert.Empty(t, (&timersCheck{Status: &timer.Status{Overdue: time.Minute}}).problems())
+	assert.Contains(t, (&timersCheck{Status: &timer.Status{SchedulesUnseen: true}}).problems()[0], "NOT SEEN: schedules")
+}
