@@ -3,6 +3,7 @@ package ladderui
 import (
 	"errors"
 	"fmt"
+	"math"
 	"net/url"
 	"slices"
 	"strings"
@@ -22,15 +23,17 @@ type finding struct {
 	Realign bool
 	Resume  string  // the paused queue
 	Replay  *sample // the queue with failed or parked messages
+	See     []link  // pages that help
 }
 
 // findings shows all findings.
 func (h *handler) findings(r *request) (any, error) {
+	timers := h.checkTimers(r.Context())
 	report, err := h.inspect(r)
 	if err != nil {
 		return nil, err
 	}
-	return newFindings(report, h.queues(report, r.mayChange), r.mayChange, len(report.Findings)), nil
+	return newFindings(report, <-timers, h.queues(report, r.mayChange), r.mayChange, math.MaxInt), nil
 }
 
 // inspect inspects the ladder. It reads no messages while another request does so.
@@ -52,7 +55,7 @@ func has(report *ops.Report, code ops.Code) bool {
 
 // newFindings returns the first findings. Those of failed and parked messages come last, because
 // there can be one for each queue.
-func newFindings(report *ops.Report, queues []queue, mayChange bool, most int) findingsPage {
+func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange bool, most int) findingsPage {
 	byObject := map[string]queue{}
 	for _, q := range queues {
 		byObject["queue "+q.Name] = q
@@ -72,7 +75,7 @@ func newFindings(report *ops.Report, queues []queue, mayChange bool, most int) f
 		}
 		last = append(last, f)
 	}
-	all := slices.Concat(first, last)
+	all := slices.Concat(first, timers, last)
 	most = min(most, len(all))
 	return findingsPage{Findings: all[:most], More: len(all) - most, Notes: report.Notes, Unseen: report.Unseen}
 }

@@ -44,6 +44,7 @@ func (h *handler) home(r *request) (any, error) {
 	if r.isPost() {
 		r.report(h.repair(r))
 	}
+	timers := h.checkTimers(r.Context())
 	report, err := h.inspect(r)
 	if err == nil && has(report, ops.LadderMissing) {
 		err = errNoLadder(report)
@@ -52,7 +53,7 @@ func (h *handler) home(r *request) (any, error) {
 		return nil, err
 	}
 	queues := h.queues(report, r.mayChange)
-	page.Live, page.Findings = newLive(report, r.mayChange), newFindings(report, queues, r.mayChange, findingsAtHome)
+	page.Live, page.Findings = newLive(report, r.mayChange), newFindings(report, <-timers, queues, r.mayChange, findingsAtHome)
 	page.Unmanaged, page.Unreachable = report.FailedQueues == nil, has(report, ops.ManagementUnreachable)
 	for _, s := range h.sample(r.Context(), queues) {
 		if s.Queue.Parks != nil {

@@ -1,0 +1,49 @@
+package ladderui_test
+
+import (
+	"context"
+	"net/http"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// silentDatabase never answers.
+type silentDatabase struct{}
+
+func (silentDatabase) QueryRow(ctx context.Context, _ string, _ ...any) pgx.Row {
+	<-ctx.Done()
+	return failedRow{ctx.Err()}
+}
+
+type failedRow struct{ err error }
+
+func (r failedRow) Scan(...any) error { return r.err }
+
+func TestFindingsIncludeTimers(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.operator = newSite(t, nil).operator
+	s.restart(s.pool)
+	require.NotContains(t, s.get("findings"), "timers and schedules")
+
+	s.claimed(destination, "a", 1, "-infinity")
+	for _, key := range []string{"overdue", "paused"} {
+		_, err := s.timers.Repeat(t.Context(), s.pool, timer.Recurring{Destination: destination, Key: key, Cron: "0 8 1 1 *", Zone: "UTC"})
+		require.NoError(t, err)
+	}
+	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 h', paused = key = 'paused'`)
+	for _, path := range []string{"", "findings"} {
+		_, page := s.ask(http.MethodGet, path, nil)
+		contains(t, page, "overdue by 2h", "1 unsendable timer.", "1 paused schedule missed", `href="timers?unsendable=1"`, `href="schedules?stopped=1"`)
+		require.NotContains(t, page, "No problems found")
+	}
+
+	s.restart(silentDatabase{})
+	page := s.get("")
+	contains(t, page, "Timers could not be checked", "Waiting messages")
+	require.NotContains(t, page, "No problems found")
+}
