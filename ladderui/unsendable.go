@@ -15,6 +15,10 @@ var errNotUnsendable = errors.New("nothing was done: this timer is not unsendabl
 
 // findUnsendable finds the first destinations with unsendable timers among the selected ones.
 func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
+	// Status also reads the schedules. If that fails, the search may still work.
+	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
+		return nil
+	}
 	for _, destination := range page.selected() {
 		entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Limit: 1})
 		switch {
