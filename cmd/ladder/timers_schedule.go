@@ -11,14 +11,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/timerlines"
 	"github.com/rabbitladder/ladder/timer"
 )
 
 type timersScheduleCommand struct {
-	Destination string `arg:"" help:"The destination of the timers."`
-	File        string `arg:"" optional:"" help:"A file with one JSON object on each line. Default: the standard input." default:"-"`
-	IfAbsent    bool   `help:"Keep timers that wait or are unsendable, instead of replacing them."`
+	Destination string  `arg:"" help:"The destination of the timers."`
+	File        *string `arg:"" optional:"" help:"A file with one JSON object on each line. Default: the standard input."`
+	IfAbsent    bool    `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 }
 
 // Help is what kong adds to the command's help.
@@ -45,6 +46,10 @@ const maxTimersInput = 64 << 20
 
 // Run runs the command.
 func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+	if info, err := os.Stat(c.Destination); c.File == nil && err == nil && !info.IsDir() {
+		fmt.Fprintf(with.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
+			c.Destination, commandline.For("timers schedule DESTINATION", c.Destination))
+	}
 	if _, err := flags.database(); err != nil {
 		return err
 	}
@@ -87,8 +92,8 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 	if err := checkTimer(ctx, checker, timer.Timer{Destination: c.Destination}); err != nil {
 		return nil, err
 	}
-	if c.File != "-" {
-		file, err := os.Open(c.File)
+	if c.File != nil && *c.File != "-" {
+		file, err := os.Open(*c.File)
 		if err != nil {
 			return nil, err
 		}

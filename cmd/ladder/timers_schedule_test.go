@@ -75,3 +75,15 @@ func TestWrongLinesStoreNothing(t *testing.T) {
 	assert.Contains(t, s.feed("\n").err, "has no timers")
 	assert.Empty(t, s.listed())
 }
+
+func TestAFileAsTheDestinationGetsAHint(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	const line = `{"key": "a", "delay": "1h"}`
+	r := commandWith(t, line, s.line("schedule", "main.go")...)
+	assert.Equal(t, 0, r.code)
+	assert.Contains(t, r.err, "ladder timers schedule DESTINATION main.go")
+	r = commandWith(t, line, s.line("schedule", "main.go", "-")...)
+	assert.Equal(t, 0, r.code)
+	assert.Empty(t, r.err)
+}
