@@ -58,12 +58,19 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, wit
 		return fmt.Errorf("%w: nothing was stored: %w", errUsage, err)
 	}
 	var results []timer.Scheduled
+	var before []timer.Entry
 	err = flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
+		if before, err = timers.List(ctx, db, c.Destination, timer.ListOptions{Limit: 1}); err != nil {
+			return err
+		}
 		results, err = timers.ScheduleMany(ctx, db, all)
 		return err
 	})
 	if err != nil {
 		return err
+	}
+	if len(before) == 0 {
+		defer c.noteNewDestination(ctx, flags, with)
 	}
 	var replaced, kept int
 	for _, r := range results {
@@ -81,6 +88,19 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, wit
 		text += fmt.Sprintf(" Kept %s.", countOf(kept, "existing timer"))
 	}
 	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, with)
+}
+
+// noteNewDestination prints a note unless the destination has schedules. It ignores errors, because
+// the timers are already stored.
+func (c *timersScheduleCommand) noteNewDestination(ctx context.Context, flags *ladderFlags, with streams) {
+	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})
+		if err == nil && len(found) == 0 {
+			fmt.Fprintf(with.err, "There were no other timers or schedules for %s. Check its spelling: %s shows the destinations.\n",
+				c.Destination, commandline.For("timers list"))
+		}
+		return err
+	})
 }
 
 // read returns the timers of the input if all are valid.

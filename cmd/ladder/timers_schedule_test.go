@@ -17,7 +17,8 @@ func TestTimersAreScheduled(t *testing.T) {
 	at := time.Now().Add(48 * time.Hour).Truncate(time.Second)
 	input := fmt.Sprintf(`{"key": "a", "at": %q, "body": "Grüße \ud83d\ude00\ufffd", "content_type": "text/plain", "headers": {"tenant": "x"}}
 {"key": "b", "at": null, "delay": "3d"}`, at.Format(time.RFC3339))
-	assert.Equal(t, ran{0, "Scheduled 2 timers for reminders.\n", ""}, s.feed(input))
+	const note = "There were no other timers or schedules for reminders. Check its spelling: `ladder timers list` shows the destinations.\n"
+	assert.Equal(t, ran{0, "Scheduled 2 timers for reminders.\n", note}, s.feed(input))
 	first := s.listed()
 	assert.True(t, at.Equal(first[0].Due))
 	assert.InDelta(t, 72, time.Until(first[1].Due).Hours(), 0.5)
@@ -86,4 +87,11 @@ func TestAFileAsTheDestinationGetsAHint(t *testing.T) {
 	r = commandWith(t, line, s.line("schedule", "main.go", "-")...)
 	assert.Equal(t, 0, r.code)
 	assert.Empty(t, r.err)
+}
+
+func TestADestinationWithSchedulesGetsNoNote(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.repeat("reminders", "digest")
+	assert.Empty(t, s.feed(`{"key": "a", "delay": "1h"}`).err)
 }
