@@ -59,7 +59,7 @@ func TestSchedulesAreListed(t *testing.T) {
 	assert.Len(t, s.schedules("reminders"), 3)
 	assert.Len(t, s.schedules("--prefix", "pa"), 1)
 	assert.Len(t, s.schedules("--search", "DUE"), 1)
-	assert.Equal(t, "There are more than these 1 schedules. Use --most to list them.\n", s.do("schedules", "--most", "1").err)
+	assert.Equal(t, "There are more schedules than this one. Use --most to list them.\n", s.do("schedules", "--most", "1").err)
 	for _, line := range []string{"list billing", "cancel billing active --yes", "cancel billing --prefix a --yes"} {
 		assert.Contains(t, s.do(strings.Fields(line)...).err, "ladder timers schedules billing", line)
 	}

@@ -49,7 +49,11 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with str
 		more, err = l.read(ctx, flags, destinations, yield)
 		return err
 	})
-	if err == nil && more {
+	switch {
+	case err != nil || !more:
+	case l.most == 1:
+		fmt.Fprintf(with.err, "There are more %s than this one. Use --most to list them.\n", l.what)
+	default:
 		fmt.Fprintf(with.err, "There are more than these %d %s. Use --most to list them.\n", l.most, l.what)
 	}
 	return err

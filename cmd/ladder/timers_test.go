@@ -303,3 +303,11 @@ func TestTimersAreConfigured(t *testing.T) { // no t.Parallel: it sets the envir
 	t.Setenv("LADDER_SCHEMA", s.schema)
 	assert.Contains(t, command(t, "timers", "list", "reminders").out, "\na ")
 }
+
+func TestMoreThanOneTimer(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule(s.pool, "a", time.Hour, "")
+	s.schedule(s.pool, "b", time.Hour, "")
+	assert.Contains(t, s.do("list", "reminders", "--most", "1").err, "There are more timers than this one.")
+}
