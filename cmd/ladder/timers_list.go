@@ -39,8 +39,15 @@ type listedTimer struct {
 	timer.Entry
 }
 
-const unsendableHint = `Relays have given up on the unsendable timers. Remove the cause and run "ladder timers resend",
-or correct them with "ladder timers schedule", or delete them with "ladder timers cancel".`
+// unsendableHint says what to do about the unsendable timers of some destinations.
+func unsendableHint(destinations []string) string {
+	resend := commandline.For("timers resend", destinations[0])
+	if len(destinations) > 1 {
+		resend += " (likewise for the other destinations)"
+	}
+	return "Relays have given up on the unsendable timers. Remove the cause and run " + resend +
+		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`."
+}
 
 // Run runs the command.
 func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
@@ -54,22 +61,26 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	default:
 		return listDestinations(ctx, flags, with)
 	}
-	var found, unsendable bool
+	var found bool
+	var unsendable []string // destinations
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
 	err = pagedList[timer.Entry, listedTimer]{
 		what: "timers", destination: c.Destination, options: options, most: most,
 		page: (*timer.Timers).List,
 		key:  func(e timer.Entry) string { return e.Key },
 		row: func(destination string, e timer.Entry) listedTimer {
-			found, unsendable = true, unsendable || e.Unsendable
+			found = true
+			if e.Unsendable && !slices.Contains(unsendable, destination) {
+				unsendable = append(unsendable, destination)
+			}
 			return listedTimer{destination, e}
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
 	}.run(ctx, flags, with)
 	switch {
 	case err != nil:
-	case unsendable:
-		fmt.Fprintln(with.err, unsendableHint)
+	case len(unsendable) > 0:
+		fmt.Fprintln(with.err, unsendableHint(unsendable))
 	case !found && !c.Unsendable:
 		hintAtSchedules(ctx, flags, with, c.Destination, options)
 	}

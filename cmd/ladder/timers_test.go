@@ -311,3 +311,12 @@ func TestMoreThanOneTimer(t *testing.T) {
 	s.schedule(s.pool, "b", time.Hour, "")
 	assert.Contains(t, s.do("list", "reminders", "--most", "1").err, "There are more timers than this one.")
 }
+
+func TestTheHintToResendNamesADestination(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.leaving("billing", "a", never, 1)
+	assert.Contains(t, s.do("list", "--unsendable").err, "`ladder timers resend billing`,")
+	s.leaving("reminders", "a", never, 1)
+	assert.Contains(t, s.do("list", "--unsendable").err, "`ladder timers resend billing` (likewise")
+}
