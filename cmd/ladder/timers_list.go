@@ -61,7 +61,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	default:
 		return listDestinations(ctx, flags, with)
 	}
-	var found bool
+	var zones []string      // of the listed times; clocks can change between two timers
 	var unsendable []string // destinations
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
 	err = pagedList[timer.Entry, listedTimer]{
@@ -69,7 +69,9 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		page: (*timer.Timers).List,
 		key:  func(e timer.Entry) string { return e.Key },
 		row: func(destination string, e timer.Entry) listedTimer {
-			found = true
+			if zone, _ := e.Due.Local().Zone(); !slices.Contains(zones, zone) {
+				zones = append(zones, zone)
+			}
 			if e.Unsendable && !slices.Contains(unsendable, destination) {
 				unsendable = append(unsendable, destination)
 			}
@@ -77,11 +79,14 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
 	}.run(ctx, flags, with)
+	if err == nil && len(zones) > 0 && !flags.json() && !flags.csv() {
+		fmt.Fprintf(with.err, "Times are in this machine's zone (%s).\n", strings.Join(zones, ", "))
+	}
 	switch {
 	case err != nil:
 	case len(unsendable) > 0:
 		fmt.Fprintln(with.err, unsendableHint(unsendable))
-	case !found && !c.Unsendable:
+	case len(zones) == 0 && !c.Unsendable:
 		hintAtSchedules(ctx, flags, with, c.Destination, options)
 	}
 	return err

@@ -140,13 +140,13 @@ func TestTimersList(t *testing.T) {
 	}
 	r = s.do("list", "reminders")
 	assert.Equal(t, 1+100, strings.Count(r.out, "\n"))
-	assert.Equal(t, "There are more than these 100 timers. Use --most to list them.\n", r.err)
+	assert.Regexp(t, `^There are more than these 100 timers. Use --most to list them.\nTimes are in this machine's zone \(.+\)\.\n$`, r.err)
 	all := s.listed("--prefix", "many:", "--most", fmt.Sprint(many))
 	require.Len(t, all, many)
 	for i, e := range all {
 		require.Equal(t, fmt.Sprintf("many:%04d", i), e.Key)
 	}
-	assert.Empty(t, s.do("list", "reminders", "--most", fmt.Sprint(many+1)).err)
+	assert.Empty(t, s.do("list", "reminders", "--most", fmt.Sprint(many+1), "-o", "json").err)
 	assert.Empty(t, s.listed("--prefix", "none"))
 }
 
