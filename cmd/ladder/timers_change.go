@@ -198,7 +198,7 @@ type timersMoveCommand struct {
 	timerSelection
 	Delay *duration `help:"The new delay from now, such as 3h or 7d." xor:"when"`
 	At    moment    `help:"The new time, such as \"2027-01-02 15:04\" in this machine's zone, or 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
-	By    *shift    `help:"With --prefix: how much later each timer is due, such as 3h. -3h makes them earlier." xor:"when" placeholder:"DURATION"`
+	By    *shift    `help:"With --prefix: how much later each timer is due, such as 3h. -3h makes them earlier. A day is 24 hours, also when clocks change." xor:"when" placeholder:"DURATION"`
 	Yes   bool      `help:"Skip the confirmation of --prefix."`
 }
 

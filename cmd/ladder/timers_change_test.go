@@ -133,3 +133,8 @@ func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
 	assert.Contains(t, r.out, "waits for another attempt")
 	assert.Equal(t, ran{0, "The timer is cancelled. Its message will not be sent.\n", ""}, s.do("cancel", "reminders", "a", "--yes"))
 }
+
+func TestTheHelpOfMoveDefinesADay(t *testing.T) {
+	t.Parallel()
+	assert.Regexp(t, `day\s+is\s+24\s+hours`, command(t, "timers", "move", "--help").out)
+}
