@@ -122,6 +122,7 @@ func TestScheduleForms(t *testing.T) {
 	}
 	require.Zero(t, s.takeRuns())
 
+	contains(t, s.get("schedules"), "has an empty span")
 	run := s.form("schedules", "run")
 	contains(t, run(), hostile+" got an extra run")
 	require.Equal(t, 1, s.takeRuns())

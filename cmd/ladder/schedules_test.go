@@ -152,3 +152,8 @@ func TestSchedulesNeedAGrant(t *testing.T) {
 	s.url = restricted.String()
 	s.withoutSchedules(4, "grant it")
 }
+
+func TestTheHelpOfRunMentionsTheSpan(t *testing.T) {
+	t.Parallel()
+	assert.Contains(t, command(t, "timers", "run", "--help").out, "empty span")
+}
