@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -75,4 +76,46 @@ func TestOnlyLastingErrorsEndTheAttempts(t *testing.T) {
 			require.Equal(t, want, timer.LastAttempt(err), err)
 		}
 	}
+}
+
+func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	for _, key := range []string{"headers", "healthy", "never", "past"} {
+		s.repeat(timer.Recurring{Key: key, Cron: "0 8 * * *"})
+	}
+	s.run(`UPDATE ladder.recurring SET headers = '{"n": 1}' WHERE key = 'headers';
+		UPDATE ladder.recurring SET next = 'infinity' WHERE key = 'never'; UPDATE ladder.recurring SET next = '-infinity' WHERE key = 'past'`)
+	s.setClock("2021-06-01T08:00Z")
+	require.Equal(t, "healthy", string(s.start(timer.RelayConfig{}).wait(t, 1)[0].Body))
+	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
+	require.Eventually(t, func() bool { return len(unsendable()) == 1 }, patience.Limit, 10*time.Millisecond)
+	require.Contains(t, unsendable()[0].Error, "headers")
+	require.Len(t, s.schedules(timer.ListOptions{}), 4)
+	require.Equal(t, "past", s.schedules(timer.ListOptions{Stopped: true})[0].Key)
+	require.Greater(t, s.measured().lastOverdue(), time.Hour)
+}
+
+// Each refused run takes ten seconds. Without a limit for each destination, they would fill the lane.
+func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
+	t.Parallel()
+	s, url := newClockSite(t, "2021-06-01T07:00Z"), brokertest.VHost(t)
+	inbox, publisher := newMailbox(t, url), newPublisher(t, url)
+	conn, err := amqp.Dial(url)
+	require.NoError(t, err)
+	defer conn.Close() //nolint:errcheck // the test is over
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
+	s.run(`INSERT INTO ladder.recurring (destination, key, cron, zone, skip_late, next, content_type, headers, body)
+		SELECT 'full', i::text, '@daily', 'UTC', '0', now(), '', '{}', '' FROM generate_series(1, 20000) AS i`)
+	s.repeat(timer.Recurring{Key: "healthy", Cron: "0 8 * * *"})
+	s.setClock("2021-06-01T08:00Z")
+	s.relay(publisher, timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
+	inbox.wait(t, 1)
+	require.Less(t, s.count("outbox"), 10_000, "the healthy run has waited for the refused ones")
+	_, err = ch.QueueDelete("full", false, false, false) // so that the relay ends soon
+	require.NoError(t, err)
 }

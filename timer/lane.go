@@ -2,10 +2,13 @@ package timer
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,15 +24,41 @@ type lane struct {
 	claim    claim
 	room     *semaphore.Weighted // a message takes one from its claim until its outcome is recorded
 	outcomes chan outcome
+
+	mu     sync.Mutex
+	flying map[string]int // messages without an outcome, by destination
+}
+
+func (l *lane) count(destination string, change int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.flying[destination] += change; l.flying[destination] == 0 {
+		delete(l.flying, destination)
+	}
+}
+
+// crowded returns the destinations that take half of the lane's room. A full queue would take all.
+func (l *lane) crowded() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	destinations := []string{}
+	for destination, n := range l.flying {
+		if n >= room/2 {
+			destinations = append(destinations, destination)
+		}
+	}
+	return destinations
 }
 
 // A claim takes up to batchSize rows, and returns their messages. A row can be without a message.
-type claim func(ctx context.Context) (batch []claimedTimer, rows int, err error)
+// A claim may skip the rows of crowded destinations.
+type claim func(ctx context.Context, crowded []string) (batch []claimedTimer, rows int, err error)
 
 // A claimedTimer is in the outbox, and only this relay sends it.
 type claimedTimer struct {
 	ladder.Message
-	key string
+	key     string
+	invalid error // of a row that was edited by hand
 }
 
 // An outcome is the result of an attempt to send a message.
@@ -40,7 +69,7 @@ type outcome struct {
 
 // publish runs a lane until ctx ends and all outcomes are recorded.
 func (r *Relay) publish(ctx context.Context, c claim, do func(context.Context, *lane) (time.Duration, error)) {
-	l := &lane{r, c, semaphore.NewWeighted(room), make(chan outcome, room)}
+	l := &lane{Relay: r, claim: c, room: semaphore.NewWeighted(room), outcomes: make(chan outcome, room), flying: map[string]int{}}
 	uncancelled := context.WithoutCancel(ctx)
 	go l.record(uncancelled)
 	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return do(ctx, l) })
@@ -56,11 +85,11 @@ func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest tim
 		if err != nil || wait > 0 {
 			return min(wait, longest), err
 		}
-		claimed, _, err := l.publishDue(ctx)
+		claimed, took, err := l.publishDue(ctx)
 		if claimed > 0 {
 			return 0, err
 		}
-		return lockedPause + rand.N(lockedPause), err
+		return min(max(lockedPause, 4*took), longest) + rand.N(lockedPause), err // skipping many rows is slow
 	})
 }
 
@@ -89,11 +118,12 @@ func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration,
 		begun := time.Now()
 		// The end of ctx must not end a claim, which could leave claimed timers unsent.
 		claiming, cancel := context.WithTimeout(context.WithoutCancel(ctx), databaseTimeout)
-		batch, rows, err := l.claim(claiming)
+		batch, rows, err := l.claim(claiming, l.crowded())
 		cancel()
 		took = time.Since(begun)
 		l.room.Release(int64(batchSize - len(batch)))
 		for _, c := range batch {
+			l.count(c.Destination, 1)
 			go l.send(context.WithoutCancel(ctx), c)
 		}
 		claimed += rows
@@ -105,7 +135,7 @@ func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration,
 
 // claimBy returns a claim that is one statement.
 func (r *Relay) claimBy(statement string) claim {
-	return func(ctx context.Context) ([]claimedTimer, int, error) {
+	return func(ctx context.Context, _ []string) ([]claimedTimer, int, error) {
 		batch, err := collectClaimed(r.pool.Query(ctx, r.timers.sql(statement)))
 		return batch, len(batch), err
 	}
@@ -119,11 +149,15 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (claimedTimer, error) {
 		var (
 			destination, key, id, contentType string
-			headers                           map[string]string
-			body                              []byte
+			object, body                      []byte
 			late                              int64
 		)
-		err := row.Scan(&destination, &key, &id, &contentType, &headers, &body, &late)
+		err := row.Scan(&destination, &key, &id, &contentType, &object, &body, &late)
+		var headers map[string]string
+		var invalid error
+		if err := json.Unmarshal(object, &headers); err != nil {
+			invalid = &ladder.PublishError{Err: fmt.Errorf("%w: the headers must be a JSON object of strings: %w", ladder.ErrInvalidMessage, err)}
+		}
 		table := make(amqp.Table, len(headers))
 		for name, value := range headers {
 			table[name] = value
@@ -131,19 +165,23 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 		return claimedTimer{ladder.Message{
 			Destination: destination, At: time.Now().Add(-time.Duration(late) * time.Microsecond),
 			Publishing: amqp.Publishing{MessageId: id, ContentType: contentType, Headers: table, Body: body},
-		}, key}, err
+		}, key, invalid}, err
 	})
 }
 
 func (l *lane) send(ctx context.Context, c claimedTimer) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
-	err := l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+	err := c.invalid
+	if err == nil {
+		err = l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+	}
 	if err != nil {
 		l.observer.TimerFailed(c.Destination, err)
 	} else {
 		l.observer.TimerSent(c.Destination, time.Since(c.At))
 	}
+	l.count(c.Destination, -1)
 	l.outcomes <- outcome{c, err}
 }
 

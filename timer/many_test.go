@@ -261,7 +261,7 @@ func TestBulkCallsWithEachHandleAndEncoding(t *testing.T) {
 func (s *site) useBulkCalls(db timer.DB, prefix, highest string) {
 	s.Helper()
 	timers := keyed(time.Hour, "b", prefix, prefix+highest+highest, "c")
-	timers[1].IfAbsent, timers[1].Headers = true, map[string]string{"name": strings.Trim(highest, "\u2028")}
+	timers[1].IfAbsent, timers[1].Headers = true, map[string]string{"name": highest}
 	all, err := s.timers.ScheduleMany(s.Context(), db, timers)
 	require.NoError(s, err)
 	require.Equal(s, prefix, all[1].Key)

@@ -18,23 +18,25 @@ type scheduler struct {
 	unreadable []string
 }
 
-// Statements about schedules that are due. $1 is scheduler.unreadable.
+// Statements about schedules that are due. $1 is scheduler.unreadable, and $2 has the crowded
+// destinations.
 const (
-	activeSQL = ` FROM ladder.recurring WHERE NOT paused AND zone || ' ' || cron <> ALL ($1::text[])`
+	activeSQL = ` FROM ladder.recurring WHERE NOT paused AND isfinite(next) AND zone || ' ' || cron <> ALL ($1::text[])`
 
 	nextRunSQL = `
 SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + activeSQL + ` ORDER BY next LIMIT 1)`
 
 	dueSchedulesSQL = `
 SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, next, now()` + activeSQL + `
-AND next <= now() ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED`
+AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED`
 )
 
 // beginSQL makes the server end the transaction of a relay that is frozen or cut off. Its locks
 // would stop the schedules.
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
-// recurSQL advances schedules and claims their runs. Its arguments are those of dueSchedules.
+// recurSQL advances schedules and claims their runs. Its arguments are those of dueSchedules. It
+// returns no bodies: a server that waits to write them to a frozen relay is not idle.
 const recurSQL = `
 WITH advanced AS (
     UPDATE ladder.recurring AS r SET next = a.next
@@ -44,7 +46,11 @@ WITH advanced AS (
 )
 INSERT INTO ladder.outbox (` + movedSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
-FROM advanced WHERE due < next` + claimedSQL
+FROM advanced WHERE due < next RETURNING message_id::text`
+
+// runsSQL reads the runs that recurSQL has claimed.
+const runsSQL = `SELECT ` + messageSQL + ` FROM ladder.outbox
+WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
 
 // dueSchedules are schedules, each with its run. A run is empty if all its instants were skipped.
 type dueSchedules struct {
@@ -81,25 +87,33 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 }
 
 // claim advances a batch of due schedules and adds their runs to the outbox, in one transaction.
-func (s *scheduler) claim(ctx context.Context) (batch []claimedTimer, taken int, err error) {
+// If it fails after the commit, any relay sends the runs after 30 seconds.
+func (s *scheduler) claim(ctx context.Context, crowded []string) (batch []claimedTimer, taken int, err error) {
 	var due dueSchedules
+	var ids []string
 	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
-		if due, err = s.lockDue(ctx, tx); err != nil || len(due.keys) == 0 {
+		if due, err = s.lockDue(ctx, tx, crowded); err != nil || len(due.keys) == 0 {
 			return err
 		}
-		batch, err = collectClaimed(tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.from, due.until))
+		rows, err := tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.from, due.until)
+		if err == nil {
+			ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		}
 		return err
 	})
 	if err != nil {
-		return nil, 0, err // if it did commit, the runs are sent after 30 seconds
+		return nil, 0, err
 	}
 	s.reportSkipped(ctx, due)
-	return batch, len(due.keys), nil
+	if len(ids) > 0 {
+		batch, err = collectClaimed(s.pool.Query(ctx, s.timers.sql(runsSQL), due.destinations, due.runKeys, ids))
+	}
+	return batch, len(due.keys), err
 }
 
 // lockDue locks a batch of due schedules, and computes their runs.
-func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx) (due dueSchedules, err error) {
-	rows, err := tx.Query(ctx, s.timers.sql(dueSchedulesSQL), s.unreadable)
+func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, crowded []string) (due dueSchedules, err error) {
+	rows, err := tx.Query(ctx, s.timers.sql(dueSchedulesSQL), s.unreadable, crowded)
 	if err != nil {
 		return due, err
 	}

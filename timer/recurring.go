@@ -85,8 +85,8 @@ func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, 
 	if err != nil {
 		return false, err
 	}
-	if r.SkipLate != 0 && r.SkipLate < time.Second {
-		return false, fmt.Errorf("%w: SkipLate %v: must be 0, or at least a second", ErrInvalidSchedule, r.SkipLate)
+	if r.SkipLate != 0 && (r.SkipLate < time.Second || r.SkipLate > century) {
+		return false, fmt.Errorf("%w: SkipLate %v: must be 0, or from a second to a hundred years", ErrInvalidSchedule, r.SkipLate)
 	}
 	times, err := parseSchedule(r.Cron, r.Zone)
 	if err != nil {

@@ -443,6 +443,7 @@ func TestInvalidSchedulesAreRefused(t *testing.T) {
 		`hour "24"`:        {func(r *timer.Recurring) { r.Cron = "0 24 * * *" }, timer.ErrInvalidSchedule},
 		`Zone "Berlin"`:    {func(r *timer.Recurring) { r.Zone = "Berlin" }, timer.ErrInvalidSchedule},
 		"SkipLate 60ns":    {func(r *timer.Recurring) { r.SkipLate = 60 }, timer.ErrInvalidSchedule},
+		"hundred years":    {func(r *timer.Recurring) { r.SkipLate = 1<<63 - 1 }, timer.ErrInvalidSchedule},
 		"SkipLate -1h":     {func(r *timer.Recurring) { r.SkipLate = -time.Hour }, timer.ErrInvalidSchedule},
 		`"": the key`:      {func(r *timer.Recurring) { r.Key = "" }, timer.ErrInvalidKey},
 		"1 to 230 bytes":   {func(r *timer.Recurring) { r.Key = strings.Repeat("k", 231) }, timer.ErrInvalidKey},

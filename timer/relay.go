@@ -92,7 +92,8 @@ WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at > '-infin
     ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + claimedSQL
 
 	claimedSQL = `
-RETURNING destination, key, message_id::text, content_type, headers, body, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
+RETURNING ` + messageSQL
+	messageSQL = `destination, key, message_id::text, content_type, headers, body, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
 
 	// nextSQL returns the microseconds until the next timer is due, by the database's clock.
 	nextSQL = `

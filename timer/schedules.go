@@ -30,10 +30,11 @@ type ScheduleEntry struct {
 // stoppedSQL is the condition of ListOptions.Stopped. Like a search, it lets later keys end the scan.
 const stoppedSQL = ` AND (paused OR next < clock_timestamp() - interval '1 minute' OR NOT starts_with(key, $3::text))`
 
-// schedulesFormat works like listFormat.
+// schedulesFormat works like listFormat. It limits next to times that JSON can hold.
 const schedulesFormat = `
 SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
-    SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused, ARRAY[next] AS next
+    SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused,
+        ARRAY[least(greatest(next, '1970-01-01Z'), '9000-01-01Z')] AS next
     FROM ladder.recurring WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s ORDER BY key LIMIT $4::bigint
 ) AS page WHERE starts_with(key, $3::text)`
 

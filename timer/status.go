@@ -66,11 +66,12 @@ func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) 
 	return s, err
 }
 
+const century = 100 * 365 * 24 * time.Hour
+
 // lateness returns the time from due until now, at most a century, or 0 if nothing is due.
 func lateness(due *float64, now float64) time.Duration {
 	if due == nil {
 		return 0
 	}
-	const century = 100 * 365 * 24 * time.Hour
 	return time.Duration(math.Round(min(max(now-*due, 0), century.Seconds())*1e6)) * time.Microsecond
 }

@@ -255,7 +255,7 @@ func (t *Timers) check(timer Timer) (headers string, err error) {
 		return "{}", nil
 	}
 	object, err := json.Marshal(timer.Headers)
-	return string(object), err
+	return unescape.Replace(string(object)), err
 }
 
 func checkDestination(destination string) error {
