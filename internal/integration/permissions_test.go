@@ -77,10 +77,9 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	}
 	got.waitFor(t, 1+rounds*20)
 	// A channel can continue with the permissions that RabbitMQ has checked for it before. With
-	// holding queues, one channel can carry all these messages.
-	if !brokertest.UsesHolding(t, url) {
-		assert.Greater(t, b.fetched.Load(), int32(1))
-	}
+	// holding queues, one channel can carry all of "work". Another destination needs a new one.
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "elsewhere", 50*time.Millisecond, amqp.Publishing{}))
+	assert.Greater(t, b.fetched.Load(), int32(1))
 	assert.LessOrEqual(t, b.fetched.Load(), int32(1+2*rounds), "the first login, and each time one to find out and one to continue")
 }
 
