@@ -20,7 +20,7 @@ type calendar struct {
 	atStart int
 }
 
-// schedules measures how schedules affect the lateness of timers, and that of their own runs.
+// schedules measures how schedules affect the lateness of timers, and how late runs are.
 func schedules(ctx context.Context, l *lab) (*section, error) {
 	const title, waiting = "Timers beside schedules", 1_000
 	return withStation(ctx, l, title, func(s *station) (*section, error) {

@@ -41,7 +41,7 @@
 //	ladder.timers.lateness              histogram, s from when a timer was due until it was confirmed
 //	ladder.timers.failed                counter      failed attempts to send a timer; error.type
 //	ladder.timers.pending               gauge        estimate of the timers waiting in the database
-//	ladder.timers.overdue               gauge, s     how late the oldest unsent timer, or run of a schedule, is
+//	ladder.timers.overdue               gauge, s     how late the oldest unsent timer or run is
 //	ladder.timers.unsendable            gauge        timers that relays have given up on
 //	ladder.timers.paused                gauge        paused schedules that have missed a run
 //	ladder.timers.skipped               counter      times that a schedule dropped one or more late runs

@@ -18,9 +18,9 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// Relays, the broker and the database are killed at random, while the database's clock runs fast
-// through a night in which Berlin's clocks go forward and Asunción's go back. The spans that take
-// effect must follow each other without a gap or an overlap.
+// Relays, the broker and the database are killed at random, while the database's clock runs fast.
+// In this night, Berlin's clocks go forward and Asunción's go back. The spans that take effect must
+// follow each other without a gap or an overlap.
 func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	t.Parallel()
 	const (
