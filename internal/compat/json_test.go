@@ -12,7 +12,8 @@ import (
 )
 
 // jsonKeys returns the keys of exported types with json tags, and of the values that the command
-// passes to writeJSON or writeJSONList. It reads the source, because real output omits empty values.
+// passes to writeJSON or writeJSONList, or puts into a timersOutcome. It reads the source, because
+// real output omits empty values.
 func jsonKeys(t *testing.T, tr tree) facts {
 	t.Helper()
 	found := facts{}
@@ -32,8 +33,33 @@ func jsonKeys(t *testing.T, tr tree) facts {
 				found.addType("JSON of a command: ", types.NewSlice(show.Results().At(0).Type()), nil)
 			}
 		}
+		for _, file := range p.Syntax {
+			for node := range ast.Preorder(file) {
+				if value := jsonOfOutcome(node); value != nil {
+					found.addValue("JSON of a command: ", p.TypesInfo, value)
+				}
+			}
+		}
 	}
 	return found
+}
+
+// jsonOfOutcome returns the field json if node is a literal of timersOutcome, and otherwise nil.
+func jsonOfOutcome(node ast.Node) ast.Expr {
+	literal, ok := node.(*ast.CompositeLit)
+	if !ok || literal.Type == nil || types.ExprString(literal.Type) != "timersOutcome" {
+		return nil
+	}
+	for i, element := range literal.Elts {
+		pair, keyed := element.(*ast.KeyValueExpr)
+		switch {
+		case keyed && types.ExprString(pair.Key) == "json":
+			return pair.Value
+		case !keyed && i == 1:
+			return element
+		}
+	}
+	return nil
 }
 
 // addValue adds the constant keys of a map literal, or else the keys of the value's type.
