@@ -136,9 +136,7 @@ func TestSchedulesNeedAGrant(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
 	role := s.schema
-	if _, err := s.pool.Exec(t.Context(), "CREATE ROLE "+role+" ROLE CURRENT_USER"); err != nil {
-		t.Skip("needs a user who may create roles:", err)
-	}
+	s.exec("CREATE ROLE " + role + " ROLE CURRENT_USER")
 	t.Cleanup(func() {
 		_, err := s.pool.Exec(context.Background(), "DROP OWNED BY "+role+"; DROP ROLE "+role)
 		require.NoError(t, err)
