@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -101,14 +100,7 @@ func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
 	t.Parallel()
 	s, url := newClockSite(t, "2021-06-01T07:00Z"), brokertest.VHost(t)
 	inbox, publisher := newMailbox(t, url), newPublisher(t, url)
-	conn, err := amqp.Dial(url)
-	require.NoError(t, err)
-	defer conn.Close() //nolint:errcheck // the test is over
-	ch, err := conn.Channel()
-	require.NoError(t, err)
-	_, err = ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
-	require.NoError(t, err)
-	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
+	ch := bindFullQueue(t, url)
 	s.run(`INSERT INTO ladder.recurring (destination, key, cron, zone, skip_late, next, content_type, headers, body)
 		SELECT 'full', i::text, '@daily', 'UTC', '0', now(), '', '{}', '' FROM generate_series(1, 20000) AS i`)
 	s.repeat(timer.Recurring{Key: "healthy", Cron: "0 8 * * *"})
@@ -116,6 +108,6 @@ func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
 	s.relay(publisher, timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
 	inbox.wait(t, 1)
 	require.Less(t, s.count("outbox"), 10_000, "the healthy run has waited for the refused ones")
-	_, err = ch.QueueDelete("full", false, false, false) // so that the relay ends soon
+	_, err := ch.QueueDelete("full", false, false, false) // so that the relay ends soon
 	require.NoError(t, err)
 }

@@ -129,6 +129,20 @@ func (w *watcher) look(at func() bool) bool {
 	return at()
 }
 
+// bindFullQueue binds the queue "full", which refuses all messages, to the destination "full".
+func bindFullQueue(t *testing.T, url string) *amqp.Channel {
+	t.Helper()
+	conn, err := amqp.Dial(url)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
+	return ch
+}
+
 func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -136,14 +150,7 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	inbox := newMailbox(t, url)
 	publisher := newPublisher(t, url)
 	require.NoError(t, publisher.Ping(t.Context())) // it declares the ladder
-	conn, err := amqp.Dial(url)
-	require.NoError(t, err)
-	defer conn.Close() //nolint:errcheck // the test is over
-	ch, err := conn.Channel()
-	require.NoError(t, err)
-	_, err = ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
-	require.NoError(t, err)
-	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
+	ch := bindFullQueue(t, url)
 
 	const refused = 600 // more than a batch
 	for range refused {
@@ -175,7 +182,7 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	slices.SortFunc(got, func(a, b arrival) int { return cmp.Compare(a.Lateness, b.Lateness) })
 	require.Less(t, got[len(got)/2].Lateness, 2*time.Second, "an attempt to send a refused message takes ten")
 
-	_, err = ch.QueueDelete("full", false, false, false)
+	_, err := ch.QueueDelete("full", false, false, false)
 	require.NoError(t, err)
 	_, err = ch.QueueDeclare("full", true, false, false, false, nil)
 	require.NoError(t, err)
