@@ -1,0 +1,168 @@
+package ladder_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/patience"
+)
+
+// untilStopped returns a task that waits for its context, and then returns err.
+func untilStopped(started chan<- bool, err error) ladder.Task {
+	return func(ctx context.Context) error {
+		started <- true
+		<-ctx.Done()
+		return err
+	}
+}
+
+func TestRunReturnsTheFirstRealError(t *testing.T) {
+	t.Parallel()
+	errFirst, errLater := errors.New("first"), errors.New("later")
+	interrupted := fmt.Errorf("query: %w", context.Canceled)
+	for name, c := range map[string]struct{ trigger, other, want error }{
+		"an error, then another":       {errFirst, errLater, errFirst},
+		"an error, then interruptions": {errFirst, interrupted, errFirst},
+		"another context has ended":    {interrupted, nil, interrupted},
+		"a stop":                       {nil, interrupted, nil},
+		"a stop, then an error":        {nil, errLater, errLater},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, stop := context.WithCancelCause(patience.Context(t))
+			defer stop(nil)
+			started := make(chan bool, 2)
+			err := ladder.Run(ctx, untilStopped(started, c.other), untilStopped(started, context.Canceled), ladder.Task(func(context.Context) error {
+				_, _ = <-started, <-started
+				if c.trigger == nil {
+					stop(errLater)
+				}
+				return c.trigger
+			}))
+			assert.Equal(t, c.want, err)
+			assert.NotErrorIs(t, ctx.Err(), context.DeadlineExceeded)
+		})
+	}
+}
+
+func TestRunTakesADeadlineForAStop(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	assert.NoError(t, ladder.Run(ctx, ladder.Task(func(ctx context.Context) error {
+		<-ctx.Done()
+		return context.Cause(ctx)
+	})))
+}
+
+func TestRunEndsWithItsLastTask(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(patience.Context(t))
+	runs := 0
+	task := ladder.Task(func(context.Context) error { runs++; return nil })
+	require.NoError(t, ladder.Run(ctx, task))
+	require.NoError(t, ctx.Err())
+	stop()
+	require.NoError(t, ladder.Run(ctx, task))
+	assert.Equal(t, 1, runs, "no task starts after the end of the context")
+}
+
+func TestRunRefusesNil(t *testing.T) {
+	t.Parallel()
+	task := ladder.Task(func(context.Context) error { return errors.New("it has started") })
+	for _, part := range []ladder.Part{nil, (*ladder.Publisher)(nil), ladder.Task(nil), ladder.Server(nil), new(ladder.Consumer).With(nil)} {
+		err := ladder.Run(t.Context(), task, part)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		assert.ErrorContains(t, err, "part 2: must not be nil")
+	}
+}
+
+func TestRunReportsAPortInUse(t *testing.T) {
+	t.Parallel()
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer taken.Close()
+	server := &http.Server{Addr: taken.Addr().String(), ReadHeaderTimeout: time.Minute}
+	err = ladder.Run(patience.Context(t), ladder.Server(server))
+	require.ErrorIs(t, err, syscall.EADDRINUSE)
+	assert.ErrorContains(t, err, "web server at")
+}
+
+const serviceVariable = "LADDER_TEST_SERVICE"
+
+// serviceAndExit is the process of TestRunHandlesSignals. Its service waits for the broker at an
+// address, or hangs while it stops.
+func serviceAndExit(address string) {
+	parts := []ladder.Part{ladder.Task(func(ctx context.Context) error {
+		fmt.Println("started")
+		<-ctx.Done()
+		fmt.Println("stopping")
+		time.Sleep(patience.Limit)
+		return nil
+	})}
+	if address != "none" {
+		l, _ := ladder.New(ladder.Config{})
+		rabbit := &ladder.Connection{URLs: []string{"amqp://" + address}, Logger: slog.New(slog.DiscardHandler)}
+		publisher, _ := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
+		consumer, _ := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "orders"})
+		server := &http.Server{Addr: "127.0.0.1:0", ReadHeaderTimeout: time.Minute, BaseContext: func(net.Listener) context.Context {
+			fmt.Println("serving")
+			return context.Background()
+		}}
+		parts = append(parts, publisher, consumer.With(ladder.Mux{}.Handle), ladder.Server(server))
+	}
+	if err := ladder.Run(context.Background(), parts...); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+func TestRunHandlesSignals(t *testing.T) {
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // a broker that never answers
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = silent.Close() })
+	for name, c := range map[string]struct {
+		broker string
+		signal os.Signal
+		after  []string // the signal is sent after each of these lines
+		want   string
+	}{
+		"SIGINT without a broker":  {silent.Addr().String(), os.Interrupt, []string{"serving"}, "exit status 0"},
+		"SIGTERM without a broker": {silent.Addr().String(), syscall.SIGTERM, []string{"serving"}, "exit status 0"},
+		"a second signal":          {"none", syscall.SIGTERM, []string{"started", "stopping"}, "signal: terminated"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			process := exec.CommandContext(patience.Context(t), os.Args[0])
+			process.Env, process.Stderr = append(os.Environ(), serviceVariable+"="+c.broker), os.Stderr
+			out, err := process.StdoutPipe()
+			require.NoError(t, err)
+			require.NoError(t, process.Start())
+			lines := bufio.NewScanner(out)
+			for _, want := range c.after {
+				require.True(t, lines.Scan())
+				require.Equal(t, want, lines.Text())
+				require.NoError(t, process.Process.Signal(c.signal))
+			}
+			assert.False(t, lines.Scan(), lines.Text())
+			_ = process.Wait()
+			assert.Equal(t, c.want, process.ProcessState.String())
+		})
+	}
+}
