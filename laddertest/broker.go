@@ -18,6 +18,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/internal/table"
 )
 
 // maxDeliveries limits the deliveries of one call of Drain or Advance. A message that is retried
@@ -276,6 +277,30 @@ func (b *Broker) queue(name string) *queue {
 	return q
 }
 
+// Enqueue puts a message into a queue, as a program without this library does through the default
+// exchange. The message gets no MessageId and no headers beyond those of msg, and its
+// Delivery.Destination is the queue's name. [Broker.Published] does not list it, and its Expiration
+// and Priority have no effect.
+//
+// The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
+// test, and so does a header that AMQP cannot carry.
+func (b *Broker) Enqueue(queue string, msg amqp.Publishing) {
+	b.t.Helper()
+	headers, err := new(table.Copier).Value(msg.Headers)
+	if err != nil {
+		b.t.Fatalf("laddertest: Enqueue(%q): header %v", queue, err)
+	}
+	msg.Headers, _ = headers.(amqp.Table)
+	msg.Body = slices.Clone(msg.Body)
+	origin := seam.Origin{Drain: b.cause()}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.queues[queue] == nil {
+		b.t.Fatalf("laddertest: Enqueue(%q): there is no such queue: call Consume or Bind first", queue)
+	}
+	b.add(&message{due: time.Now(), origin: origin, key: queue, target: queue, publishing: msg})
+}
+
 // Published returns all messages sent so far, in order. That includes the retries of consumers, and
 // the messages that they sent to failed queues.
 func (b *Broker) Published() []Published {
@@ -331,7 +356,7 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	m := &message{number: b.numbers, due: now, origin: origin, exchange: exchange, key: key, target: key, publishing: msg}
+	m := &message{due: now, origin: origin, exchange: exchange, key: key, target: key, publishing: msg}
 	record := Published{At: now, Destination: key, Publishing: msg}
 	record.Publishing.Headers = maps.Clone(msg.Headers)
 	b.originals(record.Publishing.Headers, &record.Publishing.ReplyTo, &record.Publishing.Type)
@@ -364,14 +389,20 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, 
 		}
 	}
 	b.published = append(b.published, record)
+	b.add(m)
+	return nil
+}
+
+// add gives a message its number, and lets it wait until it is due.
+func (b *Broker) add(m *message) {
+	m.number = b.numbers
 	b.numbers++
-	if origin.Drain != b.drain && m.due.After(b.awaited) {
+	if m.origin.Drain != b.drain && m.due.After(b.awaited) {
 		b.awaited = m.due
 	}
 	i, _ := slices.BinarySearchFunc(b.waiting, m, byDue)
 	b.waiting = slices.Insert(b.waiting, i, m)
 	b.wake()
-	return nil
 }
 
 func (b *Broker) wake() {

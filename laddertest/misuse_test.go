@@ -57,6 +57,13 @@ var misuses = map[string]struct {
 	"invalid binding": {func(_ *testing.T, b *laddertest.Broker) {
 		b.Bind("mails", "")
 	}, `ladder: invalid destination`},
+	"enqueue without a queue": {func(_ *testing.T, b *laddertest.Broker) {
+		b.Enqueue("mails", amqp.Publishing{})
+	}, `Enqueue("mails"): there is no such queue`},
+	"enqueue an invalid header": {func(_ *testing.T, b *laddertest.Broker) {
+		b.Bind("mails", "mail.due")
+		b.Enqueue("mails", amqp.Publishing{Headers: amqp.Table{"n": uint64(1)}})
+	}, `Enqueue("mails"): header "n": type uint64 is not supported`},
 	"unknown queue": {func(_ *testing.T, b *laddertest.Broker) {
 		b.Bind("mails", "mail.due")
 		b.Failed("mails")

@@ -29,6 +29,7 @@ func received(l *ladder.Ladder, m *message) amqp.Delivery {
 		Priority:        m.publishing.Priority,
 		CorrelationId:   m.publishing.CorrelationId,
 		ReplyTo:         m.publishing.ReplyTo,
+		Expiration:      m.publishing.Expiration,
 		MessageId:       m.publishing.MessageId,
 		Timestamp:       timestamp,
 		Type:            m.publishing.Type,
