@@ -182,7 +182,7 @@ func (l *consumerLink) leave(ctx context.Context) error {
 
 // A shared value exists while it has users.
 type shared[T interface{ Close(context.Context) error }] struct {
-	mu    sync.Mutex
+	mu    sync.Mutex // guards users and value
 	users int
 	value T
 }

@@ -10,7 +10,8 @@ import (
 // stops only one of them.
 const holdingQueues = 8
 
-// holdingNames returns the names of the holding queues, or nil if the ladder cannot have any.
+// holdingNames returns the names of the holding queues, or nil if the ladder cannot have any. They
+// do not begin with "level-", or existing users would evade their topic permissions.
 func (l *Ladder) holdingNames() []string {
 	if l.config.Format != FormatLadder || l.config.QueueType != Quorum {
 		return nil
@@ -61,6 +62,9 @@ func (l *Ladder) holdingObjects() Topology {
 
 // echoObjects returns a queue that holds a publisher's test messages, and an exchange that returns
 // them. A second queue takes those of closed connections, which would block the first.
+//
+// The first queue dead-letters at least once, or it would fire the alert LadderAtMostOnce. A length
+// limit is unsafe: according to RabbitMQ's source, drop-head loops forever over held messages.
 func (l *Ladder) echoObjects() Topology {
 	queue, back, lost := l.echoQueue(), l.echoExchange(), l.lostEchoQueue()
 	arguments := ownArguments(Quorum)

@@ -35,7 +35,7 @@ func (l *Ladder) legacyChain() *Ladder {
 }
 
 // adapt calls f with a new channel, and with the ladder as the broker has it. AMQP reveals the
-// arguments of a queue only by a refusal, so f must be safe to repeat.
+// arguments of a queue only by a refusal, which the broker logs. f must be safe to repeat.
 //
 // After the first legacy queue, adapt expects more of them. A missing level therefore becomes one
 // too, and early versions can still declare the ladder. A missing parking queue does not, because

@@ -129,9 +129,9 @@ var errNoHint = errors.New("the publishing connection does not answer")
 
 // lookForHint reports whether the hint exists. It fails while an alarm blocks publishers.
 //
-// The look is a write to the broker's metadata. Without a majority, RabbitMQ 4.3 closes the
-// connection over it after a minute. It therefore uses the publishing connection, which cannot
-// reach quorum queues then anyway. The consuming one can still serve a classic queue.
+// The look is a write to the broker's metadata. Without a majority, RabbitMQ 4.3.6 closes the
+// connection over it after 59 s. It therefore uses the publishing connection, which cannot reach
+// quorum queues then anyway. The consuming one can still serve a classic queue.
 func (w *pauseWatch) lookForHint(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTime)
 	defer cancel()

@@ -32,7 +32,7 @@ type prober struct {
 	wake   chan struct{} // starts the next probe early
 
 	// harm is the error of a probe that ended its connection. It would end the next one too, so no
-	// probe starts before resume. Only run's goroutine uses these.
+	// probe starts before resume, a probeInterval later. Only run's goroutine uses these.
 	harm   error
 	resume time.Time
 }

@@ -158,7 +158,11 @@ func checkUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, bou
 var errDeclaredAgain = errors.New("ladder: not removed, the ladder was declared again: stop the programs that use it")
 
 // deleteEmpty deletes the last exchange that leads to the queues, then the queues unless they have
-// messages. The broker cannot delete a quorum queue "if empty".
+// messages. The broker cannot delete a quorum queue "if empty". Unbinding the queues instead would
+// need more permissions.
+//
+// Two races remain, so publishers must stop. A message can take longer than routingTime, and a
+// program can declare the ladder during the last round trip.
 func (l *Ladder) deleteEmpty(ctx context.Context, ch *amqp.Channel, exchange string, queues ...Queue) error {
 	if err := deleteExchanges(ctx, ch, []Exchange{{Name: exchange}}); err != nil {
 		return err
@@ -218,6 +222,7 @@ func checkEmpty(ctx context.Context, ch *amqp.Channel, queues []Queue) error {
 		steps = append(steps, step{"count messages in queue " + q.Name, func() error {
 			asked := time.Now()
 			state, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+			// Read only after a slow answer: a refused read would close the caller's channel.
 			doubtful := q.Arguments["x-queue-type"] == string(Quorum) && time.Since(asked) >= session.CountTimeout
 			if err == nil && state.Messages == 0 && doubtful {
 				state.Messages, err = session.CountByReading(ch, q.Name)

@@ -176,6 +176,7 @@ func (s *subscription) limit() (stop func() bool) {
 }
 
 // endWithin ends the contexts of the messages towards the end of a shutdown, unless stop is called.
+// Handling ends at four fifths of the timeout, and sending at nine tenths.
 func (s *subscription) endWithin(timeout time.Duration) (stop func()) {
 	handling := time.AfterFunc(timeout-timeout/5, s.endHandling)
 	sending := time.AfterFunc(timeout-timeout/10, s.endSending)

@@ -84,6 +84,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 				if !errors.Is(err, ErrClaimHeld) {
 					logger.ErrorContext(ctx, "ladder: claiming a message failed", "key", key, "error", err)
 				}
+				// Acknowledging a duplicate now would lose the message if the other handler fails.
 				return fmt.Errorf("ladder: claim %s: %w: %w", key, err, ladder.RetryAfter(claimDelay))
 			case !first:
 				logger.InfoContext(ctx, "ladder: duplicate acknowledged", "key", key, "attempt", d.Attempt)

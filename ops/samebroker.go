@@ -49,7 +49,8 @@ func namedApart(a, b string) bool {
 	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
 }
 
-// showsAddress tells whether the API lists a connection from the session's address and port.
+// showsAddress tells whether the API lists a connection from the session's address and port. That
+// identifies the broker better than a name, which two clusters can share.
 func showsAddress(ctx context.Context, api *management.Client, s *session.Session) bool {
 	names, _ := api.Connections(ctx, s.VHost(), s.User)
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })

@@ -11,7 +11,8 @@ import (
 )
 
 // This file lets readers share a failed or parking queue. Each hides the messages that it has read
-// from the others, so a reader waits for them, and says if it has waited in vain.
+// from the others, so a reader waits for them, and says if it has waited in vain. A lock would
+// need more permissions, and earlier versions would ignore it.
 
 // sharing is a reader's state towards other readers. Its zero value ignores them.
 type sharing struct {

@@ -38,6 +38,7 @@ func (l *lane) count(destination string, change int) {
 }
 
 // crowded returns the destinations that take half of the lane's room. A full queue would take all.
+// With one more batch, the runs of one destination take at most three quarters.
 func (l *lane) crowded() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -25,7 +25,7 @@ type connection struct {
 	heard   atomic.Int64 // when the broker last answered, in nanoseconds since 1970
 	most    int          // the maximum number of lanes
 
-	mu    sync.Mutex
+	mu    sync.Mutex // guards lanes
 	lanes map[laneKey]*lane
 }
 

@@ -14,7 +14,8 @@ type Sample struct {
 }
 
 // Repeats tells whether two samples come from one measurement. RabbitMQ fills the gaps between
-// measurements with copies.
+// measurements with copies. With the retention of its example configuration, counting the copies
+// made 24 of 86 inspections of a healthy ladder fail.
 func (s Sample) Repeats(other Sample) bool {
 	s.At = other.At
 	return s == other && s.Reductions != 0

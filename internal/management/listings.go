@@ -27,7 +27,8 @@ func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.
 }
 
 // Totals returns Messages, Ready and Unacknowledged of a virtual host's queues, by name. It works
-// without statistics, because the broker asks each queue. It omits queues that answer slowly.
+// without statistics, because the broker asks each queue. It omits queues that answer slowly. The
+// numbers are up to five seconds old.
 func (c *Client) Totals(ctx context.Context, vhost string) (map[string]Queue, error) {
 	const query = "?disable_stats=true&enable_queue_totals=true&columns=name,messages,messages_ready,messages_unacknowledged"
 	all, err := get[[]Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost)+query, needsManagement)

@@ -17,7 +17,7 @@ type transport struct {
 
 	throttle atomic.Pointer[throttle]
 
-	mu      sync.Mutex
+	mu      sync.Mutex // guards the bytes that wait for the socket
 	room    *sync.Cond
 	pending []byte
 	spare   []byte // the previous buffer of pending, for reuse

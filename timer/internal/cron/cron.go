@@ -1,4 +1,7 @@
 // Package cron parses the expressions of crontab(5) and finds their instants in a time zone.
+//
+// It exists because robfig, gronx, cronexpr and go-cron each lost or repeated a run when clocks
+// changed. Seeded tests compare it with a clock that is read each minute.
 package cron
 
 import (
