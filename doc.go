@@ -15,7 +15,8 @@
 //	consumer, err := ladder.NewConsumer(l, config)
 //	err = consumer.Run(ctx, handler)
 //
-// The package example is the whole program.
+// The package example is a whole program. It adds retries to an existing queue. [Run] starts and
+// stops a service with several consumers, publishers, tasks and web servers.
 //
 // When [Publisher.PublishDelayed] returns nil, the broker has confirmed the message. It is then
 // delivered at least once and never early. After an error, [SafeToRetry] reports whether the

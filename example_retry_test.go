@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"log"
-	"os"
-	"os/signal"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 )
 
-// The handler fails twice, and succeeds at the third attempt. This needs a broker.
+// This adds retries to the queue orders, which another program fills. It needs a broker.
 func Example() {
 	if err := run(context.Background(), "amqp://guest:guest@localhost:5672/"); err != nil {
 		log.Fatal(err)
@@ -21,33 +17,29 @@ func Example() {
 }
 
 func run(ctx context.Context, url string) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
-	defer stop()
-	l, err := ladder.New(ladder.Config{}) // delays up to 388 days, in steps of a second
+	l, err := ladder.New(ladder.Config{})
 	if err != nil {
 		return err
 	}
 	rabbit := &ladder.Connection{URLs: []string{url}}
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-	if err != nil {
-		return err
-	}
-	defer publisher.Close(context.WithoutCancel(ctx))
-	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Destinations: []string{"welcome"}})
-	if err != nil {
-		return err
-	}
-	go func() {
-		<-consumer.Ready() // the queue is bound to its destinations
-		if err := publisher.PublishDelayed(ctx, "welcome", 5*time.Second, amqp.Publishing{Body: []byte("Hello!")}); err != nil {
-			log.Print(err)
-		}
-	}()
-	return consumer.Run(ctx, func(_ context.Context, d *ladder.Delivery) error {
-		if d.Attempt < 3 {
-			return errors.New("the mail server is busy") // the message comes again after 1 s, then 2 s, 4 s, ...
-		}
-		log.Printf("%s (attempt %d)", d.Body, d.Attempt)
-		return nil
+	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection: rabbit,
+		Queue:      "orders",
+		Retry:      ladder.FixedSteps{time.Second, 5 * time.Second},
 	})
+	if err != nil {
+		return err
+	}
+	return ladder.Run(ctx, consumer.With(handle)) // until Ctrl-C
+}
+
+func handle(_ context.Context, d *ladder.Delivery) error {
+	switch body := string(d.Body); {
+	case body == "bad":
+		return ladder.Permanent(errors.New("no such customer"))
+	case body == "busy" && d.Attempt == 1, body == "hopeless":
+		return errors.New("the bank is down")
+	}
+	log.Printf("billed %s at attempt %d", d.Body, d.Attempt)
+	return nil
 }

@@ -36,8 +36,9 @@ func read(t *testing.T, name string) string {
 func TestCodeIsCompiled(t *testing.T) {
 	t.Parallel()
 	for document, source := range map[string]string{
-		"README.md": "timers/readme_test.go", "docs/retries.md": "readme/retries_test.go", "docs/testing.md": "readme/retries_test.go",
-		"docs/production.md": "readme/retries_test.go", "docs/timers.md": "timers/main.go timers/cron/main.go", "docs/interop.md": "readme/interop_test.go",
+		"README.md": "readme/start_test.go", "docs/retries.md": "readme/retries_test.go", "docs/testing.md": "readme/retries_test.go",
+		"docs/production.md": "service/main.go readme/retries_test.go", "docs/interop.md": "readme/interop_test.go",
+		"docs/timers.md": "timers/readme_test.go timers/main.go timers/cron/main.go",
 		"docs/observability.md": "observability/main.go", "docs/watermill.md": "watermill/main.go",
 	} {
 		name := strings.TrimSuffix(filepath.Base(document), ".md")
@@ -71,7 +72,7 @@ func TestFirstProgram(t *testing.T) {
 	_, program, found := strings.Cut(read(t, "examples/retry/main.go"), "\npackage main\n")
 	require.True(t, found)
 	assert.Contains(t, read(t, "README.md"), "```go\npackage main\n"+program+"```")
-	const example = "// The handler fails twice, and succeeds at the third attempt. This needs a broker.\nfunc Example() {"
+	const example = "// This adds retries to the queue orders, which another program fills. It needs a broker.\nfunc Example() {"
 	assert.Equal(t, "package ladder_test\n"+strings.Replace(program, "func main() {", example, 1), read(t, "example_retry_test.go"))
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log"
 	"net/http"
 	"net/http/httptest"
@@ -43,15 +42,13 @@ func bill(_ context.Context, o order) error {
 func handle(ctx context.Context, d *ladder.Delivery) error {
 	var o order
 	if err := json.Unmarshal(d.Body, &o); err != nil {
-		return ladder.Permanent(err) // no attempt will help
+		return ladder.Permanent(err) // to the failed queue at once
 	}
-	switch err := bill(ctx, o); {
-	case errors.Is(err, errBusy):
-		return ladder.RetryAfter(time.Minute) // not an attempt that failed
-	case err != nil:
-		return fmt.Errorf("attempt %d: %w", d.Attempt, err) // the retry policy decides
+	err := bill(ctx, o)
+	if errors.Is(err, errBusy) {
+		return ladder.RetryAfter(time.Minute) // counts no attempt, and has no limit
 	}
-	return nil
+	return err // nil acknowledges; an error or a panic is retried
 }
 
 // retries: end
@@ -73,13 +70,11 @@ func replay(ctx context.Context, l *ladder.Ladder, url string) error {
 }
 
 func ready(mux *http.ServeMux, consumer *ladder.Consumer) {
-	// production: ready
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
 		if err := consumer.Healthy(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
-	// production: end
 }
 
 func limited(url string) ladder.ConsumerConfig {
@@ -135,22 +130,15 @@ func testHandler(t *testing.T, l *ladder.Ladder, handler ladder.Handler) {
 	t.Helper()
 	// testing: laddertest
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
-		b.Consume(ladder.ConsumerConfig{
-			Queue:        "mailer",
-			Destinations: []string{"email.delivery"},
-			Retry:        ladder.FixedSteps{time.Hour, 24 * time.Hour},
-		}, handler)
-		message := amqp.Publishing{MessageId: "1", Body: []byte("Welcome!")}
-		if err := b.Publisher().PublishDelayed(t.Context(), "email.delivery", 42*time.Second, message); err != nil {
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer", Destinations: []string{"welcome"}}, handler)
+		b.Enqueue("mailer", amqp.Publishing{Body: []byte("from PHP")}) // a bare message
+		if err := b.Publisher().PublishDelayed(t.Context(), "welcome", time.Hour, amqp.Publishing{}); err != nil {
 			t.Fatal(err)
 		}
-		b.Advance(42 * time.Second) // the first attempt
-		b.Drain()                   // all others
+		b.Advance(time.Hour) // delivers the messages of the first hour
+		b.Drain()            // and all others
 		for _, d := range b.Failed("mailer") {
-			t.Errorf("%s failed after %d attempts: %s", d.MessageId, d.Attempt, d.Failure.Reason)
-		}
-		for _, d := range b.Parked() {
-			t.Errorf("%s had no queue to go to", d.MessageId)
+			t.Errorf("failed after %d attempts: %s", d.Attempt, d.Failure.Reason)
 		}
 	})
 	// testing: end
@@ -168,7 +156,7 @@ func TestHandlerWithoutBroker(t *testing.T) {
 		}
 		return nil
 	})
-	assert.Equal(t, 3, attempts)
+	assert.Equal(t, 6, attempts, "three for each message")
 }
 
 //nolint:thelper // laddertest.Run is given a test
@@ -186,7 +174,7 @@ func TestHandlerOfRetries(t *testing.T) {
 		for _, d := range b.Failed("billing") {
 			reasons = append(reasons, d.Failure.Reason)
 		}
-		assert.Equal(t, []string{"attempt 1: no money", "unexpected end of JSON input"}, reasons)
+		assert.Equal(t, []string{"no money", "unexpected end of JSON input"}, reasons)
 		postponed := 0
 		for _, p := range b.Published() {
 			if p.Retry {

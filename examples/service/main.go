@@ -1,31 +1,50 @@
-// Command service handles two kinds of messages from one queue. It has a readiness probe on port
-// 8080.
+// Command service takes orders on port 8080, ships them, and sends a mail a day later. It has two
+// consumers, a publisher and a web server with a readiness probe.
+//
+//	curl -d '{"Number": 7}' localhost:8080/orders
 package main
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log"
 	"net/http"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 )
 
 type order struct{ Number int }
 
-func ship(_ context.Context, o order, _ *ladder.Delivery) error {
+type shop struct{ publisher *ladder.Publisher }
+
+func (s shop) place(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<20))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	} else if err := s.publisher.Publish(r.Context(), "order.placed", amqp.Publishing{Body: body}); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
+
+func (s shop) ship(ctx context.Context, o order, d *ladder.Delivery) error {
 	log.Printf("order %d is shipped", o.Number)
-	return nil
+	return s.publisher.PublishDelayed(ctx, "order.review", 24*time.Hour, d.Publishing())
 }
 
 func refund(_ context.Context, o order, d *ladder.Delivery) error {
 	log.Printf("order %d, attempt %d", o.Number, d.Attempt)
 	return errors.New("the bank does not answer") // the message is retried, with growing delays
+}
+
+func mail(_ context.Context, o order, _ *ladder.Delivery) error {
+	log.Printf("order %d: how did you like it?", o.Number)
+	return nil
 }
 
 func main() {
@@ -35,26 +54,31 @@ func main() {
 }
 
 func run(ctx context.Context, url, address string) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	l, err := ladder.New(ladder.Config{})
 	if err != nil {
 		return err
 	}
-	handlers := ladder.Mux{"order.placed": ladder.JSON(ship), "order.cancelled": ladder.JSON(refund)}
-	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}}, Queue: "orders", Destinations: handlers.Destinations(),
-	})
+	rabbit := &ladder.Connection{URLs: []string{url}}
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
 		return err
 	}
-	ready := func(w http.ResponseWriter, _ *http.Request) {
-		if err := consumer.Healthy(); err != nil {
+	s := shop{publisher}
+	handlers := ladder.Mux{"order.placed": ladder.JSON(s.ship), "order.cancelled": ladder.JSON(refund)}
+	orders, ordersErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "orders", Destinations: handlers.Destinations()})
+	mailer, mailerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Destinations: []string{"order.review"}})
+	if err := errors.Join(ordersErr, mailerErr); err != nil {
+		return err
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /orders", s.place)
+	// production: run
+	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
+		if err := errors.Join(publisher.Healthy(), orders.Healthy(), mailer.Healthy()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
-	}
-	server := &http.Server{Addr: address, Handler: http.HandlerFunc(ready), ReadHeaderTimeout: time.Minute}
-	defer server.Close()
-	go func() { log.Print(server.ListenAndServe()) }()
-	return consumer.Run(ctx, handlers.Handle)
+	})
+	web := &http.Server{Addr: address, Handler: mux, ReadHeaderTimeout: time.Minute}
+	return ladder.Run(ctx, publisher, orders.With(handlers.Handle), mailer.With(ladder.JSON(mail)), ladder.Server(web))
+	// production: end
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"net/http"
@@ -42,11 +43,16 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	require.NoError(t, err)
 	message, err := ladder.JSONMessage(order{Number: 7})
 	require.NoError(t, err)
-	require.NoError(t, publisher.Publish(ctx, "order.placed", message))
+	answer, err := http.Post("http://"+address+"/orders", "application/json", bytes.NewReader(message.Body))
+	require.NoError(t, err)
+	require.NoError(t, answer.Body.Close())
+	require.Equal(t, http.StatusOK, answer.StatusCode)
 	require.NoError(t, publisher.PublishDelayed(ctx, "order.cancelled", time.Second, message))
-	require.NoError(t, publisher.Close(ctx))
 	logged.WaitFor(t, "order 7 is shipped")
 	logged.WaitFor(t, "order 7, attempt 2")
+	require.NoError(t, publisher.Publish(ctx, "order.review", message))
+	require.NoError(t, publisher.Close(ctx))
+	logged.WaitFor(t, "order 7: how did you like it?")
 	stop()
 	assert.NoError(t, <-ended)
 }

@@ -7,13 +7,10 @@ import (
 	"errors"
 	"log"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/timer"
@@ -82,8 +79,6 @@ func main() {
 }
 
 func run(ctx context.Context, rabbitURL, databaseURL string, trial time.Duration) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	pool, err := pgxpool.New(ctx, databaseURL)
 	if err != nil {
 		return err
@@ -116,12 +111,5 @@ func run(ctx context.Context, rabbitURL, databaseURL string, trial time.Duration
 	if err != nil {
 		return err
 	}
-	work, ctx := errgroup.WithContext(ctx)
-	work.Go(func() error { return consumer.Run(ctx, s.remind) })
-	select {
-	case <-consumer.Ready(): // a message that no queue is bound for would be parked
-	case <-ctx.Done():
-	}
-	work.Go(func() error { return relay.Run(ctx) })
-	return errors.Join(work.Wait(), publisher.Close(context.WithoutCancel(ctx)))
+	return ladder.Run(ctx, publisher, consumer.With(s.remind), ladder.Task(relay.Run))
 }

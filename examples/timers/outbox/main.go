@@ -10,8 +10,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -46,8 +44,6 @@ func main() {
 }
 
 func run(ctx context.Context, rabbitURL, databaseURL string) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	pool, err := pgxpool.New(ctx, databaseURL)
 	if err != nil {
 		return err
@@ -77,5 +73,5 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(relay.Run(ctx), publisher.Close(context.WithoutCancel(ctx)), db.Close())
+	return errors.Join(ladder.Run(ctx, publisher, ladder.Task(relay.Run)), db.Close())
 }
