@@ -139,6 +139,9 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
 // that it has claimed and returns nil. That takes up to 30 seconds if the broker or the database
 // does not answer. Run survives outages of both.
 //
+// Start it when the consumers are ready, or the first messages can be parked. Wait for it to return
+// before you close its pool and publisher. As a [ladder.Task] of [ladder.Run], it keeps that order.
+//
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
 func (r *Relay) Run(ctx context.Context) error {
