@@ -2,16 +2,21 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
+	"github.com/alecthomas/kong"
+
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 type declareCommand struct {
-	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to destinations." placeholder:"QUEUE=DESTINATION,..." mapsep:";" sep:","`
+	Consumer consumerQueues `help:"Also prepare a queue for retries: declare it and its failed queue if they are missing, and bind it to any destinations. Can be repeated." placeholder:"QUEUE[=DESTINATION,...]"`
 	User     []string       `help:"Print the rabbitmqctl command with the permissions of a passive program's user, who publishes and consumes these queues." placeholder:"USER[=QUEUE,...]" sep:"none"`
 }
 
@@ -22,6 +27,7 @@ printed rabbitmqctl commands replace all permissions that a user has in the virt
 
 Examples:
   ladder declare
+  ladder declare --consumer orders
   ladder declare --consumer mailer=welcome,digest --user shop --user mailer=mailer`
 }
 
@@ -58,7 +64,11 @@ func (c *declareCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	}
 	fmt.Fprintf(with.out, "%s is declared: delays up to %s in steps of %s\n", l, inWords(l.Horizon()), inWords(l.Config().Unit))
 	for _, queue := range sortedKeys(c.Consumer) {
-		fmt.Fprintf(with.out, "%s is declared and bound to %s\n", queue, strings.Join(c.Consumer[queue], ", "))
+		if destinations := c.Consumer[queue]; len(destinations) > 0 {
+			fmt.Fprintf(with.out, "%s is declared and bound to %s\n", queue, strings.Join(destinations, ", "))
+		} else {
+			fmt.Fprintf(with.out, "%s is ready for retries; failed messages go to %s\n", queue, ladder.FailedQueue(queue))
+		}
 	}
 	if len(users) > 0 {
 		fmt.Fprintln(with.out)
@@ -73,6 +83,32 @@ func (c *declareCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 
 // consumerQueues are the queues of passive consumers with their destinations.
 type consumerQueues map[string][]string
+
+// Decode adds the value of one flag: QUEUE or QUEUE=DESTINATION,..., or several with ";" between
+// them. A queue that is named again gets the destinations of both.
+func (c *consumerQueues) Decode(ctx *kong.DecodeContext) error {
+	token := ctx.Scan.Pop()
+	if token.IsEOL() || !token.IsValue() && !strings.Contains(token.String(), "=") {
+		return errors.New("the name of a queue is missing")
+	}
+	if *c == nil {
+		*c = consumerQueues{}
+	}
+	for _, consumer := range kong.SplitEscaped(token.String(), ';') {
+		queue, list, explicit := strings.Cut(consumer, "=")
+		if !explicit && strings.Contains(queue, ",") {
+			return fmt.Errorf(`%.100q: repeat the flag for each queue, or add "=" if this is one name`, queue)
+		}
+		destinations := (*c)[queue]
+		for _, destination := range kong.SplitEscaped(list, ',') {
+			if !slices.Contains(destinations, destination) {
+				destinations = append(destinations, destination)
+			}
+		}
+		(*c)[queue] = destinations
+	}
+	return nil
+}
 
 func (c consumerQueues) objects() []ops.ConsumerObjects {
 	var all []ops.ConsumerObjects
@@ -95,7 +131,7 @@ type definitionsCommand struct {
 	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
 	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`
 	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
-	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to destinations." placeholder:"QUEUE=DESTINATION,..." mapsep:";" sep:","`
+	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to any destinations. Can be repeated." placeholder:"QUEUE[=DESTINATION,...]"`
 }
 
 // Help is what kong adds to the command's help.

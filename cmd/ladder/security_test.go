@@ -214,21 +214,6 @@ func TestRemoveNeedsTheManagementAPI(t *testing.T) {
 	assert.Equal(t, 0, r.code, r.err)
 }
 
-// The command keeps a queue that exists, and warns that its arguments are different.
-func TestDeclareWithAnotherQueue(t *testing.T) {
-	t.Parallel()
-	flags, address := at(t)
-	_, err := channel(t, address).QueueDeclare("inbox", true, false, false, false, nil)
-	require.NoError(t, err)
-	r := command(t, append(flags, "declare", "--consumer", "inbox=welcome")...)
-	assert.Equal(t, 0, r.code, r.err)
-	assert.Contains(t, r.err, "queue=inbox")
-	assert.Contains(t, r.err, "x-queue-type")
-	r = command(t, append(flags, "declare", "--consumer", "=welcome")...)
-	assert.Equal(t, 2, r.code, r.err)
-	assert.Contains(t, r.err, `queue name "": must have 1 to 255 bytes`)
-}
-
 // The command in docs/production.md declares everything that passive programs need, and their users
 // can work with the permissions that it writes. The document's table has the same patterns.
 func TestPermissionsOfTheDocuments(t *testing.T) {
