@@ -292,3 +292,8 @@ func (versionFlag) BeforeReset(app *kong.Kong) error {
 	app.Exit(0)
 	return err
 }
+
+type versionCommand struct{}
+
+// BeforeReset does the same as --version.
+func (versionCommand) BeforeReset(app *kong.Kong) error { return versionFlag(true).BeforeReset(app) }

@@ -75,6 +75,7 @@ type commandLine struct {
 	Dashboard   dashboardCommand   `cmd:"" help:"Print a dashboard for Grafana. Needs no broker."`
 	Completion  completionCommand  `cmd:"" help:"Print the completion script for your shell: ladder completion >> ~/.bashrc"`
 	Remove      removeCommand      `cmd:"" help:"Remove the ladder if it has no messages."`
+	ShowVersion versionCommand     `cmd:"" name:"version" help:"Print the version."`
 }
 
 func main() {

@@ -409,7 +409,7 @@ func TestCompletion(t *testing.T) {
 		t.Skipf("the login shell is another one: %s", script)
 	}
 	for line, want := range map[string]string{
-		"ladder ver": "verify", "ladder parking re": "replay", "ladder verify --des": "--destinations", "ladder inspect --output j": "json", "ladder --levels 6 mig": "migrate",
+		"ladder veri": "verify", "ladder parking re": "replay", "ladder verify --des": "--destinations", "ladder inspect --output j": "json", "ladder --levels 6 mig": "migrate",
 	} {
 		// Call the program as bash does when Tab is pressed.
 		complete := exec.CommandContext(t.Context(), bash, "-c", `eval "$1"; line=$2; eval "set -- $(complete -p ladder)"; COMP_LINE=$line COMP_POINT=${#line} "$3" ladder "${line##* }" ladder`, "bash", string(script), line)
@@ -431,4 +431,14 @@ func TestCommandsThatOnlyReadTheURL(t *testing.T) {
 			assert.Contains(t, r.err, "--url is ")
 		}
 	}
+}
+
+func TestVersionCommand(t *testing.T) {
+	t.Parallel()
+	broken := filepath.Join(t.TempDir(), "ladder.json")
+	require.NoError(t, os.WriteFile(broken, []byte("{"), 0o600))
+	want := command(t, "--version")
+	assert.Regexp(t, `^ladder \S+\n$`, want.out)
+	assert.Equal(t, want, command(t, "version"))
+	assert.Equal(t, want, command(t, "--config", broken, "version"))
 }
