@@ -142,12 +142,12 @@ func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *lad
 	if err != nil {
 		return nil, nil, err
 	}
-	secure, err := f.tls()
+	connection, err := f.connection()
 	if err != nil {
 		return nil, nil, err
 	}
 	config := ops.Config{
-		Ladder: l, Connection: f.connection(secure), ManagementURL: f.ManagementURL, ManagementTLS: secure, FailedQueues: f.FailedQueues,
+		Ladder: l, Connection: connection, ManagementURL: f.ManagementURL, ManagementTLS: connection.TLS, FailedQueues: f.FailedQueues,
 	}
 	for _, c := range change {
 		c(&config)
@@ -176,11 +176,18 @@ func (f *ladderFlags) vhost() (string, error) {
 	return uri.Vhost, nil
 }
 
-func (f *ladderFlags) connection(secure *tls.Config) *ladder.Connection {
+func (f *ladderFlags) connection() (*ladder.Connection, error) {
+	if f.Timeout < 0 {
+		return nil, fmt.Errorf("%w: --timeout %s: must be positive", errUsage, f.Timeout)
+	}
+	secure, err := f.tls()
+	if err != nil {
+		return nil, err
+	}
 	return &ladder.Connection{
 		URLs: f.URL, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
 		Logger: slog.New(slog.DiscardHandler), // the command prints the error
-	}
+	}, nil
 }
 
 // place says where the ladder is. The URLs must be valid; operator checks them.

@@ -60,16 +60,14 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	if message.MessageId == "" {
 		message.MessageId = rand.Text()
 	}
-	secure, err := flags.tls()
+	connection, err := flags.connection()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := flags.within(ctx)
 	defer cancel()
 	due := time.Now().Add(time.Duration(c.Delay))
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{
-		Connection: flags.connection(secure), Passive: !c.Declare,
-	})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare})
 	if err != nil {
 		return err
 	}
