@@ -2,13 +2,12 @@ package ops
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"unicode/utf16"
-	"unicode/utf8"
+
+	"github.com/rabbitladder/ladder/internal/textfile"
 )
 
 // An export is a definitions file that RabbitMQ wrote. Only its text has everything.
@@ -41,13 +40,14 @@ type exportedBinding struct {
 }
 
 func parseExport(file []byte) (*export, error) {
-	e := &export{text: bytes.TrimRight(bytes.TrimPrefix(fromUTF16(file), []byte("\ufeff")), " \t\r\n")}
-	if !utf8.Valid(e.text) {
-		return nil, errors.New("it is neither UTF-8 nor UTF-16")
+	text, err := textfile.Decode(file)
+	if err != nil {
+		return nil, err
 	}
+	e := &export{text: bytes.TrimRight(text, " \t\r\n")}
 	if err := json.Unmarshal(e.text, e); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-			err = fmt.Errorf("line %d: %w", 1+bytes.Count(e.text[:syntax.Offset], []byte("\n")), err)
+			err = fmt.Errorf("line %d: %w", textfile.Line(e.text, int(syntax.Offset)), err)
 		}
 		return nil, err
 	}
@@ -67,23 +67,6 @@ func parseExport(file []byte) (*export, error) {
 		return nil, errors.New(`it has no list "exchanges"`)
 	}
 	return e, nil
-}
-
-// fromUTF16 converts JSON in UTF-16, as PowerShell writes it, to UTF-8. It keeps other files.
-func fromUTF16(file []byte) []byte {
-	if len(file) == 0 || len(file)%2 != 0 {
-		return file
-	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if first := order.Uint16(file); first == '\ufeff' || first < utf8.RuneSelf {
-			units := make([]uint16, len(file)/2)
-			for i := range units {
-				units[i] = order.Uint16(file[2*i:])
-			}
-			return []byte(string(utf16.Decode(units)))
-		}
-	}
-	return file
 }
 
 // with returns the indented text with more exchanges.

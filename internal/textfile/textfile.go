@@ -1,0 +1,108 @@
+// Package textfile reads JSON as editors and shells save it: in UTF-8 or UTF-16, with or without a
+// byte-order mark.
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// ErrEncoding is the error for a file in an old code page, or a damaged one.
+var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16: save the file as UTF-8")
+
+// Decode returns a file in UTF-8, without a byte-order mark. An error wraps [ErrEncoding] and names
+// the line.
+func Decode(file []byte) ([]byte, error) {
+	if orderOf(file) != nil {
+		r, _ := NewReader(bytes.NewReader(file)) // reading from memory cannot fail
+		file, _ = io.ReadAll(r)
+	}
+	for i := 0; i < len(file); {
+		r, size := utf8.DecodeRune(file[i:])
+		if r == 0 || r == utf8.RuneError && size == 1 { // UTF-32 has zeros
+			return nil, fmt.Errorf("line %d: %w", Line(file, i), ErrEncoding)
+		}
+		i += size
+	}
+	return bytes.TrimPrefix(file, []byte("\ufeff")), nil
+}
+
+// Line returns the number of the line that has the byte at an offset, counted from 1.
+func Line(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }
+
+// NewReader returns a reader that converts UTF-16 to UTF-8, and passes other input on. It keeps a
+// byte-order mark. Damaged UTF-16 becomes invalid UTF-8, because a replacement character would
+// change a name or a body unnoticed.
+func NewReader(in io.Reader) (io.Reader, error) {
+	buffered := bufio.NewReader(in)
+	start, err := buffered.Peek(2)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if order := orderOf(start); order != nil {
+		return &converter{in: buffered, order: order}, nil
+	}
+	return buffered, nil
+}
+
+// orderOf returns the byte order of UTF-16, or nil. JSON begins with a mark or with ASCII.
+func orderOf(start []byte) binary.ByteOrder {
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(start) >= 2 && (order.Uint16(start) == '\ufeff' || order.Uint16(start) < utf8.RuneSelf) {
+			return order
+		}
+	}
+	return nil
+}
+
+// A converter reads UTF-16 as UTF-8.
+type converter struct {
+	in    *bufio.Reader
+	order binary.ByteOrder
+	out   bytes.Buffer
+}
+
+// pair is the most bytes of a character in UTF-16.
+const pair = 4
+
+// Read waits for one character, and adds those that have already arrived.
+func (c *converter) Read(into []byte) (int, error) {
+	for c.out.Len() == 0 || c.out.Len() < len(into) && c.in.Buffered() >= pair {
+		if err := c.convert(); err != nil {
+			return 0, err
+		}
+	}
+	return c.out.Read(into)
+}
+
+// convert moves one character from in to out.
+func (c *converter) convert() error {
+	const invalid = 0xff
+	data, err := c.in.Peek(2)
+	if len(data) == 1 && errors.Is(err, io.EOF) { // half a character
+		_, _ = c.in.Discard(1)
+		return c.out.WriteByte(invalid)
+	}
+	if err != nil {
+		return err
+	}
+	r := rune(c.order.Uint16(data))
+	_, _ = c.in.Discard(2)
+	if utf16.IsSurrogate(r) {
+		if data, _ = c.in.Peek(2); len(data) < 2 {
+			return c.out.WriteByte(invalid)
+		}
+		if r = utf16.DecodeRune(r, rune(c.order.Uint16(data))); r == utf8.RuneError {
+			return c.out.WriteByte(invalid)
+		}
+		_, _ = c.in.Discard(2)
+	}
+	_, err = c.out.WriteRune(r)
+	return err
+}
