@@ -1,15 +1,17 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"os"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+	"unicode"
 
 	"github.com/alecthomas/kong"
 )
@@ -31,10 +33,10 @@ func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 		return err
 	}
 	file := configFile{path: path}
-	if err := json.Unmarshal(text, &file.values); err != nil {
+	if file.settings, err = parseConfig(text); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	delete(file.values, "layout") // a key of early versions; both of their layouts work without it
+	delete(file.settings, "layout") // a key of early versions; both of their layouts work without it
 	ctx.AddResolver(file)
 	return nil
 }
@@ -42,8 +44,8 @@ func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 // A configFile has the values of general flags, by name. Unlike kong's own resolver for JSON, it
 // refuses unknown keys, and flags of single commands such as "yes".
 type configFile struct {
-	path   string
-	values map[string]any
+	path     string
+	settings map[string]setting
 }
 
 // Validate returns an error for keys that are not general flags.
@@ -54,9 +56,9 @@ func (f configFile) Validate(app *kong.Application) error {
 			names = append(names, flag.Name)
 		}
 	}
-	for _, key := range sortedKeys(f.values) {
+	for _, key := range sortedKeys(f.settings) {
 		if !slices.Contains(names, key) {
-			return fmt.Errorf("%s: unknown key %q: must be one of %s", f.path, key, strings.Join(names, ", "))
+			return fmt.Errorf("%s: line %d: unknown key %.100q: must be one of %s", f.path, f.settings[key].line, key, strings.Join(names, ", "))
 		}
 	}
 	return nil
@@ -70,11 +72,45 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 			return nil, nil //nolint:nilnil // kong's way to say that there is none
 		}
 	}
-	value := f.values[flag.Name]
-	if number, ok := value.(float64); ok {
-		return strconv.FormatFloat(number, 'f', -1, 64), nil // kong would round it
+	s := f.settings[flag.Name]
+	if number, ok := s.value.(float64); ok {
+		s.value = strconv.FormatFloat(number, 'f', -1, 64) // kong would round it
 	}
-	return value, nil
+	if s.value == nil || len(flag.Envs) == 0 { // Validate refuses the flags of single commands
+		return nil, nil //nolint:nilnil // as above
+	}
+	if err := checkSetting(flag, s.value); err != nil {
+		return nil, fmt.Errorf("%s: line %d: %w", f.path, s.line, err)
+	}
+	return s.value, nil
+}
+
+// checkSetting returns an error if a flag cannot have a value. kong's error would name no line, and
+// would quote the value.
+func checkSetting(flag *kong.Flag, value any) error {
+	trial := *flag.Value
+	err := trial.Parse(kong.Scan().PushTyped(value, kong.FlagValueToken), reflect.New(flag.Target.Type()).Elem())
+	text, isText := value.(string)
+	switch isFile := flag.Tag.Type == "existingfile"; {
+	case flag.Enum != "" && !flag.EnumMap()[text]:
+		return fmt.Errorf("%q must be one of %s", flag.Name, strings.Join(flag.EnumSlice(), ", "))
+	case err == nil:
+		return nil
+	case isFile && strings.ContainsFunc(text, unicode.IsControl): // as in "C:\temp"
+		return errors.New(backslashes)
+	case isFile && isText:
+		return err
+	}
+	want := "text in double quotes"
+	switch flag.Target.Interface().(type) {
+	case *int:
+		want = "a whole number"
+	case *duration, time.Duration:
+		want = `a duration such as "30s"`
+	case []string:
+		want = `a list such as ["a", "b"]`
+	}
+	return fmt.Errorf("%q must be %s", flag.Name, want)
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

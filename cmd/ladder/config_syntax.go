@@ -1,0 +1,112 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/rabbitladder/ladder/internal/textfile"
+)
+
+// A setting is a value of the configuration file.
+type setting struct {
+	value any
+	line  int // of its key
+}
+
+const (
+	jsonSpace     = " \t\r\n"
+	configExample = `{"levels": 20}`
+	backslashes   = `write a backslash as \\, or use / in a path`
+)
+
+// parseConfig returns the settings of a file by key. An error names the line and the cause. It
+// quotes no value, because that can be a password.
+func parseConfig(file []byte) (map[string]setting, error) {
+	text, err := textfile.Decode(file)
+	if err != nil {
+		return nil, err
+	}
+	text = bytes.TrimRight(text, jsonSpace)
+	if !json.Valid(text) {
+		offset, cause := findMistake(string(text))
+		return nil, fmt.Errorf("line %d: %s", textfile.Line(text, offset), cause)
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	line, counted := 1, 0
+	next := func() (json.Token, error) {
+		token, err := d.Token()
+		line += bytes.Count(text[counted:d.InputOffset()], []byte("\n"))
+		counted = int(d.InputOffset())
+		return token, err
+	}
+	if first, err := next(); err != nil || first != json.Delim('{') && first != nil {
+		return nil, fmt.Errorf("line %d: the file must have an object such as %s, not an array or a single value", line, configExample)
+	}
+	settings := map[string]setting{}
+	for d.More() {
+		token, _ := next() // the text is valid
+		key, _ := token.(string)
+		if earlier, ok := settings[key]; ok {
+			return nil, fmt.Errorf("line %d: the key %.100q is also on line %d: remove one", line, key, earlier.line)
+		}
+		s := setting{line: line}
+		if d.Decode(&s.value) != nil {
+			return nil, fmt.Errorf("line %d: the number is too large", line)
+		}
+		settings[key] = s
+	}
+	return settings, nil
+}
+
+var (
+	// closedStrings matches the start of JSON that does not end inside a string.
+	closedStrings = regexp.MustCompile(`^(?:[^"]|"(?:[^"\\]|\\.)*")*$`)
+	// endsWithKey matches the start of JSON whose last token is a key.
+	endsWithKey = regexp.MustCompile(`[{,]\s*"[\w-]*"$`)
+)
+
+// findMistake returns where a text stops being JSON, and why.
+func findMistake(text string) (offset int, cause string) {
+	const otherQuotes = "'`‘’‚“”„«»"
+	// The zero makes an incomplete text fail behind its end.
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))); ok {
+		offset = min(max(int(syntax.Offset)-1, 0), len(text))
+	}
+	before := strings.TrimRight(text[:offset], jsonSpace)
+	r, _ := utf8.DecodeRuneInString(text[offset:])
+	inString := !closedStrings.MatchString(text[:offset])
+	switch {
+	case text == "":
+		return 0, "the file is empty: delete it, or write an object such as " + configExample
+	case inString && strings.ContainsAny(before[strings.LastIndex(before, `"`):], "”“"),
+		!inString && strings.ContainsRune(otherQuotes, r):
+		return offset, `use straight double quotes, as in "name"`
+	case offset == len(text):
+		return offset, "unexpected end: a closing quote, bracket or brace is missing"
+	case inString && unicode.IsControl(r):
+		return offset, "a closing quote is missing, or the text has a tab or a line break"
+	case inString:
+		return offset, backslashes
+	case r == '/' || r == '#':
+		return offset, "JSON has no comments: remove it"
+	case !strings.ContainsRune(jsonSpace, r) && !unicode.IsPrint(r):
+		return offset, fmt.Sprintf("replace the invisible character %U by a space", r)
+	case json.Valid([]byte(before)):
+		return offset, "the file must end after the closing brace"
+	case strings.HasSuffix(before, ",") && strings.ContainsRune("}],", r):
+		return len(before), "remove the comma that no value follows"
+	case endsWithKey.MatchString(before) && json.Valid([]byte(before+":0}")):
+		return offset, "a colon must follow the key"
+	case r == '"' || r == ';':
+		return len(before), "a comma is missing after the value"
+	case strings.ContainsRune("}],", r):
+		return offset, "a value is missing or incomplete, or the brackets do not match"
+	}
+	return offset, `keys and text need double quotes, and a quote inside them is written as \"`
+}
