@@ -3,8 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
-	"os"
 
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -14,7 +12,7 @@ func (c *definitionsCommand) complete(with streams) error {
 	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || c.VHost != "/" {
 		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
 	}
-	file, err := readInput(*c.Complete, with.in)
+	file, err := readInput(*c.Complete, with.in, maxExport)
 	if err != nil {
 		return fmt.Errorf("%w: --complete: %w", errUsage, err)
 	}
@@ -34,12 +32,4 @@ func (c *definitionsCommand) complete(with streams) error {
 		fmt.Fprintln(with.err, " ", missing)
 	}
 	return errors.Join(errFindings, errReported)
-}
-
-// readInput reads a file, or in if the name is "-".
-func readInput(name string, in io.Reader) ([]byte, error) {
-	if name == "-" {
-		return io.ReadAll(in)
-	}
-	return os.ReadFile(name) //nolint:gosec // the user names the file
 }

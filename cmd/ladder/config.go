@@ -25,9 +25,12 @@ type configFlag string
 // BeforeResolve reads the file, before kong sets flags that are not on the command line.
 func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	path := fmt.Sprint(ctx.FlagValue(trace.Flag))
-	text, err := os.ReadFile(path) //nolint:gosec // G304: the user says which
+	text, err := readFile(path, maxConfig)
 	if path == defaultConfig && errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	if errors.As(err, new(tooLargeError)) {
+		return fmt.Errorf("%s: %w", path, err)
 	}
 	if err != nil {
 		return err
@@ -88,9 +91,12 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 // checkSetting returns an error if a flag cannot have a value. kong's error would name no line, and
 // would quote the value.
 func checkSetting(flag *kong.Flag, value any) error {
+	text, isText := value.(string)
+	if len(text) > maxSetting {
+		return fmt.Errorf("%q must have at most %d KiB", flag.Name, maxSetting>>10)
+	}
 	trial := *flag.Value
 	err := trial.Parse(kong.Scan().PushTyped(value, kong.FlagValueToken), reflect.New(flag.Target.Type()).Elem())
-	text, isText := value.(string)
 	switch isFile := flag.Tag.Type == "existingfile"; {
 	case flag.Enum != "" && !flag.EnumMap()[text]:
 		return fmt.Errorf("%q must be one of %s", flag.Name, strings.Join(flag.EnumSlice(), ", "))

@@ -10,9 +10,6 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// maxCorrected is the most bytes of a corrected body. It is the default limit of a publisher.
-const maxCorrected = 16 << 20
-
 // correct replays one message with the body of --body.
 func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, with streams, takes func(*ladder.Delivery) bool) error {
 	if len(c.MessageID) != 1 {
@@ -37,20 +34,12 @@ func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, w
 
 // readCorrected reads a file, or the standard input if path is "-".
 func readCorrected(path string, in io.Reader) ([]byte, error) {
-	if path != "-" {
-		file, err := os.Open(path) //nolint:gosec // G304: the user says which
-		if err != nil {
-			return nil, fmt.Errorf("must be a file, or - for the standard input: %w", err)
-		}
-		defer func() { _ = file.Close() }()
-		in = file
-	}
-	body, err := io.ReadAll(io.LimitReader(in, maxCorrected+1))
+	body, err := readInput(path, in, maxBody)
 	switch {
+	case errors.As(err, new(*os.PathError)):
+		return nil, fmt.Errorf("must be a file, or - for the standard input: %w", err)
 	case err != nil:
 		return nil, err
-	case len(body) > maxCorrected:
-		return nil, fmt.Errorf("must have at most %d MiB", maxCorrected>>20)
 	case len(body) == 0: // as after a failed command in a pipe
 		return nil, errors.New("must not be empty, because the old body would be lost")
 	}

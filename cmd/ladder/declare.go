@@ -126,7 +126,7 @@ func printPermissions(out io.Writer, vhost, user string, p ops.Permissions) erro
 }
 
 type definitionsCommand struct {
-	Complete *string        `help:"Print this export of RabbitMQ with the internal exchanges of all its ladders added. - is the standard input." placeholder:"FILE"`
+	Complete *string        `help:"Print this export of RabbitMQ with the internal exchanges of all its ladders added. The limit is 256 MiB. - is the standard input." placeholder:"FILE"`
 	VHost    string         `help:"The virtual host. Leave it empty to import the file through /api/definitions/VHOST." name:"vhost" default:"/"`
 	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
 	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`

@@ -10,7 +10,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"os"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -117,7 +116,7 @@ func (f *ladderFlags) tls() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CA != "" {
-		text, err := os.ReadFile(f.CA)
+		text, err := readPEM("--ca", f.CA)
 		if err != nil {
 			return nil, err
 		}
@@ -127,13 +126,28 @@ func (f *ladderFlags) tls() (*tls.Config, error) {
 		}
 	}
 	if f.Cert != "" {
-		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
+		cert, certErr := readPEM("--cert", f.Cert)
+		key, keyErr := readPEM("--key", f.Key)
+		if err := cmp.Or(certErr, keyErr); err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(cert, key)
 		if err != nil {
 			return nil, fmt.Errorf("%w: --cert %s, --key %s: %w", errUsage, f.Cert, f.Key, err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return config, nil
+}
+
+// readPEM reads the file of a flag.
+func readPEM(flag, path string) ([]byte, error) {
+	text, err := readFile(path, maxPEM)
+	// A --ca that cannot be read has always had exit code 4.
+	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
+		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
+	}
+	return text, err
 }
 
 // operator returns an operator, for commands that need the broker. The caller must close it.

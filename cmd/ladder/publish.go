@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,7 +16,7 @@ import (
 type publishCommand struct {
 	Destination string            `arg:"" help:"The destination."`
 	Delay       duration          `arg:"" help:"The delay, such as 42s or 7d."`
-	Body        string            `help:"The body. Default: the standard input." xor:"body"`
+	Body        string            `help:"The body, up to 16 MiB. Default: the standard input." xor:"body"`
 	BodyFile    string            `help:"Read the body from this file." type:"existingfile" xor:"body"`
 	ContentType string            `help:"The content type." default:"text/plain"`
 	Header      map[string]string `help:"A header, as NAME=VALUE." placeholder:"NAME=VALUE"`
@@ -54,7 +53,9 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	for name, value := range c.Header {
 		message.Headers[name] = value
 	}
-	if message.Body, err = c.body(with.in); err != nil {
+	if message.Body, err = c.body(with.in); errors.As(err, new(tooLargeError)) {
+		return fmt.Errorf("%w: the body %w", ladder.ErrMessageTooLarge, err)
+	} else if err != nil {
 		return err
 	}
 	if message.MessageId == "" {
@@ -105,11 +106,11 @@ func checkDelay(l *ladder.Ladder, delay duration) error {
 func (c *publishCommand) body(in io.Reader) ([]byte, error) {
 	switch {
 	case c.BodyFile != "":
-		return os.ReadFile(c.BodyFile)
+		return readFile(c.BodyFile, maxBody)
 	case c.Body != "":
 		return []byte(c.Body), nil
 	case isTerminal(in):
 		return nil, fmt.Errorf("%w: the body is missing: pass --body or --body-file, or pipe it to the standard input", errUsage)
 	}
-	return io.ReadAll(in)
+	return readAll(in, maxBody)
 }

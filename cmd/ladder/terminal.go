@@ -113,7 +113,11 @@ func (q question) ask(ctx context.Context, flags *ladderFlags, with streams) err
 	}
 	fmt.Fprintf(with.err, "%s\nType %q to continue: ", text, q.word)
 	var answer string
-	_, _ = fmt.Fscanln(with.in, &answer)
+	in := &io.LimitedReader{R: with.in, N: maxAnswer + 1}
+	_, _ = fmt.Fscanln(in, &answer)
+	if in.N == 0 {
+		return fmt.Errorf("%w: nothing was changed: the answer must have at most %d KiB", errUsage, maxAnswer>>10)
+	}
 	if strings.TrimSpace(answer) != q.word {
 		return fmt.Errorf("%w: nothing was changed", errUsage)
 	}

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+)
+
+// The most bytes of each input.
+const (
+	maxConfig  = 1 << 20
+	maxSetting = 32 << 10 // a text in the configuration; kong splits a list in quadratic time
+	maxPEM     = 16 << 20
+	maxBody    = 16 << 20 // the default limit of a publisher
+	maxExport  = 256 << 20
+	maxAnswer  = 4 << 10 // the longest line of a terminal
+)
+
+// A tooLargeError has the limit that an input exceeds.
+type tooLargeError int
+
+func (e tooLargeError) Error() string { return fmt.Sprintf("must have at most %d MiB", e>>20) }
+
+// readAll reads up to most bytes. It refuses a larger file without reading it.
+func readAll(in io.Reader, most int) ([]byte, error) {
+	if file, ok := in.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > int64(most) {
+			return nil, tooLargeError(most)
+		}
+	}
+	var parts [][]byte // io.ReadAll would need twice the memory for an input that is refused
+	for size := 0; size <= most; {
+		part := make([]byte, 64<<10)
+		n, err := io.ReadFull(in, part)
+		parts, size = append(parts, part[:n]), size+n
+		switch {
+		case err == nil || size > most:
+		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+			return slices.Concat(parts...), nil
+		default:
+			return nil, err
+		}
+	}
+	return nil, tooLargeError(most)
+}
+
+// readFile reads a file of up to most bytes.
+func readFile(path string, most int) ([]byte, error) {
+	file, err := os.Open(path) //nolint:gosec // G304: the user says which
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }()
+	return readAll(file, most)
+}
+
+// readInput is like readFile, but reads in if the path is "-".
+func readInput(path string, in io.Reader, most int) ([]byte, error) {
+	if path == "-" {
+		return readAll(in, most)
+	}
+	return readFile(path, most)
+}

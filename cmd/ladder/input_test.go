@@ -1,0 +1,63 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// zeros is an input of this many bytes.
+type zeros int
+
+func (z *zeros) Read(into []byte) (int, error) {
+	if *z <= 0 {
+		return 0, os.ErrClosed
+	}
+	*z -= zeros(len(into))
+	clear(into)
+	return len(into), nil
+}
+
+func TestInputsHaveLimits(t *testing.T) {
+	t.Parallel()
+	large := filepath.Join(t.TempDir(), "large")
+	require.NoError(t, os.WriteFile(large, nil, 0o600))
+	require.NoError(t, os.Truncate(large, 257<<20)) // it takes no room
+	for line, want := range map[string]ran{
+		"--config FILE explain 1s":                   {code: exitUsage, err: "large: must have at most 1 MiB"},
+		"--ca FILE inspect":                          {code: exitUsage, err: "--ca FILE: must have at most 16 MiB"},
+		"--cert FILE --key main.go inspect":          {code: exitUsage, err: "--cert FILE: must have at most 16 MiB"},
+		"--cert main.go --key FILE inspect":          {code: exitUsage, err: "--key FILE: must have at most 16 MiB"},
+		"publish a 1s --body-file FILE":              {code: exitFailed, err: "the body must have at most 16 MiB"},
+		"publish a 1s":                               {code: exitFailed, err: "the body must have at most 16 MiB"},
+		"failed replay q --message-id=m --body FILE": {code: exitUsage, err: "must have at most 16 MiB"},
+		"failed replay q --message-id=m --body -":    {code: exitUsage, err: "must have at most 16 MiB"},
+		"definitions --complete FILE":                {code: exitUsage, err: "must have at most 256 MiB"},
+	} {
+		arguments := strings.Fields(line)
+		for i := range arguments {
+			arguments[i] = strings.ReplaceAll(arguments[i], "FILE", large)
+		}
+		var out bytes.Buffer
+		assert.Equal(t, want.code, run(t.Context(), arguments, streams{new(zeros(64 << 20)), &out, &out}), line)
+		assert.Contains(t, out.String(), strings.ReplaceAll(want.err, "FILE", large), line)
+	}
+}
+
+func TestInputsAtTheirLimits(t *testing.T) {
+	t.Parallel()
+	largest := "{" + strings.Repeat(" ", maxConfig-2) + "}"
+	assert.Equal(t, exitFine, withConfig(t, largest).code)
+	assert.Equal(t, exitUsage, withConfig(t, largest+" ").code)
+	assert.Contains(t, withConfig(t, `{"failed-queues": "`+strings.Repeat("a", maxSetting+1)+`"}`).err, `line 1: "failed-queues" must have at most 32 KiB`)
+	text, err := readAll(strings.NewReader(largest), maxConfig)
+	require.NoError(t, err)
+	assert.Equal(t, largest, string(text))
+	_, err = readAll(strings.NewReader(largest+" "), maxConfig)
+	require.EqualError(t, err, "must have at most 1 MiB")
+}
