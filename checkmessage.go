@@ -83,7 +83,7 @@ func copyHeaders(headers amqp.Table, ladderHeaders int) (amqp.Table, error) {
 
 func checkProperties(msg amqp.Publishing) error {
 	if msg.Expiration != "" {
-		return fmt.Errorf("%w: Expiration %q: a level queue would pass the message on when it expires, before it is due", ErrInvalidMessage, msg.Expiration)
+		return fmt.Errorf("%w: Expiration %.40q: a level queue would pass the message on when it expires, before it is due", ErrInvalidMessage, msg.Expiration)
 	}
 	for _, p := range shortProperties(&msg) {
 		if len(p.value) > maxShortString {

@@ -159,7 +159,7 @@ func (l *Ladder) eachBinding(ctx context.Context, verb, queue string, destinatio
 			err = await(ctx, func() error { return call(key) })
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("ladder: %s queue %s, destination %q: %w", verb, queue, destination, session.Explain(err)))
+			errs = append(errs, fmt.Errorf("ladder: %s queue %s, destination %s: %w", verb, queue, quote(destination), session.Explain(err)))
 		}
 	}
 	return errors.Join(errs...)

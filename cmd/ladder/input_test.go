@@ -61,3 +61,16 @@ func TestInputsAtTheirLimits(t *testing.T) {
 	_, err = readAll(strings.NewReader(largest+" "), maxConfig)
 	require.EqualError(t, err, "must have at most 1 MiB")
 }
+
+func TestLongArgumentsAreCutInErrors(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("é", 5000)
+	for _, arguments := range [][]string{
+		{long}, {"pause", long}, {"definitions", "--consumer", long}, {"explain", long}, {"explain", "1s", "--slack", long},
+	} {
+		r := command(t, arguments...)
+		assert.Equal(t, exitUsage, r.code)
+		assert.Less(t, len(r.err), 1100, r.err[:50])
+		assert.NotContains(t, r.err, "\ufffd")
+	}
+}

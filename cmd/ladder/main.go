@@ -119,14 +119,18 @@ func run(ctx context.Context, arguments []string, with streams) (code int) {
 		err = errors.Join(line.separate(parsed), line.checkOutput(parsed))
 	}
 	if err != nil {
-		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", withoutPasswords(err.Error(), true))
+		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", shortened(withoutPasswords(err.Error(), true)))
 		return exitUsage
 	}
 	parsed.BindTo(deadline.PerCall(ctx, line.Timeout), (*context.Context)(nil))
 	err = parsed.Run()
 	code = codeOf(err)
 	if err != nil && !errors.Is(err, errReported) {
-		fmt.Fprintln(with.err, "ladder:", withoutPasswords(line.describe(err), false))
+		text := withoutPasswords(line.describe(err), false)
+		if code == exitUsage {
+			text = shortened(text)
+		}
+		fmt.Fprintln(with.err, "ladder:", text)
 	}
 	return code
 }

@@ -143,3 +143,15 @@ func withoutPasswords(text string, ofCommandLine bool) string {
 		return scheme + "://***@"
 	})
 }
+
+// shortened drops the middle of very long lines of an error, which quote a wrong argument.
+func shortened(text string) string {
+	const longest, kept = 2000, 300
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if len(line) > longest {
+			lines[i] = strings.ToValidUTF8(line[:kept]+" [...] "+line[len(line)-kept:], "")
+		}
+	}
+	return strings.Join(lines, "\n")
+}

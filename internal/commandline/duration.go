@@ -27,7 +27,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	})
 	d, err := time.ParseDuration(inHours)
 	if err := errors.Join(failure, err); err != nil {
-		return 0, fmt.Errorf("%q is not a duration such as 42s, 1h30m, 7d or 2w", text)
+		return 0, fmt.Errorf("%.100q is not a duration such as 42s, 1h30m, 7d or 2w", text)
 	}
 	return d, nil
 }

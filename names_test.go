@@ -1,0 +1,36 @@
+package ladder_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func TestLongValuesAreCutInErrors(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("é", 1<<20)
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	var errs []error
+	for _, config := range []ladder.Config{
+		{Name: long}, {Name: "amq." + long}, {Name: long + "\n"}, {Format: ladder.Format(long)}, {QueueType: ladder.QueueType(long)},
+		{Format: ladder.FormatNServiceBusV2, Name: long},
+	} {
+		_, err := ladder.New(config)
+		errs = append(errs, err)
+	}
+	for _, config := range []ladder.ConsumerConfig{
+		{Queue: long}, {Queue: "q", FailedQueue: long}, {Queue: "q", Destinations: []string{long}}, {Queue: "q", QueueArguments: map[string]any{long: 1}},
+	} {
+		_, err := ladder.NewConsumer(l, config)
+		errs = append(errs, err)
+	}
+	for i, err := range errs {
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		assert.Less(t, len(err.Error()), 500, i)
+	}
+}
