@@ -1,0 +1,34 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"unicode"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// ErrGarbled is wrapped when the broker has closed the connection, probably instead of refusing a
+// call; see [Session.DoAbout].
+var ErrGarbled = errors.New("the broker could not send its refusal")
+
+// DoAbout is Do for a call about a queue that the broker may refuse. RabbitMQ 4.3.6 closes the
+// connection if it has to cut a character in two to shorten its refusal. If the name is long enough
+// for that and not ASCII, f therefore gets another connection.
+func (s *Session) DoAbout(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
+	const safe = 160 // a refusal has 255 bytes, and up to 80 come before the name
+	if len(queue) <= safe || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return s.Do(ctx, f)
+	}
+	apart, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
+	if err != nil { // for example at a connection limit
+		return s.Do(ctx, f)
+	}
+	defer func() { _ = apart.Close(ctx) }()
+	err = apart.Do(ctx, f)
+	if closed, ok := errors.AsType[*amqp.Error](err); ok && closed.Code == amqp.InternalError {
+		return with(ErrGarbled, err)
+	}
+	return err
+}
