@@ -1,13 +1,19 @@
 package ladder_test
 
 import (
+	"context"
+	"errors"
+	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
 )
 
 func TestLongValuesAreCutInErrors(t *testing.T) {
@@ -17,7 +23,11 @@ func TestLongValuesAreCutInErrors(t *testing.T) {
 	require.NoError(t, err)
 	var errs []error
 	for _, config := range []ladder.Config{
-		{Name: long}, {Name: "amq." + long}, {Name: long + "\n"}, {Format: ladder.Format(long)}, {QueueType: ladder.QueueType(long)},
+		{Name: long},
+		{Name: "amq." + long},
+		{Name: long + "\n"},
+		{Format: ladder.Format(long)},
+		{QueueType: ladder.QueueType(long)},
 		{Format: ladder.FormatNServiceBusV2, Name: long},
 	} {
 		_, err := ladder.New(config)
@@ -33,4 +43,33 @@ func TestLongValuesAreCutInErrors(t *testing.T) {
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 		assert.Less(t, len(err.Error()), 500, i)
 	}
+}
+
+// Names are part of the wire contract.
+func TestFailedQueueOfALongName(t *testing.T) {
+	t.Parallel()
+	fits := strings.Repeat("q", 248)
+	assert.Equal(t, fits+".failed", ladder.FailedQueue(fits))
+	assert.Equal(t, "ladder-sha256.796a39587bc929e702cfa2562cb0ff724cd49c2ec5b666a818c475b4c6c41cd6.failed", ladder.FailedQueue(fits+"q"))
+
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		var queues []string
+		for size := 248; size <= 255; size++ {
+			queues = append(queues, strings.Repeat("q", size), strings.Repeat("q", size%2)+strings.Repeat("é", size/2))
+		}
+		for _, queue := range queues {
+			b.Consume(ladder.ConsumerConfig{
+				Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+				Queue:      queue, Destinations: []string{"all"}, Retry: ladder.FixedSteps{time.Second},
+			}, func(context.Context, *ladder.Delivery) error { return errors.New("no") })
+		}
+		require.NoError(t, b.Publisher().Publish(t.Context(), "all", amqp.Publishing{}))
+		b.Drain()
+		for _, queue := range queues {
+			assert.Len(t, b.Failed(queue), 1)
+		}
+	})
 }

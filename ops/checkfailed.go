@@ -5,7 +5,7 @@ import "github.com/rabbitladder/ladder/internal/commandline"
 // checkFailedMessages finds messages in failed queues, and failed queues that do not run.
 func (d *diagnosis) checkFailedMessages() {
 	for _, q := range d.snapshot.failed {
-		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
+		object, consumed := "queue "+q.Queue, d.snapshot.consumedQueue(q.Queue)
 		if !d.looked[q.Queue] {
 			d.checkRunning(object, d.snapshot.queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
 		}

@@ -155,9 +155,6 @@ func isChosen(d *ladder.Delivery, choose func(*ladder.Delivery) bool) bool {
 
 func isFailedQueue(name string) bool { return strings.HasSuffix(name, ladder.FailedQueue("")) }
 
-// consumedQueue returns the name of the queue that a failed queue belongs to by default.
-func consumedQueue(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
-
 // inFailedQueue calls f with the failed queue of a queue, or with the queue itself if it has none.
 // It fails if the user may not read the failed queue, because then it cannot tell whether that
 // exists.

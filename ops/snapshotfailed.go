@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"regexp"
@@ -52,16 +53,28 @@ func (o *Operator) listFailedQueues(ctx context.Context, s *snapshot) ([]managem
 		return isEntry || slices.Contains(o.config.FailedQueues, q.Name)
 	})
 	bindings := s.bindings[o.ladder.DeliveryExchange()]
-	if s.abandoned, err = o.findAbandoned(ctx, queues, bindings); err != nil {
+	s.failedFrom = map[string]string{}
+	for _, b := range bindings {
+		if b.DestinationType == "queue" {
+			s.failedFrom[ladder.FailedQueue(b.Destination)] = b.Destination
+		}
+	}
+	if s.abandoned, err = o.findAbandoned(ctx, s, queues, bindings); err != nil {
 		return nil, err
 	}
 	bound := boundQueues(o.ladder.String(), bindings)
-	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(consumedQueue(q.Name)) && !s.abandoned[q.Name] }), nil
+	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(s.consumedQueue(q.Name)) && !s.abandoned[q.Name] }), nil
+}
+
+// consumedQueue returns the name of the queue that a failed queue belongs to by default. The failed
+// queue of a long name has only its hash, so that queue must be bound.
+func (s *snapshot) consumedQueue(failed string) string {
+	return cmp.Or(s.failedFrom[failed], strings.TrimSuffix(failed, ladder.FailedQueue("")))
 }
 
 // findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
 // not exist. It lists the broker's queues only if the bindings leave that open.
-func (o *Operator) findAbandoned(ctx context.Context, queues []management.Queue, bindings []management.Binding) (map[string]bool, error) {
+func (o *Operator) findAbandoned(ctx context.Context, s *snapshot, queues []management.Queue, bindings []management.Binding) (map[string]bool, error) {
 	abandoned, bound := map[string]bool{}, boundQueues(o.ladder.String(), bindings)
 	for _, q := range queues {
 		if bound(q.Name) || orZero(q.Consumers) > 0 {
@@ -73,7 +86,7 @@ func (o *Operator) findAbandoned(ctx context.Context, queues []management.Queue,
 		}
 	}
 	for _, q := range queues {
-		delete(abandoned, consumedQueue(q.Name)) // a consumer's queue, such as "payment.failed"
+		delete(abandoned, s.consumedQueue(q.Name)) // a consumer's queue, such as "payment.failed"
 	}
 	for _, b := range bindings {
 		if b.DestinationType == "queue" {
