@@ -16,6 +16,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // An intake leads a ladder's messages into one queue. Retries pass the queue's entry. Destinations
@@ -27,6 +28,7 @@ type intake struct {
 	names   entry.Names
 	address string // of retries that pass the entry
 	logger  *slog.Logger
+	program suggest.Program
 
 	found    atomic.Bool // the entry exists
 	refused  atomic.Bool // the broker has refused to declare it since the last call of prepare
@@ -35,9 +37,9 @@ type intake struct {
 	warning  sync.Once
 }
 
-func newIntake(l *Ladder, queue string, logger *slog.Logger) *intake {
+func newIntake(l *Ladder, program suggest.Program, queue string, logger *slog.Logger) *intake {
 	names := entry.Of(l.geometry, queue)
-	return &intake{ladder: l, queue: queue, names: names, address: names.Address(), logger: logger}
+	return &intake{ladder: l, queue: queue, names: names, address: names.Address(), logger: logger, program: program}
 }
 
 // prepare marks the queue as isolated if it is new, and if all queues are isolated or this one can
@@ -124,7 +126,7 @@ func (in *intake) watch(d *Delivery) {
 func (in *intake) warn(reason error) {
 	in.warning.Do(func() {
 		in.logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
-			"queue", in.queue, "reason", withRemedy(reason))
+			in.program.Attributes(reason, "queue", in.queue, "reason", withRemedy(reason))...)
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // logIfLate logs a first attempt that begins more than LateAfter later than the ladder planned. A
@@ -22,7 +24,7 @@ func (w *worker) logIfLate(d *Delivery, headers amqp.Table) {
 		waited := min(max(d.NotBefore.Add(d.Lateness).Sub(left), 0), d.Lateness)
 		attributes = append(attributes, "in_queue", waited.Truncate(time.Second).String())
 	}
-	w.logger.Warn("ladder: message is late", attributes...)
+	w.logger.Warn("ladder: message is late", append(attributes, suggest.Key, w.ladder.inspectCommand())...)
 }
 
 // lastHop returns when a message was last dead-lettered, rounded down to a second.

@@ -26,7 +26,7 @@ func TestLogIfLate(t *testing.T) {
 		want            string
 	}{
 		"on time":            {units: 5, late: limit},
-		"late":               {units: 5, late: time.Minute, want: "queue=q destination=d message_id=id due=2026-12-24T09:00:00.000Z late=1m0s redelivered=false\n"},
+		"late":               {units: 5, late: time.Minute, want: "queue=q destination=d message_id=id due=2026-12-24T09:00:00.000Z late=1m0s redelivered=false help=\"ladder inspect\"\n"},
 		"turned off":         {units: 5, late: time.Hour, lateAfter: -1},
 		"a retry":            {units: 5, late: time.Hour, attempt: 2},
 		"late in the ladder": {units: 5, late: time.Minute, hops: []time.Duration{58 * time.Second, -time.Second}, want: "in_queue=2s"},

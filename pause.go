@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // This file takes a consumer into a pause and out of it. The consumer finishes the messages that it
@@ -26,7 +27,8 @@ func (c *Consumer) serve(ctx context.Context, on *session.Session, s *subscripti
 			return s, err
 		}
 		if s.temporary {
-			c.logger.Error("ladder: consumer ignores the pause, because the broker could delete its temporary queue", "queue", c.config.Queue)
+			c.logger.Error("ladder: consumer ignores the pause, because the broker could delete its temporary queue",
+				"queue", c.config.Queue, suggest.Key, c.program.Command("resume", c.config.Queue))
 			return s, c.take(ctx, s, work)
 		}
 		c.pause.note(true)

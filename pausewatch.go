@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 const (
@@ -35,6 +36,7 @@ type pauseWatch struct {
 	passive               bool
 	interval, longestHold time.Duration
 	logger                *slog.Logger
+	program               suggest.Program
 	// publishing returns the session on which the consumer publishes. Run sets it.
 	publishing func(context.Context) (*session.Session, error)
 
@@ -47,6 +49,7 @@ func newPauseWatch(l *Ladder, config ConsumerConfig, logger *slog.Logger) *pause
 	return &pauseWatch{
 		queue: config.Queue, names: entry.Of(l.geometry, config.Queue), passive: config.Passive,
 		interval: pauseInterval, longestHold: longestHold, logger: logger,
+		program: l.program(suggest.Consumer, config.Queue, config.Passive),
 	}
 }
 
@@ -55,7 +58,7 @@ func (w *pauseWatch) note(paused bool) {
 	switch {
 	case w.paused.Swap(paused) == paused:
 	case paused:
-		w.logger.Warn("ladder: queue is paused, consumer takes no more messages", "queue", w.queue)
+		w.logger.Warn("ladder: queue is paused, consumer takes no more messages", "queue", w.queue, suggest.Key, w.program.Command("resume", w.queue))
 	default:
 		w.logger.Info("ladder: queue is resumed", "queue", w.queue)
 	}
@@ -91,7 +94,8 @@ func (w *pauseWatch) isRefused(err error) bool {
 		return false
 	}
 	w.warning.Do(func() {
-		w.logger.Warn("ladder: consumer cannot see whether its queue is paused, and ignores `ladder pause`", "queue", w.queue, "error", err)
+		w.logger.Warn("ladder: consumer cannot see whether its queue is paused, and ignores `ladder pause`",
+			"queue", w.queue, "error", err, suggest.Key, w.program.Permissions())
 	})
 	return true
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 func init() { //nolint:gochecknoinits // what packages laddertest and ops use cannot be reached in another way
@@ -36,6 +37,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.NewLevelPublisher = newLevelPublisher
 	seam.EntryObjects = (*Ladder).entryObjects
 	seam.DeclareEntry = (*Ladder).declareEntry
+	seam.CommandFlags = func(l any) string { return l.(*Ladder).commandFlags() } //nolint:forcetypeassert // seam cannot name the type
 	seam.IsRetry = isRetry
 	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
 	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
@@ -44,7 +46,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 		return facts.temporary, facts.temporary || facts.arguments != nil
 	}
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
-		in := newIntake(l, queue, logger)
+		in := newIntake(l, l.program(suggest.Operator, "", false), queue, logger)
 		return seam.Intake{Prepare: in.prepare, Bind: in.bind, Unbind: in.unbind, LookForEntry: in.lookForEntry}
 	}
 }
@@ -84,7 +86,7 @@ func newInMemoryWorker(
 		return nil, config, err
 	}
 	logger, _ := config.Connection.reporting()
-	w := newWorker(newIntake(l, config.Queue, logger), config, handler, publisher)
+	w := newWorker(newIntake(l, l.program(suggest.Consumer, config.Queue, config.Passive), config.Queue, logger), config, handler, publisher)
 	return func(ctx context.Context, raw amqp.Delivery) {
 		w.handle(lifetimes{running: ctx, channel: ctx, sending: ctx, handling: ctx}, raw, func() {})
 	}, config, nil

@@ -14,13 +14,16 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
 	"github.com/willabides/kongplete"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -126,7 +129,7 @@ func run(ctx context.Context, arguments []string, with streams) (code int) {
 	err = parsed.Run()
 	code = codeOf(err)
 	if err != nil && !errors.Is(err, errReported) {
-		text := withoutPasswords(line.describe(err), false)
+		text := withoutPasswords(line.describe(line.withCommand(err)), false)
 		if code == exitUsage {
 			text = shortened(text)
 		}
@@ -174,6 +177,16 @@ func codeOf(err error) int {
 		return exitUnreachable
 	}
 	return exitFailed
+}
+
+// withCommand adds the command that helps to an error about an object of the ladder, unless the
+// error names one. An operator's permissions and declarations do not cover other objects.
+func (f *ladderFlags) withCommand(err error) error {
+	l, invalid := f.ladder()
+	if invalid != nil || strings.Contains(err.Error(), "`ladder ") || !strings.Contains(err.Error(), l.String()+".") {
+		return err
+	}
+	return suggest.Program{Flags: commandline.Flags(l), Role: suggest.Operator}.Explain(err)
 }
 
 // writeJSON writes a value as indented JSON.

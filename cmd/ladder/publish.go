@@ -84,12 +84,12 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	return err
 }
 
-// notWhole adds the remedy to an error about a missing object.
+// notWhole adds the likely cause to an error about a missing object.
 func notWhole(l *ladder.Ladder, err error) error {
 	if !errors.Is(err, ladder.ErrTopologyMissing) {
 		return err
 	}
-	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels, or repair it with \"ladder declare\": %w", l, err)
+	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels: %w", l, err)
 }
 
 // checkDelay returns an error for a delay that is negative or longer than the ladder's horizon.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
 )
 
 const (
@@ -298,7 +300,11 @@ func (l *lane) await(answered <-chan struct{}, m *Message) {
 		}
 		waited += silence
 		if !l.silent.Swap(true) {
-			l.config.Logger.Warn("ladder: exchange does not answer", "connection", l.config.Session.Name, "exchange", l.exchange, "waited", waited.String())
+			attributes := []any{"connection", l.config.Session.Name, "exchange", l.exchange, "waited", waited.String()}
+			if m != nil {
+				attributes = session.WithHelp(m.Setup, attributes...)
+			}
+			l.config.Logger.Warn("ladder: exchange does not answer", attributes...)
 		}
 		if optional {
 			m.Path.Avoid(fmt.Errorf("no confirm for %v", waited))

@@ -17,6 +17,17 @@ type Setup interface {
 	Needs() Setup
 }
 
+// HelpKey is the attribute of log lines that has the command for the next step.
+const HelpKey = "help"
+
+// WithHelp appends that attribute for a problem with the objects of a setup, if it has a command.
+func WithHelp(setup Setup, attributes ...any) []any {
+	if helper, ok := setup.(interface{ Help() string }); ok {
+		return append(attributes, HelpKey, helper.Help())
+	}
+	return attributes
+}
+
 // A setupRun is one run of a Setup, which several callers can wait for.
 type setupRun struct {
 	began time.Time
@@ -93,9 +104,9 @@ func (s *Session) run(setup Setup, r *setupRun, since time.Time, missing error) 
 	switch r.err = setup.SetUp(ctx, s); {
 	case errors.Is(r.err, amqp.ErrClosed): // the session has ended, and the Keeper says why
 	case r.err != nil:
-		s.logger.Error("ladder: declaring failed", "connection", s.config.Name, "error", r.err)
+		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
 	case missing != nil && setup.Needs() == nil:
-		s.logger.Warn("ladder: declared again", "connection", s.config.Name, "missing", missing)
+		s.logger.Warn("ladder: declared again", WithHelp(setup, "connection", s.config.Name, "missing", missing)...)
 	}
 }
 

@@ -1,0 +1,4 @@
+package seam
+
+// CommandFlags returns the flags of cmd/ladder that select a *ladder.Ladder.
+var CommandFlags func(l any) string

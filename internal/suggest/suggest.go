@@ -1,0 +1,119 @@
+// Package suggest writes the commands of cmd/ladder that logs and errors name as the next step.
+package suggest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// Key is the attribute of log lines that has the command.
+const Key = session.HelpKey
+
+// The roles of `ladder permissions`.
+const (
+	Publisher = "publisher"
+	Consumer  = "consumer"
+	Operator  = "operator"
+)
+
+// A Program is the user of a ladder that commands are suggested for.
+type Program struct {
+	// Flags select the ladder. Each is followed by a space.
+	Flags   string
+	Role    string
+	Queue   string // of a consumer
+	Passive bool
+}
+
+// Command returns a command with arguments that a shell takes literally. verb can include flags.
+func (p Program) Command(verb string, arguments ...string) string {
+	words := []string{"ladder " + p.Flags + verb}
+	if slices.ContainsFunc(arguments, func(word string) bool { return strings.HasPrefix(word, "-") }) {
+		words = append(words, "--")
+	}
+	for _, word := range arguments {
+		words = append(words, cmp.Or(Word(word), "''"))
+	}
+	return strings.Join(words, " ")
+}
+
+// Declare returns the command that declares the program's objects.
+func (p Program) Declare() string { return p.Command("declare" + p.queueFlag("--consumer")) }
+
+// Permissions returns the command that prints the permissions for the program's user.
+func (p Program) Permissions() string {
+	verb := "permissions " + p.Role + p.queueFlag("--queue")
+	if p.Passive {
+		verb += " --passive"
+	}
+	return p.Command(verb)
+}
+
+// queueFlag returns a space and a flag with the queue, or "" if there is no queue.
+func (p Program) queueFlag(name string) string {
+	switch {
+	case p.Queue == "":
+		return ""
+	case strings.ContainsAny(p.Queue, `,;=\`): // the flag would split the name
+		return " " + name + " QUEUE"
+	case strings.HasPrefix(p.Queue, "-"):
+		return " " + name + "=" + Word(p.Queue)
+	}
+	return " " + name + " " + Word(p.Queue)
+}
+
+// forbidden matches a refusal for lack of permission, but not that of a login.
+var forbidden = regexp.MustCompile(`^ACCESS_REFUSED - (\w+ )?access to (queue|exchange) `)
+
+// After returns the command that helps after an error, or "".
+func (p Program) After(err error) string {
+	refused, ok := errors.AsType[*amqp.Error](err)
+	switch {
+	case ok && forbidden.MatchString(refused.Reason):
+		return p.Permissions()
+	case ok && strings.HasPrefix(refused.Reason, "PRECONDITION_FAILED - inequivalent arg"):
+		return p.Command("inspect")
+	case errors.Is(err, session.ErrMissing) || p.Role == Consumer && errors.Is(err, confirm.ErrUnroutable): // no failed queue
+		return p.Declare()
+	}
+	return ""
+}
+
+// Explain adds the command that helps to an error, if there is one.
+func (p Program) Explain(err error) error {
+	if command := p.After(err); command != "" {
+		return fmt.Errorf("%w; try `%s`", err, command)
+	}
+	return err
+}
+
+// Attributes appends the command that helps after an error to the attributes of a log line.
+func (p Program) Attributes(err error, attributes ...any) []any {
+	if command := p.After(err); command != "" {
+		return append(attributes, Key, command)
+	}
+	return attributes
+}
+
+// Quote quotes an argument for a POSIX shell.
+func Quote(argument string) string { return "'" + strings.ReplaceAll(argument, "'", `'\''`) + "'" }
+
+// Word quotes a name only if a shell needs that.
+func Word(name string) string {
+	special := func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("-_./:", r)
+	}
+	if strings.ContainsFunc(name, special) {
+		return Quote(name)
+	}
+	return name
+}
