@@ -60,7 +60,7 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
 	page.sees("1 failed, 1 parked, 1 waiting, the last one until 20") // by the script
-	require.Equal(t, "More messages have failed. More messages are parked. See what is new", eval[string](page, `document.querySelector("[role=status]").textContent`))
+	require.Equal(t, "More messages have failed. More messages are parked. Show the changes", eval[string](page, `document.querySelector("[role=status]").textContent`))
 	require.Regexp(t, `until [-\d]+ [:\d]+ \+0[12]:00 at most`, eval[string](page, `document.body.innerText`))
 	require.Equal(t, []string{"1", "0", "0"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
 	require.Equal(t, "?failed=5&parked=1", eval[string](page, `(() => {

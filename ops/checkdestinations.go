@@ -61,7 +61,7 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 		return // the binding serves many destinations
 	}
 	if !d.leadsToQueue(b, strings.Join(words, ".")) {
-		d.add(Error, DestinationThroughExchange, object, "That exchange leads to no queue, but RabbitMQ counts this binding as a route. So its messages are not parked. They "+d.fateWithoutParking()+".",
+		d.add(Error, DestinationThroughExchange, object, "That exchange leads to no queue, but RabbitMQ counts this binding as a route, so its messages are not parked. They "+d.fateWithoutParking()+".",
 			"Start the program whose queue was bound to exchange "+b.Destination+", or delete this binding.")
 	}
 }

@@ -175,7 +175,7 @@ func (d *diagnosis) checkParkingReachable() {
 	}
 	remedy := d.declareAgain()
 	if !d.format.parks {
-		remedy = "Run `ladder parking policy --apply`. It declares what is missing."
+		remedy = "Run `ladder parking policy --apply`. It declares the missing objects."
 	}
 	d.add(Error, ParkingUnreachable, "exchange "+name, "It is missing or leads to no queue, so nothing can be parked. Messages that no binding matches "+d.fateWithoutParking()+".", remedy)
 }

@@ -11,7 +11,7 @@ import (
 // lookAtParked reads a sample of the parked messages, unless that can drop or hide them.
 func (o *Operator) lookAtParked(ctx context.Context, s *snapshot) error {
 	name := o.ladder.ParkingQueue()
-	const what = "a sample of what is parked: "
+	const what = "a sample of the parked messages: "
 	switch {
 	case s.ready[name] == 0:
 		return nil

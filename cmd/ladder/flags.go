@@ -243,7 +243,7 @@ func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
 
 // otherFlags describe the other ladder of a command.
 type otherFlags struct {
-	Format        string    `help:"The other ladder's format: ladder, nservicebus-v2 or celery. This and the next flags default to those of this ladder. If the formats differ, they default to what is configured for the other format, or to its defaults." placeholder:"FORMAT"`
+	Format        string    `help:"The other ladder's format: ladder, nservicebus-v2 or celery. This and the next flags default to those of this ladder. If the formats differ, they default to the configuration of the other format, or to its defaults." placeholder:"FORMAT"`
 	Name          *string   `help:"The other ladder's name." placeholder:"NAME"`
 	Unit          *duration `help:"The other ladder's unit." placeholder:"DURATION"`
 	Levels        *int      `help:"The other ladder's number of levels." placeholder:"INT"`

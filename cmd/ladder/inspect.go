@@ -24,7 +24,7 @@ type inspectCommand struct {
 
 // Help is what kong adds to the command's help.
 func (inspectCommand) Help() string {
-	return `Exits with 1 if there are findings. Each says what is wrong and what to do.
+	return `Exits with 1 if there are findings. Each names the problem and its remedy.
 
 With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code.
 

@@ -55,7 +55,7 @@ type commandLine struct {
 	ladderFlags
 
 	Explain     explainCommand     `cmd:"" help:"Show which levels a delay goes through. Needs no broker."`
-	Declare     declareCommand     `cmd:"" help:"Declare the ladder. Adds only what is missing."`
+	Declare     declareCommand     `cmd:"" help:"Declare the ladder. Adds only missing objects."`
 	Inspect     inspectCommand     `cmd:"" help:"Show levels, destinations and parked messages, and report problems."`
 	Verify      verifyCommand      `cmd:"" help:"Check the ladder during a deployment. Prints only problems."`
 	UI          uiCommand          `cmd:"" name:"ui" help:"Serve a web page that shows, retries and deletes messages."`

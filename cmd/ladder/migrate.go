@@ -224,7 +224,7 @@ func (c *migrateCommand) finish(
 			old, commandline.Complete("See `ladder inspect`.", old))
 		return err
 	case codeOf(err) == exitFindings:
-		fmt.Fprintf(with.err, "%s is not empty. Bind the missing destinations in %s, replay or drop what is parked, "+
+		fmt.Fprintf(with.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages, "+
 			"make room in full queues, then run the same command again.\n", old, l)
 		return err
 	case err != nil || there.json():

@@ -80,7 +80,7 @@ func TestMigrate(t *testing.T) {
 	assert.Regexp(t, `^moved [1-9]\d*, kept 1\n$`, r.out)
 	assert.Contains(t, r.err, "The parking queue of new.13x100ms got 1 parked message.")
 	assert.Contains(t, r.err, "1 in old.13x100ms.parking")
-	assert.Contains(t, r.err, "replay or drop what is parked")
+	assert.Contains(t, r.err, "replay or drop the parked messages")
 	in("old", "parking", "drop", "--note", "typing error", "--yes")
 	r = migrate("--switched", "--yes")
 	require.Equal(t, 0, r.code, r.out+r.err)

@@ -96,7 +96,7 @@ func parkedRow(p ops.Parked) []any {
 
 type parkingReplayCommand struct {
 	chosen
-	To string `help:"Send all of them to this destination instead of their own." placeholder:"DESTINATION"`
+	To string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
 }
 
 // Help is what kong adds to the command's help.

@@ -22,7 +22,7 @@ type publishCommand struct {
 	Header      map[string]string `help:"A header, as NAME=VALUE." placeholder:"NAME=VALUE"`
 	MessageID   string            `help:"The message's identifier. Default: a random one."`
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
-	Declare     bool              `help:"Declare the ladder first. Adds only what is missing."`
+	Declare     bool              `help:"Declare the ladder first. Adds only missing objects."`
 }
 
 // Help is what kong adds to the command's help.

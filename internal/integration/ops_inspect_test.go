@@ -297,7 +297,7 @@ func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 			assert.Len(t, report.Unseen, 1)
 			report = blind.inspect()
 			assert.Empty(t, report.Parking.Sample)
-			assert.Contains(t, strings.Join(report.Unseen, "\n"), "a sample of what is parked")
+			assert.Contains(t, strings.Join(report.Unseen, "\n"), "a sample of the parked messages")
 		})
 	}
 }
