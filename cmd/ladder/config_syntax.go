@@ -52,14 +52,11 @@ func parseConfig(file []byte) (map[string]setting, error) {
 	for d.More() {
 		token, _ := next() // the text is valid
 		key, _ := token.(string)
-		if earlier, ok := settings[key]; ok {
-			return nil, fmt.Errorf("line %d: the key %.100q is also on line %d: remove one", line, key, earlier.line)
-		}
 		s := setting{line: line}
 		if d.Decode(&s.value) != nil {
 			return nil, fmt.Errorf("line %d: the number is too large", line)
 		}
-		settings[key] = s
+		settings[key] = s // the last one wins, so that files of earlier versions stay valid
 	}
 	return settings, nil
 }

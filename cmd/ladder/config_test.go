@@ -36,39 +36,43 @@ func TestConfigurationAsWindowsSavesIt(t *testing.T) {
 	assert.Equal(t, withConfig(t, "{}"), withConfig(t, "null"))
 }
 
+func TestTheLastOfTwoKeysWins(t *testing.T) {
+	t.Parallel()
+	assert.Contains(t, withConfig(t, `{"levels": 5, "levels": 6}`).out, "ladder.6x1s")
+}
+
 const configStart = "{\n\"url\": \"amqp://user:secret@host\",\n"
 
 var configMistakes = map[string]string{
-	configStart + "\"name\": \"Caf\xe9\"}":           "line 3: the text is neither UTF-8 nor UTF-16: save the file as UTF-8",
-	configStart + "\n}":                              "line 2: remove the comma",
-	configStart + `"failed-queues": ["a",]}`:         "line 3: remove the comma",
-	configStart + "// secret\n}":                     "line 3: JSON has no comments",
-	"# secret\n{}":                                   "line 1: JSON has no comments",
-	configStart + `'name': 'a'}`:                     "line 3: use straight double quotes",
-	configStart + `"name": “a”}`:                     "line 3: use straight double quotes",
-	configStart + "\"name\": \"a”\n}":                "line 3: use straight double quotes",
-	configStart + "\"name\": \"a\n}":                 "line 3: a closing quote is missing",
-	configStart + `name: "a"}`:                       "line 3: keys and text need double quotes",
-	configStart + `"unit": 1s}`:                      "line 3: keys and text need double quotes",
-	configStart + `"database": secret}`:              "line 3: keys and text need double quotes",
-	configStart + "\"levels\": 5\n\"name\": \"a\"}":  "line 3: a comma is missing",
-	configStart + `"levels" = 5}`:                    "line 3: a colon must follow the key",
-	configStart + "\"levels\":\u00a05}":              "line 3: replace the invisible character U+00A0",
-	configStart + "\"levels\": 5\n":                  "line 3: unexpected end",
-	configStart + "\"levels\": 5}\n{}":               "line 4: the file must end after the closing brace",
-	configStart + `"ca": "C:\certs\ca.pem"}`:         `line 3: write a backslash as \\`,
-	configStart + `"ca": "C:\users\ca.pem"}`:         `line 3: write a backslash as \\`,
-	configStart + `"ca": "C:\temp\root.pem"}`:        `line 3: write a backslash as \\`,
-	configStart + `"url": "amqp://user:secret@two"}`: `line 3: the key "url" is also on line 2`,
-	configStart + `"lvels": 5}`:                      `line 3: unknown key "lvels"`,
-	configStart + `"levels": "secret"}`:              `line 3: "levels" must be a whole number`,
-	configStart + `"timeout": 30}`:                   `line 3: "timeout" must be a duration`,
-	configStart + `"name": true}`:                    `line 3: "name" must be text`,
-	configStart + `"failed-queues": [1]}`:            `line 3: "failed-queues" must be a list`,
-	configStart + `"queue-type": "secret"}`:          `line 3: "queue-type" must be one of quorum, classic`,
-	" \n":                                            "line 1: the file is empty",
-	"\n[]":                                           "line 2: the file must have an object",
-	`"amqp://user:secret@host"`:                      "line 1: the file must have an object",
+	configStart + "\"name\": \"Caf\xe9\"}":          "line 3: the text is neither UTF-8 nor UTF-16: save the file as UTF-8",
+	configStart + "\n}":                             "line 2: remove the comma",
+	configStart + `"failed-queues": ["a",]}`:        "line 3: remove the comma",
+	configStart + "// secret\n}":                    "line 3: JSON has no comments",
+	"# secret\n{}":                                  "line 1: JSON has no comments",
+	configStart + `'name': 'a'}`:                    "line 3: use straight double quotes",
+	configStart + `"name": “a”}`:                    "line 3: use straight double quotes",
+	configStart + "\"name\": \"a”\n}":               "line 3: use straight double quotes",
+	configStart + "\"name\": \"a\n}":                "line 3: a closing quote is missing",
+	configStart + `name: "a"}`:                      "line 3: keys and text need double quotes",
+	configStart + `"unit": 1s}`:                     "line 3: keys and text need double quotes",
+	configStart + `"database": secret}`:             "line 3: keys and text need double quotes",
+	configStart + "\"levels\": 5\n\"name\": \"a\"}": "line 3: a comma is missing",
+	configStart + `"levels" = 5}`:                   "line 3: a colon must follow the key",
+	configStart + "\"levels\":\u00a05}":             "line 3: replace the invisible character U+00A0",
+	configStart + "\"levels\": 5\n":                 "line 3: unexpected end",
+	configStart + "\"levels\": 5}\n{}":              "line 4: the file must end after the closing brace",
+	configStart + `"ca": "C:\certs\ca.pem"}`:        `line 3: write a backslash as \\`,
+	configStart + `"ca": "C:\users\ca.pem"}`:        `line 3: write a backslash as \\`,
+	configStart + `"ca": "C:\temp\root.pem"}`:       `line 3: write a backslash as \\`,
+	configStart + `"lvels": 5}`:                     `line 3: unknown key "lvels"`,
+	configStart + `"levels": "secret"}`:             `line 3: "levels" must be a whole number`,
+	configStart + `"timeout": 30}`:                  `line 3: "timeout" must be a duration`,
+	configStart + `"name": true}`:                   `line 3: "name" must be text`,
+	configStart + `"failed-queues": [1]}`:           `line 3: "failed-queues" must be a list`,
+	configStart + `"queue-type": "secret"}`:         `line 3: "queue-type" must be one of quorum, classic`,
+	" \n":                                           "line 1: the file is empty",
+	"\n[]":                                          "line 2: the file must have an object",
+	`"amqp://user:secret@host"`:                     "line 1: the file must have an object",
 }
 
 func TestMistakesInTheConfiguration(t *testing.T) {
