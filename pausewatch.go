@@ -49,7 +49,7 @@ func newPauseWatch(l *Ladder, config ConsumerConfig, logger *slog.Logger) *pause
 	return &pauseWatch{
 		queue: config.Queue, names: entry.Of(l.geometry, config.Queue), passive: config.Passive,
 		interval: pauseInterval, longestHold: longestHold, logger: logger,
-		program: l.program(suggest.Consumer, config.Queue, config.Passive),
+		program: l.consumerProgram(config),
 	}
 }
 

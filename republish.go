@@ -115,7 +115,7 @@ func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) err
 			return err
 		}
 		w.unsent.Store(d, err)
-		w.logger.Error("ladder: sending a message on failed, retrying",
+		w.logger.Error("ladder: republishing a message failed, retrying",
 			w.intake.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", pause.String())...)
 		select {
 		case <-time.After(pause):

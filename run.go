@@ -12,10 +12,12 @@ import (
 	"time"
 )
 
-// Together, these stay within the 30 seconds that Kubernetes gives a pod.
 const (
-	defaultShutdownTimeout = 20 * time.Second // for the handlers of consumers and servers
-	closeTimeout           = 5 * time.Second  // for publishers, after all other parts
+	// defaultShutdownTimeout is for the handlers of consumers and servers. It leaves time to close
+	// the connections within the 30 seconds that Kubernetes gives a pod.
+	defaultShutdownTimeout = 20 * time.Second
+	// closeTimeout is for publishers. It is longer than they wait for a silent broker.
+	closeTimeout = 10 * time.Second
 )
 
 // Run runs the parts of a service until ctx ends, a part fails, or the process gets SIGINT or
@@ -31,7 +33,8 @@ const (
 // publish until they return. Run also returns when no consumer, server or task is left running.
 //
 // Run returns the first error of a part. It ignores errors that wrap [context.Canceled] once it has
-// begun to stop, so a signal is no error, even before the broker was reached.
+// begun to stop, so a signal is no error, even before the broker was reached. If a deadline of ctx
+// passes before that, the error wraps [ErrNotConnected].
 func Run(ctx context.Context, parts ...Part) error {
 	all := make([]part, len(parts))
 	for i, p := range parts {
@@ -42,15 +45,11 @@ func Run(ctx context.Context, parts ...Part) error {
 			return invalidConfig("part", i+1, "must not be nil")
 		}
 	}
-	signalled, restore := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer restore()
-	// The parts see context.Canceled, whatever ends them, and no deadline.
-	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	running, stop := context.WithCancel(ctx)
 	defer stop()
+	signalled, restore := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM)
+	defer restore()
 	context.AfterFunc(signalled, func() { restore(); stop() })
-	if ctx.Err() != nil {
-		stop() // before a task can start
-	}
 
 	var first error
 	var once sync.Once
@@ -58,11 +57,8 @@ func Run(ctx context.Context, parts ...Part) error {
 	var group sync.WaitGroup
 	for _, p := range all {
 		group.Go(func() {
-			if p.waits && !awaitReady(running, all) {
-				return
-			}
-			err := p.run(running)
-			stopping := running.Err() != nil || signalled.Err() != nil
+			err := p.runAmong(running, all)
+			stopping := running.Err() != nil || ctx.Err() != nil
 			if err != nil && (!stopping || !errors.Is(err, context.Canceled)) {
 				fail(err)
 			}
@@ -77,23 +73,10 @@ func Run(ctx context.Context, parts ...Part) error {
 			continue
 		}
 		if err := p.close(closing); err != nil {
-			fail(err)
+			fail(fmt.Errorf("ladder: close the publisher: %w", err))
 		}
 	}
 	return first
-}
-
-// awaitReady waits until all parts are ready. It returns false if ctx ends first.
-func awaitReady(ctx context.Context, parts []part) bool {
-	for _, p := range parts {
-		if p.ready != nil {
-			select {
-			case <-p.ready:
-			case <-ctx.Done():
-			}
-		}
-	}
-	return ctx.Err() == nil
 }
 
 // A Part is a part of a service, for [Run]: a [*Publisher], a [Task], or the result of
@@ -108,6 +91,27 @@ type part struct {
 }
 
 func (p part) part() part { return p }
+
+// runAmong runs the part when its turn has come.
+func (p part) runAmong(ctx context.Context, all []part) error {
+	if !p.waits {
+		return p.run(ctx)
+	}
+	for _, other := range all {
+		if other.ready == nil {
+			continue
+		}
+		select {
+		case <-other.ready:
+		case <-ctx.Done():
+			return nil // the other part says why it is not ready
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return p.run(ctx)
+}
 
 func (p *Publisher) part() part {
 	if p == nil {
@@ -153,25 +157,26 @@ func Server(server *http.Server) Part {
 }
 
 func serve(ctx context.Context, server *http.Server) error {
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
 	ended := make(chan error, 1)
 	go func() {
+		defer stop()
 		if server.TLSConfig != nil {
 			ended <- server.ListenAndServeTLS("", "")
 		} else {
 			ended <- server.ListenAndServe()
 		}
 	}()
-	select {
-	case err := <-ended:
-		return err
-	case <-ctx.Done():
-	}
+	<-serving.Done()
 	shutdown, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultShutdownTimeout)
 	defer cancel()
 	err := server.Shutdown(shutdown)
-	<-ended
 	if errors.Is(err, context.DeadlineExceeded) {
-		return errors.Join(ErrShutdownTimeout, server.Close())
+		err = errors.Join(ErrShutdownTimeout, server.Close())
+	}
+	if failure := <-ended; !errors.Is(failure, http.ErrServerClosed) {
+		return failure
 	}
 	return err
 }

@@ -43,13 +43,13 @@ func TestRunReturnsTheFirstRealError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, stop := context.WithCancelCause(patience.Context(t))
-			defer stop(nil)
+			ctx, stop := context.WithCancel(patience.Context(t))
+			defer stop()
 			started := make(chan bool, 2)
 			err := ladder.Run(ctx, untilStopped(started, c.other), untilStopped(started, context.Canceled), ladder.Task(func(context.Context) error {
 				_, _ = <-started, <-started
 				if c.trigger == nil {
-					stop(errLater)
+					stop()
 				}
 				return c.trigger
 			}))
@@ -59,14 +59,19 @@ func TestRunReturnsTheFirstRealError(t *testing.T) {
 	}
 }
 
-func TestRunTakesADeadlineForAStop(t *testing.T) {
+func TestRunFailsIfItsDeadlinePassesWithoutABroker(t *testing.T) {
 	t.Parallel()
+	gone, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	require.NoError(t, gone.Close())
+	rabbit := &ladder.Connection{URLs: []string{"amqp://" + gone.Addr().String()}, Logger: slog.New(slog.DiscardHandler)}
+	publisher, err := ladder.NewPublisher(small(t), ladder.PublisherConfig{Connection: rabbit})
+	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	assert.NoError(t, ladder.Run(ctx, ladder.Task(func(ctx context.Context) error {
-		<-ctx.Done()
-		return context.Cause(ctx)
-	})))
+	err = ladder.Run(ctx, publisher, ladder.Task(func(context.Context) error { return errors.New("it has started") }))
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	assert.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
 func TestRunEndsWithItsLastTask(t *testing.T) {
@@ -95,7 +100,7 @@ func TestRunReportsAPortInUse(t *testing.T) {
 	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer taken.Close()
+	t.Cleanup(func() { _ = taken.Close() })
 	server := &http.Server{Addr: taken.Addr().String(), ReadHeaderTimeout: time.Minute}
 	err = ladder.Run(patience.Context(t), ladder.Server(server))
 	require.ErrorIs(t, err, syscall.EADDRINUSE)

@@ -41,6 +41,9 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.IsRetry = isRetry
 	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
 	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
+	seam.IsStream = func(ctx context.Context, on *session.Session, queue string) bool {
+		return refuseStream(ctx, on, queue) != nil
+	}
 	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) (temporary, known bool) {
 		facts, _ := learnQueue(ctx, on, queue, map[string]any{})
 		return facts.temporary, facts.temporary || facts.arguments != nil
@@ -86,7 +89,7 @@ func newInMemoryWorker(
 		return nil, config, err
 	}
 	logger, _ := config.Connection.reporting()
-	w := newWorker(newIntake(l, l.program(suggest.Consumer, config.Queue, config.Passive), config.Queue, logger), config, handler, publisher)
+	w := newWorker(newIntake(l, l.consumerProgram(config), config.Queue, logger), config, handler, publisher)
 	return func(ctx context.Context, raw amqp.Delivery) {
 		w.handle(lifetimes{running: ctx, channel: ctx, sending: ctx, handling: ctx}, raw, func() {})
 	}, config, nil

@@ -35,6 +35,12 @@ func (l *Ladder) program(role, queue string, passive bool) suggest.Program {
 	return suggest.Program{Flags: l.commandFlags(), Role: role, Queue: queue, Passive: passive}
 }
 
+func (l *Ladder) consumerProgram(config ConsumerConfig) suggest.Program {
+	p := l.program(suggest.Consumer, config.Queue, config.Passive)
+	p.UsualFailedQueue = config.FailedQueue == FailedQueue(config.Queue)
+	return p
+}
+
 func (l *Ladder) inspectCommand() string {
 	return suggest.Program{Flags: l.commandFlags()}.Command("inspect")
 }

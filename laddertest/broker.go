@@ -326,7 +326,7 @@ func (b *Broker) Failed(queue string) []*ladder.Delivery {
 	defer b.mu.Unlock()
 	q := b.queues[queue]
 	if q == nil || q.consumer == nil {
-		b.t.Fatalf("laddertest: Failed(%q): nobody consumes that queue", queue)
+		b.t.Fatalf("laddertest: Failed(%q): the queue has no consumer", queue)
 	}
 	return b.contents(b.queue(q.consumer.config.FailedQueue))
 }

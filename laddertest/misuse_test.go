@@ -67,7 +67,7 @@ var misuses = map[string]struct {
 	"unknown queue": {func(_ *testing.T, b *laddertest.Broker) {
 		b.Bind("mails", "mail.due")
 		b.Failed("mails")
-	}, `Failed("mails"): nobody consumes that queue`},
+	}, `Failed("mails"): the queue has no consumer`},
 	"drain in a handler": {func(t *testing.T, b *laddertest.Broker) {
 		b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.due"}}, func(context.Context, *ladder.Delivery) error {
 			b.Drain()

@@ -37,7 +37,7 @@ func (h *handler) act(r *request, q queue, s selection) (done string, err error)
 		done = "sent back to their queue"
 		result, err = o.ReplayFailed(ctx, q.Name, takeFailed)
 	case action == "send":
-		done = "sent on"
+		done = "sent"
 		result, err = o.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""

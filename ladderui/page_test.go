@@ -85,17 +85,17 @@ func TestMisspeltDestination(t *testing.T) {
 	page.click(`//a[.="email.welcom"]`)
 	to := `//input[@name="to"]`
 	page.click(`//article[contains(., "first")]//button[.="Send"]`)
-	page.sees("0 messages sent on.", "no queue is bound")
+	page.sees("0 messages sent.", "no queue is bound")
 	page.do(chromedp.SetValue(to, destination))
 	page.click(`//article[contains(., "first")]//button[.="Send"]`)
-	page.sees("1 message sent on.")
+	page.sees("1 message sent.")
 	s.arrives("first")
 	page.click(`//article[contains(., "second")]//summary`)
 	page.click(`//article[contains(., "second")]//button[.="Delete this message"]`)
 	page.sees("1 message deleted.")
 	page.do(chromedp.SetValue(to, destination))
 	page.click(`//button[.="Send all 1"]`)
-	page.sees("1 message sent on.", "This group has no messages left.")
+	page.sees("1 message sent.", "This group has no messages left.")
 	s.arrives("third")
 }
 

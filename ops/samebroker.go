@@ -38,7 +38,7 @@ func (o *Operator) requireSameCluster(ctx context.Context, api *management.Clien
 		return err
 	}
 	if o.isElsewhere(ctx, api, user) && ctx.Err() == nil {
-		return fmt.Errorf("%w: ManagementURL %s is of another broker: it does not show what happens at the AMQP URL", ladder.ErrInvalidConfig, api)
+		return fmt.Errorf("%w: ManagementURL %s belongs to another broker than the AMQP URL", ladder.ErrInvalidConfig, api)
 	}
 	return context.Cause(ctx)
 }
@@ -119,7 +119,7 @@ func (o *Operator) requireSameBroker(ctx context.Context) error {
 	if shown, err := o.showsProbeQueue(ctx, o.management, 5*spreading); shown || err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: ManagementURL %s is of another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, o.management)
+	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, o.management)
 }
 
 // showsProbeQueue tells whether a queue that is declared through AMQP appears in the API in time.

@@ -32,6 +32,7 @@ var (
 	declareEntry      = filled[func(*ladder.Ladder, context.Context, *session.Session, string) error](seam.DeclareEntry)
 	newIntake         = filled[func(*ladder.Ladder, string, *slog.Logger) seam.Intake](seam.NewIntake)
 	isRetry           = filled[func(string) bool](seam.IsRetry)
+	isStream          = filled[func(context.Context, *session.Session, string) bool](seam.IsStream)
 	isTemporary       = filled[func(context.Context, *session.Session, string) (bool, bool)](seam.IsTemporary)
 	copyOf            = filled[func(*ladder.Delivery) *ladder.Delivery](seam.Copied)
 )

@@ -97,7 +97,7 @@ func findMistake(text string) (offset int, cause string) {
 	case json.Valid([]byte(before)):
 		return offset, "the file must end after the closing brace"
 	case strings.HasSuffix(before, ",") && strings.ContainsRune("}],", r):
-		return len(before), "remove the comma that no value follows"
+		return len(before), "remove the comma: no value follows it"
 	case endsWithKey.MatchString(before) && json.Valid([]byte(before+":0}")):
 		return offset, "a colon must follow the key"
 	case r == '"' || r == ';':

@@ -67,7 +67,7 @@ func (c *declareCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		if destinations := c.Consumer[queue]; len(destinations) > 0 {
 			fmt.Fprintf(with.out, "%s is declared and bound to %s\n", queue, strings.Join(destinations, ", "))
 		} else {
-			fmt.Fprintf(with.out, "%s is ready for retries; failed messages go to %s\n", queue, ladder.FailedQueue(queue))
+			fmt.Fprintf(with.out, "%s is declared; failed messages go to %s\n", queue, ladder.FailedQueue(queue))
 		}
 	}
 	if len(users) > 0 {

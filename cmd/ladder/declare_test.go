@@ -64,7 +64,7 @@ func TestDeclareWithAnotherQueue(t *testing.T) {
 	for name := range queues {
 		r := command(t, append(flags, "declare", "--consumer", name)...)
 		assert.Equal(t, ran{0, "ladder.5x100ms is declared: delays up to 3.1s in steps of 100ms\n" +
-			name + " is ready for retries; failed messages go to " + name + ".failed\n", ""}, r)
+			name + " is declared; failed messages go to " + name + ".failed\n", ""}, r)
 	}
 	_, err := ch.QueueDeclare("inbox", true, true, false, false, nil)
 	require.NoError(t, err)
@@ -78,6 +78,14 @@ func TestDeclareWithAnotherQueue(t *testing.T) {
 		assert.Contains(t, r.out, name+" is declared and bound to welcome\n")
 		assert.Contains(t, r.err, "queue="+name)
 		assert.Contains(t, r.err, difference)
+	}
+	for name, arguments := range map[string]amqp.Table{
+		"capped": {"x-queue-type": "stream", "x-max-length-bytes": 1 << 30}, "brief.failed": {"x-message-ttl": 60_000},
+	} {
+		_, err = ch.QueueDeclare(name, true, false, false, false, arguments)
+		require.NoError(t, err)
+		r := command(t, append(flags, "declare", "--consumer", strings.TrimSuffix(name, ".failed"))...)
+		assert.Contains(t, r.err, `other arguments" queue=`+name)
 	}
 	r := command(t, append(flags, "declare", "--consumer", "=welcome")...)
 	assert.Equal(t, 2, r.code, r.err)

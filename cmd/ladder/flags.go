@@ -192,7 +192,7 @@ func (f *ladderFlags) vhost() (string, error) {
 
 func (f *ladderFlags) connection() (*ladder.Connection, error) {
 	if f.Timeout < 0 {
-		return nil, fmt.Errorf("%w: --timeout %s: must be positive", errUsage, f.Timeout)
+		return nil, fmt.Errorf("%w: --timeout %s: must not be negative", errUsage, f.Timeout)
 	}
 	secure, err := f.tls()
 	if err != nil {

@@ -300,7 +300,7 @@ type verifyCommand struct {
 
 // Help is what kong adds to the command's help.
 func (verifyCommand) Help() string {
-	return `Exits with 0 if there are no findings, else prints them and exits with 1. It also prints what it could not check, for example
+	return `Exits with 0 if there are no findings, else prints them and exits with 1. It also prints the checks that it skipped, for example
 without the management API. That does not change the exit code.
 
 Examples:

@@ -75,6 +75,6 @@ func TestANegativeTimeoutNamesTheFlag(t *testing.T) {
 	t.Parallel()
 	for _, arguments := range [][]string{{"inspect"}, {"publish", "a", "1s", "--body", "x"}} {
 		r := command(t, append(arguments, "--timeout=-1s")...)
-		assert.Equal(t, ran{exitUsage, "", "ladder: wrong usage: --timeout -1s: must be positive\n"}, r)
+		assert.Equal(t, ran{exitUsage, "", "ladder: wrong usage: --timeout -1s: must not be negative\n"}, r)
 	}
 }

@@ -90,7 +90,7 @@ func TestSummaryWithoutManagement(t *testing.T) {
 	declared := countObjects(t.Context(), l, "", "")
 	require.NoError(t, newTable(&out, l).summary([]*message{{id: "01", arrivals: 1}}, 0, declared, declared))
 	assert.Regexp(t, `(?m)^objects +9 queues, 10 exchanges, 45 bindings$`, out.String())
-	assert.Regexp(t, `(?m)^  counted +not counted: this is what the ladder declares, by Topology\(\); set LADDER_MANAGEMENT_URL`, out.String())
+	assert.Regexp(t, `(?m)^  counted +not counted: taken from Topology\(\); set LADDER_MANAGEMENT_URL`, out.String())
 }
 
 // TestInterrupted interrupts a run, and compares it with one that began at the same time and is not

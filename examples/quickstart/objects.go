@@ -32,7 +32,7 @@ func (o objects) String() string {
 // returns the numbers of objects that the ladder declares.
 func countObjects(ctx context.Context, l *ladder.Ladder, url, managementURL string) objects {
 	topology := l.Topology()
-	declared := objects{len(topology.Queues), len(topology.Exchanges), len(topology.Bindings), false, "not counted: this is what the ladder declares, by Topology()"}
+	declared := objects{len(topology.Queues), len(topology.Exchanges), len(topology.Bindings), false, "not counted: taken from Topology()"}
 	if managementURL == "" {
 		declared.source += "; set LADDER_MANAGEMENT_URL to have the broker's count"
 		return declared

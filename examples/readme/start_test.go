@@ -54,6 +54,6 @@ func TestCIRunsTheFirstScreen(t *testing.T) {
 	commands := regexp.MustCompile(`(?m)^ {4}(\S.*?) +#`).FindAllStringSubmatch(screen, -1)
 	require.Len(t, commands, 2)
 	for _, command := range commands {
-		assert.Regexp(t, `(?m)stage '.*' (tests )?`+command[1]+`$`, read(t, ".ci/run"))
+		assert.Regexp(t, `(?m)stage '.*' (tests|unattended) `+command[1]+`$`, read(t, ".ci/run"))
 	}
 }

@@ -25,7 +25,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
 	logged, url := brokertest.Logged(t), brokertest.VHost(t)
 	conn, err := amqp.Dial(url)
 	require.NoError(t, err)
-	defer conn.Close() //nolint:errcheck // nothing is lost with it
+	defer conn.Close()
 	ch, err := conn.Channel()
 	require.NoError(t, err)
 	_, err = ch.QueueDeclare("orders", true, false, false, false, nil)

@@ -27,7 +27,7 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 		},
 	}
 	got := make(chan ladder.Delivery, 1)
-	handler := func(_ context.Context, d *ladder.Delivery) error {
+	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error {
 		seen := *d
 		seen.Acknowledger, seen.ConsumerTag, seen.Body = nil, "", append([]byte{}, d.Body...)
 		got <- seen

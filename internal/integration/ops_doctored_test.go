@@ -134,6 +134,6 @@ func TestManagementAPIOfABrokerWithTheSameName(t *testing.T) {
 	wrong := s.newOperator(func(c *ops.Config) { c.ManagementURL = address.String() })
 	err = wrong.Remove(patience.Context(t))
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
-	require.ErrorContains(t, err, "is of another broker")
+	require.ErrorContains(t, err, "belongs to another broker")
 	s.healthy()
 }

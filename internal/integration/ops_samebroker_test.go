@@ -30,7 +30,7 @@ func TestFaultManagementAPIOfATwin(t *testing.T) {
 	for _, address := range []string{s.url, s.broker.UserURL("twin-reader", "secret", s.vhost)} {
 		_, err := twin.newOperator(func(c *ops.Config) { c.Connection = patient(address) }).Survey(ctx)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
-		require.ErrorContains(t, err, "is of another broker")
+		require.ErrorContains(t, err, "belongs to another broker")
 	}
 	// Short-lived clients make any broker show connections that come and go.
 	var listings atomic.Int64
@@ -39,7 +39,7 @@ func TestFaultManagementAPIOfATwin(t *testing.T) {
 	}})
 	on.Store(true)
 	_, err = s.newOperator(func(c *ops.Config) { c.ManagementURL = busy }).Survey(ctx)
-	require.ErrorContains(t, err, "is of another broker")
+	require.ErrorContains(t, err, "belongs to another broker")
 
 	_, proxied := brokertest.Proxied(t, other.UserURL("twin-reader", "secret", s.vhost))
 	report, err := twin.newOperator(func(c *ops.Config) { c.Connection = patient(proxied) }).Survey(ctx)

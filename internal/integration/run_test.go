@@ -65,8 +65,8 @@ func fetch(t *testing.T, client *http.Client, address string) <-chan string {
 			text <- err.Error()
 			return
 		}
-		defer answer.Body.Close()
 		page, _ := io.ReadAll(answer.Body)
+		_ = answer.Body.Close()
 		text <- string(page)
 	}()
 	return text
@@ -191,6 +191,40 @@ func TestRunServesHTTPS(t *testing.T) {
 	stop, ended := runParts(t, ladder.Server(server))
 	assert.Equal(t, "secret", receive(t, fetch(t, certified.Client(), "https://"+receive(t, listening))))
 	stop()
+	assert.NoError(t, receive(t, ended))
+}
+
+func TestRunWaitsForAServerThatItsOwnerShutsDown(t *testing.T) {
+	t.Parallel()
+	began, finish, closing := make(chan bool, 1), make(chan bool, 1), make(chan bool, 2)
+	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) {
+		began <- true
+		<-finish
+		_, _ = io.WriteString(w, "done")
+	})
+	server.RegisterOnShutdown(func() { closing <- true })
+	_, ended := runParts(t, ladder.Server(server))
+	page := fetch(t, http.DefaultClient, "http://"+receive(t, listening))
+	receive(t, began)
+	go func() { _ = server.Shutdown(t.Context()) }()
+	receive(t, closing)
+	receive(t, closing) // Run waits for the request, too
+	assert.Empty(t, ended)
+	finish <- true
+	assert.Equal(t, "done", receive(t, page))
+	assert.NoError(t, receive(t, ended))
+}
+
+func TestFaultRunStopsWithoutErrorWhileTheBrokerIsSilent(t *testing.T) {
+	t.Parallel()
+	l := small(t)
+	proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
+	stop, ended := runParts(t, newPublisher(t, l, ladder.PublisherConfig{Connection: patient(through)}),
+		ladder.Task(func(context.Context) error {
+			proxy.StallBoth()
+			return nil
+		}))
+	defer stop()
 	assert.NoError(t, receive(t, ended))
 }
 

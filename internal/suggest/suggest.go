@@ -32,6 +32,8 @@ type Program struct {
 	Role    string
 	Queue   string // of a consumer
 	Passive bool
+	// UsualFailedQueue is true for a consumer whose failed queue `ladder declare` would create.
+	UsualFailedQueue bool
 }
 
 // Command returns a command with arguments that a shell takes literally. verb can include flags.
@@ -82,7 +84,7 @@ func (p Program) After(err error) string {
 		return p.Permissions()
 	case ok && strings.HasPrefix(refused.Reason, "PRECONDITION_FAILED - inequivalent arg"):
 		return p.Command("inspect")
-	case errors.Is(err, session.ErrMissing) || p.Role == Consumer && errors.Is(err, confirm.ErrUnroutable): // no failed queue
+	case errors.Is(err, session.ErrMissing) || p.UsualFailedQueue && errors.Is(err, confirm.ErrUnroutable): // no failed queue
 		return p.Declare()
 	}
 	return ""
