@@ -25,9 +25,10 @@ const (
 //
 //	err := ladder.Run(ctx, publisher, orders.With(bill), ladder.Task(relay.Run), ladder.Server(web))
 //
-// Consumers and servers start at once. Tasks start when all publishers are connected and all
-// consumers have bound their queues, so that no message of a task is parked. Run waits for a broker
-// that is down, but fails at once if the broker refuses access.
+// Servers start at once. Handlers and tasks start when all consumers have bound their queues, so
+// that none of their messages is parked. They wait for a consumer for at most its SetupTimeout,
+// counted from when the first publisher or consumer is ready. Tasks also wait for the publishers.
+// Run waits for a broker that is down, but fails at once if the broker refuses access.
 //
 // Consumers, servers and tasks stop together. Run closes the publishers last, so that handlers can
 // publish until they return. Run also returns when no consumer, server or task is left running.
@@ -36,12 +37,9 @@ const (
 // begun to stop, so a signal is no error, even before the broker was reached. If a deadline of ctx
 // passes before that, the error wraps [ErrNotConnected].
 func Run(ctx context.Context, parts ...Part) error {
-	all := make([]part, len(parts))
+	s := &service{bound: make(chan struct{})}
 	for i, p := range parts {
-		if p != nil {
-			all[i] = p.part()
-		}
-		if all[i].run == nil {
+		if p == nil || !p.addTo(s) {
 			return invalidConfig("part", i+1, "must not be nil")
 		}
 	}
@@ -55,9 +53,10 @@ func Run(ctx context.Context, parts ...Part) error {
 	var once sync.Once
 	fail := func(err error) { once.Do(func() { first = err; stop() }) }
 	var group sync.WaitGroup
-	for _, p := range all {
+	group.Go(func() { s.awaitConsumers(running) })
+	for _, run := range s.runs {
 		group.Go(func() {
-			err := p.runAmong(running, all)
+			err := run(running)
 			stopping := running.Err() != nil || ctx.Err() != nil
 			if err != nil && (!stopping || !errors.Is(err, context.Canceled)) {
 				fail(err)
@@ -68,92 +67,115 @@ func Run(ctx context.Context, parts ...Part) error {
 
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
-	for _, p := range all {
-		if p.close == nil {
-			continue
-		}
-		if err := p.close(closing); err != nil {
+	for _, p := range s.publishers {
+		if err := p.Close(closing); err != nil {
 			fail(fmt.Errorf("ladder: close the publisher: %w", err))
 		}
 	}
 	return first
 }
 
+// A service holds the parts of one call of Run.
+type service struct {
+	runs       []func(context.Context) error
+	publishers []*Publisher
+	consumers  []*Consumer
+	bound      chan struct{} // closed when handlers and tasks may start
+}
+
+// awaitConsumers closes s.bound when all consumers are ready. A queue that is down must not stop
+// the others, so the wait has a limit. That limit begins when the broker has been reached.
+func (s *service) awaitConsumers(ctx context.Context) {
+	defer close(s.bound)
+	var waiting sync.WaitGroup
+	unreached, reached := context.WithCancel(ctx)
+	defer reached()
+	for _, p := range s.publishers {
+		waiting.Go(func() { _ = p.Ping(unreached); reached() })
+	}
+	for _, c := range s.consumers {
+		waiting.Go(func() { passes(unreached, c.ready); reached() })
+	}
+	waiting.Wait()
+	began := time.Now()
+	for _, c := range s.consumers {
+		limited, cancel := context.WithDeadline(ctx, began.Add(c.setupTimeout))
+		passes(limited, c.ready)
+		cancel()
+		if !c.wasReady() && ctx.Err() == nil {
+			c.logger.Warn("ladder: consumer is not ready, other parts start without it", "queue", c.config.Queue, "error", c.Healthy())
+		}
+	}
+}
+
+// passes waits until gate is closed, unless it is nil. It returns false if ctx has ended.
+func passes(ctx context.Context, gate <-chan struct{}) bool {
+	if gate != nil {
+		select {
+		case <-gate:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
 // A Part is a part of a service, for [Run]: a [*Publisher], a [Task], or the result of
 // [Consumer.With] or [Server].
-type Part interface{ part() part }
-
-type part struct {
-	run   func(context.Context) error // nil if the Part was made of nil
-	waits bool                        // run begins when all parts are ready
-	ready <-chan struct{}             // or nil
-	close func(context.Context) error // called after every run has returned; or nil
+type Part interface {
+	// addTo returns false if the part was made of nil.
+	addTo(s *service) bool
 }
 
-func (p part) part() part { return p }
+type partFunc func(*service) bool
 
-// runAmong runs the part when its turn has come.
-func (p part) runAmong(ctx context.Context, all []part) error {
-	if !p.waits {
-		return p.run(ctx)
-	}
-	for _, other := range all {
-		if other.ready == nil {
-			continue
-		}
-		select {
-		case <-other.ready:
-		case <-ctx.Done():
-			return nil // the other part says why it is not ready
-		}
-	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	return p.run(ctx)
-}
+func (f partFunc) addTo(s *service) bool { return f(s) }
 
-func (p *Publisher) part() part {
-	if p == nil {
-		return part{}
-	}
-	ready := make(chan struct{})
-	return part{ready: ready, close: p.Close, run: func(ctx context.Context) error {
-		err := p.Ping(ctx)
-		if err == nil {
-			close(ready)
-		}
-		return err
-	}}
+func (p *Publisher) addTo(s *service) bool {
+	s.publishers, s.runs = append(s.publishers, p), append(s.runs, p.Ping)
+	return p != nil
 }
 
 // With returns the [Part] that runs the consumer with a handler, as [Consumer.Run] does.
 func (c *Consumer) With(handler Handler) Part {
-	if c == nil || handler == nil {
-		return nil
-	}
-	return part{ready: c.ready, run: func(ctx context.Context) error { return c.Run(ctx, handler) }}
+	return partFunc(func(s *service) bool {
+		s.consumers = append(s.consumers, c)
+		s.runs = append(s.runs, func(ctx context.Context) error { return c.run(ctx, handler, s.bound) })
+		return c != nil && handler != nil
+	})
 }
 
 // A Task is a [Part] that runs a function, such as the Run method of a timer relay. The function
 // must return when its context ends. If it returns nil before that, the other parts continue.
 type Task func(ctx context.Context) error
 
-func (t Task) part() part { return part{run: t, waits: true} }
+func (t Task) addTo(s *service) bool {
+	s.runs = append(s.runs, func(ctx context.Context) error {
+		for _, p := range s.publishers {
+			if err := p.Ping(ctx); err != nil {
+				return err
+			}
+		}
+		if !passes(ctx, s.bound) {
+			return ctx.Err()
+		}
+		return t(ctx)
+	})
+	return t != nil
+}
 
 // Server returns the [Part] that runs a web server. It serves HTTPS if the server has a TLSConfig.
 // When the service stops, requests have 20 seconds to finish. After that, the server closes their
 // connections, and the error wraps [ErrShutdownTimeout].
 func Server(server *http.Server) Part {
-	if server == nil {
-		return nil
-	}
-	return part{run: func(ctx context.Context) error {
-		if err := serve(ctx, server); err != nil {
-			return fmt.Errorf("ladder: web server at %q: %w", server.Addr, err)
-		}
-		return nil
-	}}
+	return partFunc(func(s *service) bool {
+		s.runs = append(s.runs, func(ctx context.Context) error {
+			if err := serve(ctx, server); err != nil {
+				return fmt.Errorf("ladder: web server at %q: %w", server.Addr, err)
+			}
+			return nil
+		})
+		return server != nil
+	})
 }
 
 func serve(ctx context.Context, server *http.Server) error {

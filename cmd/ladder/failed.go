@@ -6,6 +6,7 @@ import (
 	"io"
 	"iter"
 	"time"
+	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -66,6 +67,9 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		queue, last, reason := "?", "?", "?"
 		if f := d.Failure; f != nil {
 			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
+			if utf8.RuneCountInString(f.Reason) > 80 {
+				reason += "..."
+			}
 		}
 		return []any{d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.Body)}
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -72,36 +73,58 @@ func fetch(t *testing.T, client *http.Client, address string) <-chan string {
 	return text
 }
 
-// The publisher is connected before the consumers can be, so a task that did not wait for them
-// would have its messages parked.
-func TestRunStartsTasksWhenQueuesAreBound(t *testing.T) {
+// One consumer has a backlog and the other can't connect yet. A handler or task that did not wait
+// for it would have its message parked.
+func TestRunStartsHandlersAndTasksWhenQueuesAreBound(t *testing.T) {
 	t.Parallel()
-	l, address := small(t), brokertest.VHost(t)
+	l, address, _ := declared(t)
 	proxy, through := brokertest.Proxied(t, address)
 	proxy.Refuse()
 	publisher := newPublisher(t, l, ladder.PublisherConfig{Connection: patient(address)})
-	got := make(chan string, 2)
-	handler := func(_ context.Context, d *ladder.Delivery) error {
-		got <- d.Queue
-		return nil
+	declareBound(t, openChannel(t, address), l, "orders", "orders")
+	require.NoError(t, publisher.Publish(patience.Context(t), "orders", amqp.Publishing{}))
+	began, got := make(chan string, 2), make(chan string, 2)
+	mail := func(ctx context.Context, from string) error {
+		began <- from
+		return publisher.Publish(ctx, "mailer", amqp.Publishing{Body: []byte(from)})
 	}
-	task := func(ctx context.Context) error {
-		return publisher.PublishBatch(ctx, []ladder.Message{{Destination: "quick"}, {Destination: "slow"}})
-	}
-	quick := consumerOf(t, l, patient(address), "quick")
+	far := patient(through)
+	far.SetupTimeout = 3 * patience.Limit
+	orders, mailer := consumerOf(t, l, patient(address), "orders"), consumerOf(t, l, far, "mailer")
 	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "alive") })
-	stop, ended := runParts(t, ladder.Task(task), publisher, quick.With(handler),
-		consumerOf(t, l, patient(through), "slow").With(handler), ladder.Server(server))
+	stop, ended := runParts(t, publisher, ladder.Server(server),
+		ladder.Task(func(ctx context.Context) error { return mail(ctx, "task") }),
+		orders.With(func(ctx context.Context, _ *ladder.Delivery) error { return mail(ctx, "handler") }),
+		mailer.With(func(_ context.Context, d *ladder.Delivery) error { got <- string(d.Body); return nil }))
 
-	receive(t, quick.Ready())
+	receive(t, orders.Ready())
+	waitForCount(t, address, "orders", 0) // the consumer has the message
 	assert.Equal(t, "alive", receive(t, fetch(t, http.DefaultClient, "http://"+receive(t, listening))), "servers do not wait")
-	assert.Empty(t, got)
+	assert.Empty(t, began)
 	proxy.Pass()
-	assert.ElementsMatch(t, []string{"quick", "slow"}, []string{receive(t, got), receive(t, got)})
+	assert.ElementsMatch(t, []string{"task", "handler"}, []string{receive(t, got), receive(t, got)})
 	assert.Empty(t, ended, "the end of a task stops no other part")
 	stop()
 	require.NoError(t, receive(t, ended))
 	assert.Zero(t, messageCount(t, address, l.ParkingQueue()))
+}
+
+func TestRunStartsWithoutAConsumerThatIsNeverReady(t *testing.T) {
+	t.Parallel()
+	l, address := small(t), brokertest.VHost(t)
+	proxy, through := brokertest.Proxied(t, address)
+	proxy.Refuse()
+	var logged lockedBuffer
+	down := &ladder.Connection{URLs: []string{through}, SetupTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&logged, nil))}
+	publisher := newPublisher(t, l, ladder.PublisherConfig{Connection: patient(address)})
+	got := make(chan string, 1)
+	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error { got <- d.Queue; return nil }
+	stop, ended := runParts(t, publisher, consumerOf(t, l, down, "down").With(handler), consumerOf(t, l, patient(address), "up").With(handler),
+		ladder.Task(func(ctx context.Context) error { return publisher.Publish(ctx, "up", amqp.Publishing{}) }))
+	assert.Equal(t, "up", receive(t, got))
+	assert.Contains(t, logged.String(), `other parts start without it" queue=down`)
+	stop()
+	assert.NoError(t, receive(t, ended))
 }
 
 // A handler, a request and a task are at work when the service stops. Each publishes after the one
