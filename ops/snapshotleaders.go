@@ -60,8 +60,8 @@ func (o *Operator) quorumQueues(ctx context.Context, s *snapshot) (map[string]ma
 	return queues, err
 }
 
-// longestPattern keeps an encoded URL below the broker's limit of 8,000 bytes.
-const longestPattern = 2000
+// longestPattern is the limit of RabbitMQ 4.3.6 for a name filter, in bytes (measured).
+const longestPattern = 1024
 
 var ladderOrFailed = regexp.MustCompile(anyGeometry + `|\.failed$`)
 

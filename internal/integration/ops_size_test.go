@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +16,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/brokertest"
 	"github.com/rabbitladder/ladder/ops"
 )
+
+// The names of these queues make a pattern of about 1,300 bytes, which RabbitMQ 4.3 refuses.
+func TestInspectSeesQueuesWhoseNamesFillAPattern(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2})
+	for i := range 5 {
+		declareBound(t, channelOn(t, s.conn), s.ladder, strings.Repeat("q", 230)+strconv.Itoa(i), strconv.Itoa(i))
+	}
+	s.healthy()
+}
 
 // BenchmarkInspect compares 100 bound queues, their failed queues and 10 policies with ten times as
 // many. Each time is the best of its rounds.
