@@ -163,9 +163,12 @@ func (t Task) addTo(s *service) bool {
 	return t != nil
 }
 
-// Server returns the [Part] that runs a web server. It serves HTTPS if the server has a TLSConfig.
+// Server returns the [Part] that runs a web server. It serves HTTPS if the server has a TLSConfig,
+// which must then provide the certificates.
+//
 // When the service stops, requests have 20 seconds to finish. After that, the server closes their
-// connections, and the error wraps [ErrShutdownTimeout].
+// connections, and the error wraps [ErrShutdownTimeout]. End endless requests, such as event
+// streams, with [http.Server.RegisterOnShutdown].
 func Server(server *http.Server) Part {
 	return partFunc(func(s *service) bool {
 		s.runs = append(s.runs, func(ctx context.Context) error {

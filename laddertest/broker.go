@@ -18,7 +18,6 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/seam"
-	"github.com/rabbitladder/ladder/internal/table"
 )
 
 // maxDeliveries limits the deliveries of one call of Drain or Advance. A message that is retried
@@ -275,30 +274,6 @@ func (b *Broker) queue(name string) *queue {
 	b.queues[name] = q
 	b.order = append(b.order, q)
 	return q
-}
-
-// Enqueue puts a message into a queue, as a program without this library does through the default
-// exchange. The message gets no MessageId and no headers beyond those of msg, and its
-// Delivery.Destination is the queue's name. [Broker.Published] does not list it, and its Expiration
-// and Priority have no effect.
-//
-// The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
-// test, and so does a header that AMQP cannot carry.
-func (b *Broker) Enqueue(queue string, msg amqp.Publishing) {
-	b.t.Helper()
-	headers, err := new(table.Copier).Value(msg.Headers)
-	if err != nil {
-		b.t.Fatalf("laddertest: Enqueue(%q): header %v", queue, err)
-	}
-	msg.Headers, _ = headers.(amqp.Table)
-	msg.Body = slices.Clone(msg.Body)
-	origin := seam.Origin{Drain: b.cause()}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.queues[queue] == nil {
-		b.t.Fatalf("laddertest: Enqueue(%q): there is no such queue: call Consume or Bind first", queue)
-	}
-	b.add(&message{due: time.Now(), origin: origin, key: queue, target: queue, publishing: msg})
 }
 
 // Published returns all messages sent so far, in order. That includes the retries of consumers, and

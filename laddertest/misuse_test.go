@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -64,6 +65,12 @@ var misuses = map[string]struct {
 		b.Bind("mails", "mail.due")
 		b.Enqueue("mails", amqp.Publishing{Headers: amqp.Table{"n": uint64(1)}})
 	}, `Enqueue("mails"): header "n": type uint64 is not supported`},
+	"enqueue a long property": {func(_ *testing.T, b *laddertest.Broker) {
+		b.Enqueue("mails", amqp.Publishing{MessageId: strings.Repeat("x", 256)})
+	}, `has 256 bytes; AMQP allows 255`},
+	"enqueue large headers": {func(_ *testing.T, b *laddertest.Broker) {
+		b.Enqueue("mails", amqp.Publishing{Headers: amqp.Table{"n": make([]byte, 200_000)}})
+	}, `bytes; a frame has 131072`},
 	"unknown queue": {func(_ *testing.T, b *laddertest.Broker) {
 		b.Bind("mails", "mail.due")
 		b.Failed("mails")

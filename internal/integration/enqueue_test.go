@@ -22,7 +22,7 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 	messages := []amqp.Publishing{
 		{},
 		{
-			Body: []byte("17"), Headers: amqp.Table{"shop": "eu", "items": []any{int32(1)}}, ContentType: "text/plain",
+			Body: []byte("17"), Headers: amqp.Table{"shop": "eu", "items": []any{int32(1)}, "BCC": []any{}}, ContentType: "text/plain",
 			MessageId: "17", Timestamp: time.Unix(1e9, 0), DeliveryMode: amqp.Persistent, Expiration: "3600000",
 		},
 	}

@@ -65,8 +65,8 @@ func (p Program) queueFlag(name string) string {
 	switch {
 	case p.Queue == "":
 		return ""
-	case strings.ContainsAny(p.Queue, `,;=\`): // the flag would split the name
-		return " " + name + " QUEUE"
+	case strings.ContainsAny(p.Queue, `,;=\`): // the flag would split it; the placeholder cannot run
+		return " " + name + " <queue>"
 	case strings.HasPrefix(p.Queue, "-"):
 		return " " + name + "=" + Word(p.Queue)
 	}

@@ -15,7 +15,7 @@ func TestNamesStayOneArgument(t *testing.T) {
 		"orders": " --consumer orders",
 		"$it's":  ` --consumer '$it'\''s'`,
 		"-x":     " --consumer=-x",
-		"a=b":    " --consumer QUEUE",
+		"a=b":    " --consumer <queue>",
 	} {
 		assert.Equal(t, "ladder --levels 3 declare"+want, suggest.Program{Flags: "--levels 3 ", Queue: queue}.Declare())
 	}

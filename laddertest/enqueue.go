@@ -1,0 +1,57 @@
+package laddertest
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/internal/table"
+)
+
+// Enqueue puts a message into a queue, as a program without this library does through the default
+// exchange. The message gets no MessageId and no headers beyond those of msg, and its
+// Delivery.Destination is the queue's name. [Broker.Published] does not list it. Expiration,
+// Priority, CC and BCC have no effect.
+//
+// The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
+// test, and so do headers and properties that AMQP cannot carry.
+func (b *Broker) Enqueue(queue string, msg amqp.Publishing) {
+	b.t.Helper()
+	msg, err := sent(msg)
+	if err != nil {
+		b.t.Fatalf("laddertest: Enqueue(%q): %v", queue, err)
+	}
+	origin := seam.Origin{Drain: b.cause()}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.queues[queue] == nil {
+		b.t.Fatalf("laddertest: Enqueue(%q): there is no such queue: call Consume or Bind first", queue)
+	}
+	b.add(&message{due: time.Now(), origin: origin, key: queue, target: queue, publishing: msg})
+}
+
+// sent returns a copy of a message as RabbitMQ stores it, or why it cannot be sent.
+func sent(msg amqp.Publishing) (amqp.Publishing, error) {
+	const longestProperty = 255
+	headers, err := new(table.Copier).Value(msg.Headers)
+	if err != nil {
+		return msg, fmt.Errorf("header %w", err)
+	}
+	msg.Headers, _ = headers.(amqp.Table)
+	if size := table.Size(msg.Headers); size > usualFrame {
+		return msg, fmt.Errorf("the headers have %d bytes; a frame has %d", size, usualFrame)
+	}
+	for _, property := range []string{
+		msg.ContentType, msg.ContentEncoding, msg.CorrelationId, msg.ReplyTo, msg.Expiration, msg.MessageId, msg.Type, msg.UserId, msg.AppId,
+	} {
+		if len(property) > longestProperty {
+			return msg, fmt.Errorf("the property %.40q... has %d bytes; AMQP allows %d", property, len(property), longestProperty)
+		}
+	}
+	delete(msg.Headers, "BCC")
+	msg.Body = slices.Clone(msg.Body)
+	return msg, nil
+}
