@@ -77,7 +77,7 @@ func passivePermissions(l *ladder.Ladder, write, read []string) Permissions {
 
 // OperatorPermissions returns the least permissions that an [Operator] needs. The management API
 // also requires the tag monitoring, and [Operator.AddParkingPolicy] the tag policymaker.
-// [Operator.Isolate] also needs write permission for the queue.
+// [Operator.Isolate] also needs write permission for the queue; see [OperatorPermissionsFor].
 func OperatorPermissions(l *ladder.Ladder) Permissions {
 	all := "^" + objects(l)
 	if !formatOf(l).prefixed {
@@ -86,6 +86,21 @@ func OperatorPermissions(l *ladder.Ladder) Permissions {
 		all = "^(" + objects(l) + "|" + regexp.QuoteMeta(l.String()+".") + "|" + regexp.QuoteMeta(parking) + ")"
 	}
 	return Permissions{Configure: all, Write: all, Read: all}
+}
+
+// OperatorPermissionsFor is like [OperatorPermissions], for an operator that also declares and
+// isolates the queues of consumers, and lists and replays their failed messages. Failed queues must
+// have their default names. A replay needs amq.default, which allows writing to every queue.
+func OperatorPermissionsFor(l *ladder.Ladder, queues []string) Permissions {
+	p := OperatorPermissions(l)
+	if len(queues) == 0 {
+		return p
+	}
+	all := []string{strings.TrimPrefix(p.Configure, "^")}
+	for _, queue := range queues {
+		all = append(all, regexp.QuoteMeta(queue)+"$", regexp.QuoteMeta(ladder.FailedQueue(queue))+"$")
+	}
+	return Permissions{Configure: anyOf(all...), Write: anyOf(append(all, `amq\.default$`)...), Read: anyOf(all...)}
 }
 
 // objects matches the names of all objects of a ladder.

@@ -169,7 +169,7 @@ func (c *definitionsCommand) Run(flags *ladderFlags, with streams) error {
 
 type permissionsCommand struct {
 	Role    string   `arg:"" help:"The role: ${enum}." enum:"publisher,consumer,operator"`
-	Queue   []string `help:"The queues that a consumer's user consumes."`
+	Queue   []string `help:"The queues that a consumer's user consumes, or that an operator looks after."`
 	Passive bool     `help:"For a passive publisher or consumer, which declares nothing."`
 	User    string   `help:"Print the rabbitmqctl command for this user." placeholder:"USER"`
 	VHost   string   `help:"The virtual host of --user. Default: that of --url." name:"vhost"`
@@ -182,7 +182,8 @@ func (permissionsCommand) Help() string {
   ladder permissions consumer --queue mailer --user shop
 
 The rabbitmqctl command replaces all permissions that the user has in the virtual host. An operator's user also needs the tag
-monitoring, for the management API. To isolate a queue, it needs write permission for that queue.`
+monitoring, for the management API. With --queue, it can also declare and isolate those queues, and list and replay their
+failed messages.`
 }
 
 // Run runs the command.
@@ -196,7 +197,7 @@ func (c *permissionsCommand) Run(flags *ladderFlags, with streams) error {
 	case c.Role == "publisher":
 		p = ops.PublisherPermissions(l, c.Passive)
 	case c.Role == "operator":
-		p = ops.OperatorPermissions(l)
+		p = ops.OperatorPermissionsFor(l, c.Queue)
 	case len(c.Queue) == 0:
 		return fmt.Errorf("%w: a consumer needs --queue", errUsage)
 	default:

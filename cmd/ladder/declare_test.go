@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/brokertest"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -90,6 +93,40 @@ func TestDeclareWithAnotherQueue(t *testing.T) {
 	r := command(t, append(flags, "declare", "--consumer", "=welcome")...)
 	assert.Equal(t, 2, r.code, r.err)
 	assert.Contains(t, r.err, `queue name "": must have 1 to 255 bytes`)
+}
+
+func TestAnOperatorOfAQueueCanReplayItsMessages(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	address := broker.VHost(t)
+	uri, err := amqp.ParseURI(address)
+	require.NoError(t, err)
+	var p ops.Permissions
+	require.NoError(t, json.Unmarshal([]byte(command(t, "--levels", "2", "permissions", "operator", "--queue", "orders", "-o", "json").out), &p))
+	user := "operator-" + uri.Vhost
+	require.NoError(t, broker.AddUser(t.Context(), user, "secret", uri.Vhost, p.Configure, p.Write, p.Read))
+	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), user)) })
+	as := func(arguments ...string) ran {
+		return command(t, append([]string{"--levels", "2", "--url", broker.UserURL(user, "secret", uri.Vhost), patient}, arguments...)...)
+	}
+	r := as("declare", "--consumer", "orders=order.placed")
+	require.Equal(t, 0, r.code, r.err)
+
+	ch := channel(t, address)
+	require.NoError(t, ch.Confirm(false))
+	confirm, err := ch.PublishWithDeferredConfirm("", "orders.failed", false, false, amqp.Publishing{
+		MessageId: "order-17", Headers: amqp.Table{ladder.HeaderFailureReason: "no money", ladder.HeaderFailureQueue: "orders"},
+	})
+	require.NoError(t, err)
+	require.True(t, confirm.Wait())
+	assert.Contains(t, as("failed", "list", "orders").out, "order-17")
+	r = as("failed", "replay", "orders")
+	require.Equal(t, 0, r.code, r.err)
+	replayed, found, err := ch.Get("orders", true)
+	require.NoError(t, err)
+	require.True(t, found)
+	assert.Equal(t, "order-17", replayed.MessageId)
+	assert.Contains(t, as("declare", "--consumer", "orders2").err, "ACCESS_REFUSED")
 }
 
 func TestDeclareWarnsOfArgumentsThatHaveNoEffect(t *testing.T) {
