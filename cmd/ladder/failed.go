@@ -103,7 +103,7 @@ type chosenFailed struct {
 
 type failedReplayCommand struct {
 	chosenFailed
-	Body *string `help:"Replace the body of the message of --message-id with this file, or with the standard input for -. The old body is lost." placeholder:"FILE"`
+	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. The old body is lost." placeholder:"FILE"`
 }
 
 // Help is what kong adds to the command's help.

@@ -50,7 +50,7 @@ Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the data
 
 // A commandLine is the grammar of the command line, for kong.
 type commandLine struct {
-	Config  configFlag  `help:"Read general flags from this JSON file. Default: ladder.json, if there is one." default:"ladder.json" placeholder:"FILE" env:"LADDER_CONFIG"`
+	Config  configFlag  `help:"Read general flags from this JSON file of up to 1 MiB. Default: ladder.json, if there is one." default:"ladder.json" placeholder:"FILE" env:"LADDER_CONFIG"`
 	Version versionFlag `help:"Print the version and exit."`
 	ladderFlags
 
