@@ -64,13 +64,13 @@ func runSuite(t *testing.T, features tests.Features, url string, delays delay.Pu
 			Connection: rabbit, Retry: ladder.ExponentialBackoff{Max: 2 * time.Second, MaxAttempts: -1}, // the suite nacks 300 times
 		})
 		require.NoError(t, err)
-		late, err := message.MessageTransformSubscriberDecorator(sent.await)(subscriber)
-		require.NoError(t, err)
+		late := &lateSubscriber{Subscriber: subscriber, sent: &sent}
+		late.closed, late.close = context.WithCancel(context.Background())
 		t.Cleanup(func() { // the suite forgets one
 			assert.NoError(t, publisher.Close())
 			assert.NoError(t, late.Close())
 		})
-		return registered{delaying, &sent}, initialized{late, subscriber}
+		return registered{delaying, &sent}, late
 	}
 	ofNoGroup := func(t *testing.T) (message.Publisher, message.Subscriber) { t.Helper(); return ofGroup(t, "") }
 	tests.TestPubSub(t, features, ofNoGroup, ofGroup)
@@ -105,7 +105,38 @@ func (p registered) Publish(topic string, messages ...*message.Message) error {
 	return err
 }
 
-type initialized struct {
-	message.Subscriber
-	message.SubscribeInitializer
+// A lateSubscriber passes each message on after register.await. Watermill's own decorator would
+// block in Close forever if it held a message that the test does not read.
+type lateSubscriber struct {
+	*ladderwatermill.Subscriber
+	sent    *register
+	closed  context.Context
+	close   context.CancelFunc
+	passing sync.WaitGroup
+}
+
+func (s *lateSubscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	in, err := s.Subscriber.Subscribe(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	out := make(chan *message.Message)
+	s.passing.Go(func() {
+		defer close(out)
+		for m := range in {
+			s.sent.await(m)
+			select {
+			case out <- m:
+			case <-s.closed.Done(): // the subscriber has requeued it
+			}
+		}
+	})
+	return out, nil
+}
+
+func (s *lateSubscriber) Close() error {
+	err := s.Subscriber.Close()
+	s.close()
+	s.passing.Wait()
+	return err
 }
