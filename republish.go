@@ -22,7 +22,7 @@ func (w *worker) retry(ctx context.Context, d *Delivery, v verdict, ended time.T
 	if v.counted {
 		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
 	}
-	return w.sendBack(ctx, d, attempt, headers, ended.Add(v.delay))
+	return w.sendBack(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
 }
 
 // fail sends a message to the failed queue. If the queue refuses it, for example because it is
@@ -56,7 +56,7 @@ func (w *worker) fail(during lifetimes, d *Delivery, headers amqp.Table) error {
 	}
 	headers[headerFailed] = due
 	delay, _ := w.ladder.clamp(refusalPause)
-	if w.sendBack(ctx, d, d.Attempt, headers, time.Now().Add(delay)) == nil {
+	if w.sendBack(ctx, d, d.Attempt, headers, time.Now().Add(delay), 0) == nil {
 		return nil
 	}
 	return err
@@ -71,10 +71,11 @@ func (w *worker) handleFailed(during lifetimes, d *Delivery) {
 	_ = w.settle(d, outcome) // it logs an error
 }
 
-func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time) error {
+func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
 	headers[HeaderAttempt] = int64(attempt)
 	send := func(destination string, entered bool) error {
 		out := w.publisher.packer.repack(ctx, d, destination, due, headers)
+		out.slack = max(out.slack, slack)
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
 		return w.publisher.send(ctx, out)
 	}

@@ -18,7 +18,11 @@ import (
 // attempts is how often each message is handled, as with the default retry policy.
 const attempts = 10
 
-// retries compares retries that pass an entry queue with those that go straight to their queue.
+// asDrawn hides a policy's type, so that a consumer does not move its delays to save hops.
+type asDrawn struct{ ladder.RetryPolicy }
+
+// retries compares retries with those of the versions before entry queues, which went straight to
+// their queue and waited for the delay that was drawn.
 func retries(ctx context.Context, l *lab) (*section, error) {
 	const direct, entered = "bench.direct", "bench.entered"
 	// The default backoff has as many hops here as with the default unit.
@@ -42,8 +46,10 @@ func retries(ctx context.Context, l *lab) (*section, error) {
 		return nil, err
 	}
 	s := &section{title: "Retries", text: fmt.Sprintf("A consumer with the default settings handles each of %d messages %d times. "+
-		"The rate is taken until four fifths of the attempts are done, while the broker is busy.", messages, attempts)}
-	t := table{columns: []string{"", "attempts per second without an entry queue", "with one", "ratio"}}
+		"The rate is taken until four fifths of the attempts are done, while the broker is busy. "+
+		"Before entry queues, retries went straight to their queue, and their jitter saved no hops. "+
+		"With one hop there is no jitter, so that row shows the cost of the entry alone.", messages, attempts)}
+	t := table{columns: []string{"", "attempts per second before entry queues", "today", "ratio"}}
 	for _, policy := range []struct {
 		name  string
 		retry ladder.RetryPolicy
@@ -53,7 +59,11 @@ func retries(ctx context.Context, l *lab) (*section, error) {
 	} {
 		var measured runs
 		if err := interleaved(pick(l, 1, 5), []string{direct, entered}, func(queue string) error {
-			rate, err := retryRate(ctx, ours, ladder.ConsumerConfig{Connection: connection, Queue: queue, Passive: true, Retry: policy.retry}, messages)
+			config := ladder.ConsumerConfig{Connection: connection, Queue: queue, Passive: true, Retry: policy.retry}
+			if queue == direct {
+				config.Retry = asDrawn{policy.retry}
+			}
+			rate, err := retryRate(ctx, ours, config, messages)
 			measured.add(queue, rate)
 			l.say("%-16s %-16s %6.0f/s", policy.name, queue, rate)
 			return err
@@ -62,7 +72,7 @@ func retries(ctx context.Context, l *lab) (*section, error) {
 		}
 		ratio := measured.ratio(entered, direct)
 		t.rows = append(t.rows, []string{policy.name, number(measured.median(direct)), number(measured.median(entered)), number(ratio)})
-		s.targets = append(s.targets, target{what: "retries with an entry queue to those without, " + policy.name, got: ratio, want: 0.9})
+		s.targets = append(s.targets, target{what: "retries to those before entry queues, " + policy.name, got: ratio, want: 0.9})
 	}
 	s.tables = []table{t}
 	return s, nil

@@ -1,0 +1,138 @@
+package ladder
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"math"
+	"math/bits"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/rabbitladder/ladder/internal/confirm"
+)
+
+func TestSavingHopsKeepsTheRangeOfTheJitter(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		l, err := New(Config{
+			Unit:   rapid.SampledFrom([]time.Duration{time.Millisecond, 7 * time.Millisecond, time.Second}).Draw(t, "unit"),
+			Levels: rapid.IntRange(1, 28).Draw(t, "levels"),
+		})
+		require.NoError(t, err)
+		b := ExponentialBackoff{
+			Initial:    time.Duration(rapid.Int64Range(1, math.MaxInt64/2).Draw(t, "initial")),
+			Multiplier: rapid.Float64Range(1, 10).Draw(t, "multiplier"),
+			Jitter:     rapid.Float64Range(0.001, 1).Draw(t, "jitter"),
+		}
+		b.Max = b.Initial + time.Duration(rapid.Int64Range(0, math.MaxInt64/2).Draw(t, "more"))
+		attempt := rapid.IntRange(1, 50).Draw(t, "attempt")
+		drawn := func(share float64) time.Duration { return min(b.delay(attempt, share), l.Horizon()) }
+		delay := drawn(rapid.Float64Range(-1, 1).Draw(t, "share"))
+
+		moved, _ := l.saveHops(b, attempt, delay)
+		require.GreaterOrEqual(t, moved, drawn(-1))
+		require.LessOrEqual(t, moved, drawn(1))
+	})
+}
+
+func TestSavingHopsKeepsMessagesSpreadOut(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	// follow returns the mean hops of messages that fail together, and for each attempt how many
+	// come back in the busiest second.
+	follow := func(b ExponentialBackoff, save bool) (hops float64, peaks []int) {
+		random, due := rand.New(rand.NewPCG(1, 2)), make([]uint64, 20_000)
+		for attempt := 1; attempt < b.MaxAttempts; attempt++ {
+			perSecond := map[uint64]int{}
+			for i := range due {
+				delay := b.delay(attempt, 2*random.Float64()-1)
+				if save {
+					delay, _ = l.saveHops(b, attempt, delay)
+				}
+				units := ceilUnits(delay, time.Second)
+				hops += float64(bits.OnesCount64(units))
+				due[i] += units
+				perSecond[due[i]]++
+			}
+			peaks = append(peaks, slices.Max(slices.Collect(maps.Values(perSecond))))
+		}
+		return hops / float64(len(due)*len(peaks)), peaks
+	}
+	for _, b := range []ExponentialBackoff{{}, {Initial: 10 * time.Second}, {Initial: time.Minute, Multiplier: 1}} {
+		hops, peaks := follow(b.withDefaults(), false)
+		fewer, peaksThen := follow(b.withDefaults(), true)
+		t.Logf("%+v: %.2f hops instead of %.2f; peaks %v instead of %v", b, fewer, hops, peaksThen, peaks)
+		assert.Less(t, fewer, 0.75*hops, "%+v", b)
+		for i, peak := range peaks {
+			assert.LessOrEqual(t, peaksThen[i], peak*5/4, "%+v, attempt %d", b, i+1)
+		}
+	}
+}
+
+// slowSender takes some milliseconds to send a message, and notes the units of its route.
+type slowSender struct {
+	confirm.Sender
+	units []uint64
+}
+
+func (s *slowSender) Send(_ context.Context, m *confirm.Message) error {
+	time.Sleep(3 * time.Millisecond)
+	_, key, err := m.Path.Route()
+	units, _, parseErr := m.Path.(*outgoing).ladder.ParseKey(key)
+	s.units = append(s.units, units)
+	return errors.Join(err, parseErr)
+}
+
+func TestRetriesKeepTheirFewHopsWhileTheyAreSent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, err := New(Config{Unit: time.Millisecond})
+		require.NoError(t, err)
+		connection, sender := &Connection{URLs: []string{"amqp://localhost"}, Logger: slog.New(slog.DiscardHandler)}, &slowSender{}
+		p, err := newPublisherOver(l, PublisherConfig{Connection: connection}, sender)
+		require.NoError(t, err)
+		handle, _, err := newInMemoryWorker(l, ConsumerConfig{Connection: connection, Queue: "work", Retry: ExponentialBackoff{Initial: 8192 * time.Millisecond}},
+			func(context.Context, *Delivery) error { return errors.New("busy") }, p)
+		require.NoError(t, err)
+		for range 100 {
+			handle(t.Context(), amqp.Delivery{Acknowledger: disarmed{}, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
+		}
+		require.Len(t, sender.units, 100)
+		for _, units := range sender.units {
+			assert.InDelta(t, 16384, units, 16384/5)
+			assert.LessOrEqual(t, bits.OnesCount64(units), 5, "%b", units)
+		}
+	})
+}
+
+type embeddedBackoff struct{ ExponentialBackoff }
+
+func (embeddedBackoff) Next(int, error) (time.Duration, bool) { return 255 * time.Second, true }
+
+func TestExactDelaysOfRetriesDoNotMove(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	const delay = 255 * time.Second
+	failure := errors.New("busy")
+	for _, v := range []verdict{
+		l.judge(ExponentialBackoff{Initial: delay, Multiplier: 1, Jitter: -1}, 2, failure, false),
+		l.judge(FixedSteps{delay, delay}, 2, failure, false),
+		l.judge(embeddedBackoff{}, 9, failure, false),
+		l.judge(ExponentialBackoff{}, 9, RetryAfter(delay), false),
+	} {
+		assert.Equal(t, delay, v.delay)
+		assert.Zero(t, v.slack)
+	}
+}
