@@ -25,7 +25,8 @@ type IsolateConfig struct {
 	// Queues are the names of existing queues.
 	Queues []string
 	// All means all bound queues except temporary ones, and those that consumers and
-	// [Operator.Declare] create later.
+	// [Operator.Declare] create later. If another program creates a queue later, [Operator.Bind] and
+	// Declare isolate it with its first binding. They need the management API for that.
 	All bool
 	// Force accepts any consumers. They must never bind their queue to the ladder.
 	Force bool
@@ -125,7 +126,7 @@ func (o *Operator) queuesToSwitch(ctx context.Context, config IsolateConfig) ([]
 	queues := []string{}
 	for _, name := range slices.Compact(names) {
 		q, err := o.management.Queue(ctx, o.vhost, name)
-		temporary := q.Exclusive || q.AutoDelete || q.Arguments["x-expires"] != nil || errors.Is(err, management.ErrNotFound)
+		temporary := isTemporaryQueue(q) || errors.Is(err, management.ErrNotFound)
 		switch {
 		case config.All && temporary:
 		case err != nil:
@@ -137,6 +138,10 @@ func (o *Operator) queuesToSwitch(ctx context.Context, config IsolateConfig) ([]
 		}
 	}
 	return queues, nil
+}
+
+func isTemporaryQueue(q management.Queue) bool {
+	return q.Exclusive || q.AutoDelete || q.Arguments["x-expires"] != nil
 }
 
 func missingObject(kind, name string, err error) error {

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -188,4 +189,43 @@ func TestIsolateAll(t *testing.T) {
 	s.until("both arrive", func() bool { return len(got.list()) == 4 })
 	assert.Equal(t, 2, entered(l, got.list())[1])
 	assert.NotContains(t, strings.Join(s.exchanges(), " "), "isolated")
+}
+
+func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, ctx, ch := s.ladder, unhurried(t), channelOn(t, s.conn)
+	for _, queue := range []string{"before", "bind", "declare", "refused"} {
+		declareBound(t, ch, l, queue)
+	}
+	declareBound(t, ch, l, "direct", "news")
+	_, err := ch.QueueDeclare("temporary", true, false, false, false, amqp.Table{"x-expires": int64(3_600_000)})
+	require.NoError(t, err)
+	require.NoError(t, s.operator.Bind(ctx, "before", "news"))
+	s.isolatingNew()
+
+	for _, queue := range []string{"bind", "direct", "temporary"} {
+		require.NoError(t, s.operator.Bind(ctx, queue, "news"))
+	}
+	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "declare", Destinations: []string{"news"}}))
+	var log lockedBuffer
+	withoutEntries := s.newOperator(func(c *ops.Config) {
+		c.Connection = patient(asUser(t, s.url, `^(?!.*entry)`, ".*", ".*"))
+		c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	})
+	require.NoError(t, withoutEntries.Bind(ctx, "refused", "news"))
+	assert.Contains(t, log.String(), "isolate refused")
+
+	want := map[string]bool{"before": false, "bind": true, "declare": true, "direct": false, "temporary": false, "refused": false}
+	got := collect(t, ch, l, slices.Collect(maps.Keys(want))...)
+	sendMany(t, newPublisher(t, l, ladder.PublisherConfig{Connection: patient(s.url)}), l, 1, "news")
+	s.until("each queue gets the message", func() bool { return len(got.list()) >= len(want) })
+	isolated := map[string]bool{}
+	for _, a := range got.list() {
+		isolated[a.queue] = a.Exchange == l.EntryQueue(a.queue)
+	}
+	assert.Equal(t, want, isolated)
+	for _, f := range s.inspect().Findings {
+		assert.NotEqual(t, ops.DestinationDoubled, f.Code, f)
+	}
 }
