@@ -22,10 +22,24 @@ const defaultConfig = "ladder.json"
 // A configFlag is the path of a file with general flags.
 type configFlag string
 
+// configReader reads a file for [configFlag]. It keeps the text, because the flag is resolved more
+// than once and a pipe can be read only once.
+type configReader map[string][]byte
+
+func (r configReader) read(path string) (text []byte, err error) {
+	text, known := r[path]
+	if !known {
+		if text, err = readFile(path, maxConfig); err == nil {
+			r[path] = text
+		}
+	}
+	return text, err
+}
+
 // BeforeResolve reads the file, before kong sets flags that are not on the command line.
-func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
+func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files configReader) error {
 	path := fmt.Sprint(ctx.FlagValue(trace.Flag))
-	text, err := readFile(path, maxConfig)
+	text, err := files.read(path)
 	if path == defaultConfig && errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -3,8 +3,11 @@ package main
 import (
 	"encoding/binary"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -34,6 +37,22 @@ func TestConfigurationAsWindowsSavesIt(t *testing.T) {
 		}
 	}
 	assert.Equal(t, withConfig(t, "{}"), withConfig(t, "null"))
+}
+
+func TestConfigurationFromAPipe(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS == "windows" {
+		t.Skip("there is no /dev/fd")
+	}
+	const text = `{"name": "shop", "levels": 6}`
+	from, to, err := os.Pipe()
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, from.Close()) }()
+	_, err = to.WriteString(text)
+	require.NoError(t, errors.Join(err, to.Close()))
+	r := command(t, "--config", fmt.Sprint("/dev/fd/", from.Fd()), "explain", "1s")
+	require.Contains(t, r.out, "shop.6x1s", r.err)
+	assert.Equal(t, withConfig(t, text), r)
 }
 
 func TestTheLastOfTwoKeysWins(t *testing.T) {

@@ -97,10 +97,11 @@ type streams struct {
 func run(ctx context.Context, arguments []string, with streams) (code int) {
 	with.out, with.err = shield{with.out}, shield{with.err}
 	var line commandLine
+	files := configReader{}
 	parser, err := kong.New(
 		&line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
 		kong.Writers(raw(with.out), raw(with.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
-		kong.Exit(func(code int) { panic(exited(code)) }), kong.Bind(with, &line.ladderFlags),
+		kong.Exit(func(code int) { panic(exited(code)) }), kong.Bind(with, &line.ladderFlags, files),
 	)
 	if err != nil {
 		fmt.Fprintln(with.err, "ladder:", err)
@@ -119,7 +120,7 @@ func run(ctx context.Context, arguments []string, with streams) (code int) {
 	kongplete.Complete(parser, kongplete.WithExitFunc(func(code int) { panic(exited(code)) }))
 	parsed, err := parser.Parse(arguments)
 	if err == nil {
-		err = errors.Join(line.separate(parsed), line.checkOutput(parsed))
+		err = errors.Join(line.separate(parsed, files), line.checkOutput(parsed))
 	}
 	if err != nil {
 		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", shortened(withoutPasswords(err.Error(), true)))
@@ -140,9 +141,9 @@ func run(ctx context.Context, arguments []string, with streams) (code int) {
 
 // separate keeps the name and shape of the configured ladder from applying to a ladder of another
 // format that the command line names.
-func (c *commandLine) separate(parsed *kong.Context) error {
+func (c *commandLine) separate(parsed *kong.Context, files configReader) error {
 	var configured commandLine
-	parser, err := kong.New(&configured)
+	parser, err := kong.New(&configured, kong.Bind(files))
 	if err != nil {
 		return err
 	}
