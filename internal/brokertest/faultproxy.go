@@ -37,6 +37,7 @@ type FaultProxy struct {
 	links   map[*link]struct{}
 	ways    [2]way
 	edit    func(header []byte) // changes x-opt-delivery-time, or is nil
+	trap    *trap               // or nil
 }
 
 // way has the faults of one direction.
@@ -101,6 +102,7 @@ func (p *FaultProxy) Pass() {
 	p.change(func() {
 		p.refuse = false
 		p.logins = 0
+		p.trap = nil
 		p.ways = [2]way{{discardAfter: -1}, {discardAfter: -1}}
 	})
 }
@@ -199,7 +201,7 @@ func (p *FaultProxy) serve(ctx context.Context, l *link) {
 		l.reset()
 	} else {
 		var both sync.WaitGroup
-		both.Go(func() { p.pass(l, Upstream, p.edited(l.client), l.server) })
+		both.Go(func() { p.pass(l, Upstream, p.framed(l.client), l.server) })
 		both.Go(func() { p.pass(l, Downstream, l.server, l.client) })
 		both.Wait()
 	}

@@ -1,0 +1,61 @@
+package brokertest
+
+import (
+	"bytes"
+	"io"
+)
+
+// A trap waits for a frame that contains text.
+type trap struct {
+	text   []byte
+	sprung chan struct{}
+}
+
+// StallAt stalls Upstream just before the first AMQP frame that contains text, and then closes the
+// returned channel. Call it before the client connects.
+func (p *FaultProxy) StallAt(text string) (stalled <-chan struct{}) {
+	t := &trap{text: []byte(text), sprung: make(chan struct{})}
+	p.change(func() { p.trap = t })
+	return t.sprung
+}
+
+// framed returns the bytes of a client, with the faults that depend on the content of its frames.
+func (p *FaultProxy) framed(client io.Reader) io.Reader {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.edit == nil && p.trap == nil {
+		return client
+	}
+	return io.MultiReader(io.LimitReader(client, protocolHeader), &frameReader{proxy: p, from: client})
+}
+
+// examine applies those faults to a frame before it is forwarded.
+func (p *FaultProxy) examine(frame []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := bytes.Index(frame, []byte(deliveryTime)); i >= 0 && p.edit != nil {
+		p.edit(frame[i:])
+	}
+	if p.trap != nil && bytes.Contains(frame, p.trap.text) {
+		p.ways[Upstream].stalled = true
+		close(p.trap.sprung)
+		p.trap = nil
+	}
+}
+
+// A frameReader reads whole frames, so that no text is split.
+type frameReader struct {
+	proxy *FaultProxy
+	from  io.Reader
+	frame bytes.Buffer
+}
+
+func (r *frameReader) Read(to []byte) (int, error) {
+	if r.frame.Len() == 0 {
+		if err := passFrame(&r.frame, r.from); err != nil {
+			return 0, err
+		}
+		r.proxy.examine(r.frame.Bytes())
+	}
+	return r.frame.Read(to)
+}
