@@ -1,9 +1,11 @@
 package integration_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -249,7 +251,8 @@ func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 		list := healthy.waitFor(t, attempts+200)[attempts:]
 		requireOnTime(t, list)
 		attempts += 200
-		t.Logf("%s: the last attempt was %v late", what, list[len(list)-1].Lateness)
+		worst := slices.MaxFunc(list, func(a, b arrival) int { return cmp.Compare(a.Lateness, b.Lateness) })
+		t.Logf("%s: at most %v late", what, worst.Lateness)
 	}
 	round("alone")
 	for queue, destinations := range sick {
