@@ -42,6 +42,7 @@ func TestSavingHopsKeepsTheRangeOfTheJitter(t *testing.T) {
 		moved, _ := l.saveHops(b, attempt, delay)
 		require.GreaterOrEqual(t, moved, drawn(-1))
 		require.LessOrEqual(t, moved, drawn(1))
+		require.GreaterOrEqual(t, moved, delay-delay/4)
 	})
 }
 
@@ -69,11 +70,16 @@ func TestSavingHopsKeepsMessagesSpreadOut(t *testing.T) {
 		}
 		return hops / float64(len(due)*len(peaks)), peaks
 	}
-	for _, b := range []ExponentialBackoff{{}, {Initial: 10 * time.Second}, {Initial: time.Minute, Multiplier: 1}} {
+	for _, b := range []ExponentialBackoff{
+		{}, {Initial: 10 * time.Second}, {Initial: time.Minute, Multiplier: 1}, {Multiplier: 4, MaxAttempts: 7}, {Multiplier: 10, MaxAttempts: 5},
+	} {
 		hops, peaks := follow(b.withDefaults(), false)
 		fewer, peaksThen := follow(b.withDefaults(), true)
 		t.Logf("%+v: %.2f hops instead of %.2f; peaks %v instead of %v", b, fewer, hops, peaksThen, peaks)
-		assert.Less(t, fewer, 0.75*hops, "%+v", b)
+		assert.Less(t, fewer, hops, "%+v", b)
+		if b.Multiplier <= 2 {
+			assert.Less(t, fewer, 0.75*hops, "%+v", b)
+		}
 		for i, peak := range peaks {
 			assert.LessOrEqual(t, peaksThen[i], peak*5/4, "%+v, attempt %d", b, i+1)
 		}
@@ -102,7 +108,7 @@ func TestRetriesKeepTheirFewHopsWhileTheyAreSent(t *testing.T) {
 		connection, sender := &Connection{URLs: []string{"amqp://localhost"}, Logger: slog.New(slog.DiscardHandler)}, &slowSender{}
 		p, err := newPublisherOver(l, PublisherConfig{Connection: connection}, sender)
 		require.NoError(t, err)
-		handle, _, err := newInMemoryWorker(l, ConsumerConfig{Connection: connection, Queue: "work", Retry: ExponentialBackoff{Initial: 8192 * time.Millisecond}},
+		handle, _, err := newInMemoryWorker(l, ConsumerConfig{Connection: connection, Queue: "work", Retry: &ExponentialBackoff{Initial: 8192 * time.Millisecond}},
 			func(context.Context, *Delivery) error { return errors.New("busy") }, p)
 		require.NoError(t, err)
 		for range 100 {
@@ -122,12 +128,13 @@ func (embeddedBackoff) Next(int, error) (time.Duration, bool) { return 255 * tim
 
 func TestExactDelaysOfRetriesDoNotMove(t *testing.T) {
 	t.Parallel()
-	l, err := New(Config{})
+	l, err := New(Config{Levels: 8})
 	require.NoError(t, err)
-	const delay = 255 * time.Second
+	const delay = 255 * time.Second // the horizon
 	failure := errors.New("busy")
 	for _, v := range []verdict{
 		l.judge(ExponentialBackoff{Initial: delay, Multiplier: 1, Jitter: -1}, 2, failure, false),
+		l.judge(ExponentialBackoff{Initial: time.Hour}, 2, failure, false),
 		l.judge(FixedSteps{delay, delay}, 2, failure, false),
 		l.judge(embeddedBackoff{}, 9, failure, false),
 		l.judge(ExponentialBackoff{}, 9, RetryAfter(delay), false),
