@@ -3,7 +3,8 @@ package ops
 import (
 	"context"
 	"errors"
-	"slices"
+	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
@@ -13,50 +14,53 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// connectedToBind is connected, for a function that binds queues. If the ladder isolates all
-// queues, it then isolates those that another program has declared and that were not bound before.
-// A failure of that is only logged, because the queues get their messages anyway.
-func (o *Operator) connectedToBind(ctx context.Context, queues []string, bind func(*session.Session) error) error {
-	var failure error
-	if err := o.connected(ctx, func(s *session.Session) error {
-		queues, failure = o.newcomers(ctx, s, queues)
-		return bind(s)
-	}); err != nil {
-		return err
+// isolateNewcomers isolates the queues that another program has declared and that are not bound
+// yet, if the ladder isolates all queues. Call it before binding them: no message is then on its
+// way. It only logs a failure, and leaves time for the binding.
+func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, queues ...string) {
+	if o.management == nil || !hasEntries(o.ladder) || len(queues) == 0 {
+		return
 	}
-	if failure == nil && len(queues) > 0 {
-		// Their consumers have not bound them so far.
-		_, failure = o.Isolate(ctx, IsolateConfig{Queues: queues, Force: true})
+	// A user who may not look for the mark could not isolate a queue either.
+	if all, _ := entry.AllIsolated(o.ladder.String()).Exists(ctx, s, false); !all {
+		return
 	}
-	if failure != nil {
-		o.logger.WarnContext(ctx, "ladder: queues are bound but not isolated, and delay others while they are full or down",
-			"queues", some(queues), "error", failure, suggest.Key, suggest.Program{Flags: commandline.Flags(o.ladder)}.Command("isolate", queues...))
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
 	}
-	return nil
+	newcomers, err := o.newcomers(ctx, queues)
+	if len(newcomers) > 0 {
+		queues = newcomers
+		_, err = o.Isolate(ctx, IsolateConfig{Queues: queues})
+	}
+	if err != nil {
+		o.logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
+			"queues", some(queues), "error", err, suggest.Key, suggest.Program{Flags: commandline.Flags(o.ladder)}.Command("isolate", queues...))
+	}
 }
 
-// newcomers returns the queues that exist, are not temporary and have no binding to the ladder, if
-// it isolates all queues. With an error it returns all queues.
-func (o *Operator) newcomers(ctx context.Context, s *session.Session, queues []string) (unbound []string, err error) {
-	if o.management == nil || !hasEntries(o.ladder) || len(queues) == 0 {
-		return nil, nil
-	}
-	if all, _ := entry.AllIsolated(o.ladder.String()).Exists(ctx, s, false); !all {
-		return nil, nil
-	}
+// newcomers returns the queues that exist, can be isolated and have no binding to the ladder.
+func (o *Operator) newcomers(ctx context.Context, queues []string) (unbound []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, o.session.DialTimeout/4)
+	defer cancel()
 	bindings, err := o.management.BindingsFrom(ctx, o.vhost, o.ladder.DeliveryExchange())
 	if err != nil {
-		return queues, err
+		return nil, err
 	}
 	bound := map[string]bool{} // an isolated queue is still bound to its RetryDestination
 	for _, b := range bindings {
 		bound[b.Destination] = bound[b.Destination] || b.DestinationType == string(ladder.ToQueue)
 	}
-	for _, name := range slices.DeleteFunc(slices.Clone(queues), func(name string) bool { return bound[name] }) {
+	for _, name := range queues {
+		if bound[name] || strings.HasPrefix(name, o.ladder.String()+".") {
+			continue
+		}
 		switch q, err := o.management.Queue(ctx, o.vhost, name); {
 		case errors.Is(err, management.ErrNotFound):
 		case err != nil:
-			return queues, err
+			return nil, err
 		case !isTemporaryQueue(q):
 			unbound = append(unbound, name)
 		}

@@ -195,7 +195,7 @@ func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	l, ctx, ch := s.ladder, unhurried(t), channelOn(t, s.conn)
-	for _, queue := range []string{"before", "bind", "declare", "refused"} {
+	for _, queue := range []string{"before", "bind", "declare", "refused", "consumed"} {
 		declareBound(t, ch, l, queue)
 	}
 	declareBound(t, ch, l, "direct", "news")
@@ -204,7 +204,8 @@ func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
 	require.NoError(t, s.operator.Bind(ctx, "before", "news"))
 	s.isolatingNew()
 
-	for _, queue := range []string{"bind", "direct", "temporary"} {
+	got := collect(t, ch, l, "consumed") // such a consumer could bind its queue
+	for _, queue := range []string{"bind", "direct", "temporary", "consumed"} {
 		require.NoError(t, s.operator.Bind(ctx, queue, "news"))
 	}
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "declare", Destinations: []string{"news"}}))
@@ -217,11 +218,12 @@ func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
 	assert.Contains(t, log.String(), "isolate refused")
 
 	want := map[string]bool{"before": false, "bind": true, "declare": true, "direct": false, "temporary": false, "refused": false}
-	got := collect(t, ch, l, slices.Collect(maps.Keys(want))...)
+	others := collect(t, ch, l, slices.Collect(maps.Keys(want))...)
+	want["consumed"] = false
 	sendMany(t, newPublisher(t, l, ladder.PublisherConfig{Connection: patient(s.url)}), l, 1, "news")
-	s.until("each queue gets the message", func() bool { return len(got.list()) >= len(want) })
+	s.until("each queue gets the message", func() bool { return len(got.list())+len(others.list()) >= len(want) })
 	isolated := map[string]bool{}
-	for _, a := range got.list() {
+	for _, a := range append(got.list(), others.list()...) {
 		isolated[a.queue] = a.Exchange == l.EntryQueue(a.queue)
 	}
 	assert.Equal(t, want, isolated)
