@@ -41,6 +41,7 @@ func TestMigrateKeepsQueuesIsolated(t *testing.T) {
 	require.NoError(t, err)
 	do("--name old declare")
 	do("--name old isolate --all")
+	do("--name old --management-url= bind direct b") // without the API, it is not isolated
 	do("--name old declare --consumer inbox=a;direct=b;foreign=c")
 	_, err = ch.Consume("foreign", "", true, false, false, false, nil)
 	require.NoError(t, err)
