@@ -16,6 +16,8 @@ type bindCommand struct{ bindArguments }
 // Help is what kong adds to the command's help.
 func (bindCommand) Help() string {
 	return `Consumers of this library bind their queues themselves. Use this command for other consumers, and for repairs.
+After "ladder isolate --all", it also isolates a queue that has no bindings and no consumers yet. That needs the
+management API.
 
 Examples:
   ladder bind mailer email.delivery email.digest`
