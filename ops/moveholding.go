@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 )
 
 // errLeaving marks a message that has just become ready, as each does before it expires.
@@ -68,7 +69,7 @@ func (o *Operator) countHolding(ctx context.Context, result *Result) (held map[s
 		result.Unseen = append(result.Unseen, unseen+"only the management API counts them")
 		return nil, ctx.Err()
 	}
-	if err := pause(ctx, statisticsAge); err != nil {
+	if err := await.Sleep(ctx, statisticsAge); err != nil {
 		return nil, err
 	}
 	err = o.requireNone(ctx, queues, countAll)

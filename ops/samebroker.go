@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 )
@@ -92,7 +93,7 @@ func (o *Operator) followsConnections(ctx context.Context, api *management.Clien
 // followsConnection tells whether the API lists some connection only while ours is open.
 func (o *Operator) followsConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
 	listAfter := func(lag time.Duration) ([]string, error) {
-		if err := pause(ctx, lag); err != nil {
+		if err := await.Sleep(ctx, lag); err != nil {
 			return nil, err
 		}
 		return api.Connections(ctx, o.vhost, user)
@@ -130,7 +131,7 @@ func (o *Operator) showsProbeQueue(ctx context.Context, api *management.Client, 
 				shown = err == nil
 				return err
 			}
-			if err := pause(ctx, quiet); err != nil {
+			if err := await.Sleep(ctx, quiet); err != nil {
 				return err
 			}
 		}

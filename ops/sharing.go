@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -67,7 +68,7 @@ func (r *reader) awaitOthers(ctx context.Context) error {
 		if !r.shared || !time.Now().Before(end) {
 			return nil
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
+		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -88,7 +89,7 @@ func (r *reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 			r.shared = true
 			return raw, false, nil
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
+		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return raw, false, err
 		}
 	}

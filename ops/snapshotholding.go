@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 )
@@ -90,7 +91,7 @@ func (o *Operator) lookForBlocked(ctx context.Context, with *session.Session, s 
 	s.blocked = slices.DeleteFunc(slices.Clone(s.holding), func(name string) bool { return s.ready[name] == 0 || s.isStopped(name) })
 	for i := 0; i < readySamples && len(s.blocked) > 0; i++ {
 		// With equal pauses, a publisher with the same rhythm would always show the same number.
-		if err := pause(ctx, rand.N(2*readyPause)); err != nil {
+		if err := await.Sleep(ctx, rand.N(2*readyPause)); err != nil {
 			return err
 		}
 		before := maps.Clone(s.ready)

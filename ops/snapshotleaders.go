@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/management"
 )
 
@@ -24,7 +25,7 @@ func (o *Operator) lookAtLeaders(ctx context.Context, s *snapshot) (err error) {
 		if len(electing) == 0 || time.Now().After(deadline) {
 			break
 		}
-		if err := pause(ctx, election/5); err != nil {
+		if err := await.Sleep(ctx, election/5); err != nil {
 			return err
 		}
 		var later map[string]management.Queue

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 )
@@ -125,7 +126,7 @@ func (o *Operator) sampleDeadLetters(ctx context.Context, s *snapshot) error {
 		}
 	}
 	for i := 1; i < samples && len(seen) > 0; i++ {
-		if err := pause(ctx, samplePause); err != nil {
+		if err := await.Sleep(ctx, samplePause); err != nil {
 			return err
 		}
 		if s.statisticsOff {

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
@@ -100,7 +101,7 @@ func (w *switchover) unlock(ctx context.Context) {
 }
 
 func (w *switchover) move(ctx context.Context) error {
-	if err := pause(ctx, bindingTime); err != nil {
+	if err := await.Sleep(ctx, bindingTime); err != nil {
 		return err
 	}
 	if err := w.leaveBypass(ctx); err != nil { // of an interrupted switchover
@@ -197,7 +198,7 @@ func (w *switchover) point(ctx context.Context, isolated bool) error {
 	}); err != nil {
 		return err
 	}
-	return pause(ctx, routingTime)
+	return await.Sleep(ctx, routingTime)
 }
 
 // leaveBypass replaces the bypass, if there is one, by bindings to the queue that it leads to.
@@ -235,7 +236,7 @@ func (w *switchover) each(ctx context.Context, bindings []management.Binding, f 
 			return err
 		}
 	}
-	return pause(ctx, routingTime)
+	return await.Sleep(ctx, routingTime)
 }
 
 func (w *switchover) call(ctx context.Context, f func(*amqp.Channel) error) error {
