@@ -6,6 +6,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // logIfLate logs a first attempt that begins more than LateAfter later than the ladder planned. A
@@ -16,25 +17,15 @@ func (w *worker) logIfLate(d *Delivery, headers amqp.Table) {
 		return
 	}
 	attributes := []any{
-		"queue", d.Queue, "destination", d.Destination, "message_id", publishedID(d),
+		"queue", d.Queue, "destination", d.Destination, "message_id", wire.PublishedID(&d.Delivery),
 		"due", d.NotBefore.UTC(), "late", d.Lateness.Round(time.Millisecond).String(), "redelivered", d.Redelivered,
 	}
-	if left, ok := lastHop(headers); ok {
+	if left, ok := wire.LastHop(headers); ok {
 		// The broker's clock can differ from ours and from the publisher's.
 		waited := min(max(d.NotBefore.Add(d.Lateness).Sub(left), 0), d.Lateness)
 		attributes = append(attributes, "in_queue", waited.Truncate(time.Second).String())
 	}
 	w.logger.Warn("ladder: message is late", append(attributes, suggest.Key, w.ladder.inspectCommand())...)
-}
-
-// lastHop returns when a message was last dead-lettered, rounded down to a second.
-func lastHop(headers amqp.Table) (last time.Time, ok bool) {
-	for _, death := range deaths(headers) {
-		if at, isTime := death["time"].(time.Time); isTime && at.After(last) {
-			last, ok = at, true
-		}
-	}
-	return last, ok
 }
 
 // rounding returns the most that the unit and slack can have added to a message's delay.

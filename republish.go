@@ -3,13 +3,13 @@ package ladder
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"strings"
 	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // The functions in this file store messages whose handler failed: in the ladder or in the failed
@@ -107,7 +107,7 @@ func cannotBeSent(err error) bool {
 // handled again at once, and a quorum queue drops a message that was requeued too often.
 func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) error {
 	if d.MessageId == "" {
-		d.MessageId = noID + rand.Text() // the same however often it is sent
+		d.MessageId = wire.NoID() // the same however often it is sent
 	}
 	defer w.unsent.Delete(d)
 	for pause := time.Second; ; pause = min(2*pause, time.Minute) {
@@ -174,16 +174,4 @@ func (r *refusal) recent() error {
 		return nil
 	}
 	return r.err
-}
-
-// noID starts the MessageId that insist gives to a message without one. Handlers do not see that
-// ID, because it does not identify the message: one that is delivered twice gets two.
-const noID = "ladder-no-id."
-
-// publishedID returns the MessageId that a message was published with, or "".
-func publishedID(d *Delivery) string {
-	if strings.HasPrefix(d.MessageId, noID) {
-		return ""
-	}
-	return d.MessageId
 }

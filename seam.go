@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -13,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 func init() { //nolint:gochecknoinits // what packages laddertest and ops use cannot be reached in another way
@@ -29,8 +29,8 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.RepublishToQueues = republishToQueues
 	seam.WholeDelay = wholeDelayOption{}
 	seam.Copied = (*Delivery).copied
-	seam.Publishing = publishingOf
-	seam.Originals = restoreOriginals
+	seam.Publishing = func(d *Delivery) amqp.Publishing { return wire.PublishingOf(&d.Delivery) }
+	seam.Originals = wire.RestoreOriginals
 	seam.OffersHolding = (*Ladder).offersHolding
 	seam.WithoutHolding = withoutHolding
 	seam.AwaitHolding = awaitHolding
@@ -138,7 +138,7 @@ func repackEach(ctx context.Context, p *Publisher, deliveries []*Delivery, desti
 	for i, d := range deliveries {
 		headers := amqp.Table{}
 		for key, value := range d.Headers {
-			if strings.HasPrefix(key, reservedPrefix) {
+			if wire.IsReserved(key) {
 				headers[key] = value
 			}
 		}
