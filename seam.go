@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
@@ -41,12 +42,10 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.IsRetry = isRetry
 	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
 	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
-	seam.IsStream = func(ctx context.Context, on *session.Session, queue string) bool {
-		return refuseStream(ctx, on, queue) != nil
-	}
+	seam.IsStream = declare.IsStream
 	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) (temporary, known bool) {
-		facts, _ := learnQueue(ctx, on, queue, map[string]any{})
-		return facts.temporary, facts.temporary || facts.arguments != nil
+		facts, _ := declare.Learn(ctx, on, queue, map[string]any{})
+		return facts.Temporary, facts.Temporary || facts.Arguments != nil
 	}
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
 		in := newIntake(l, l.program(suggest.Operator, "", false), queue, logger)
@@ -99,7 +98,7 @@ func verifyEach(ctx context.Context, l *Ladder, on *session.Session) (errs map[s
 	errs = map[string]error{}
 	t := l.Topology()
 	for _, e := range t.Exchanges {
-		if err := on.Do(ctx, func(ch *amqp.Channel) error { return run(ctx, []step{verifyExchange(ch, e)}) }); err != nil {
+		if err := on.Do(ctx, func(ch *amqp.Channel) error { return declare.Run(ctx, []declare.Step{verifyExchange(ch, e)}) }); err != nil {
 			errs["exchange "+e.Name] = err
 		}
 	}
@@ -107,7 +106,7 @@ func verifyEach(ctx context.Context, l *Ladder, on *session.Session) (errs map[s
 		var isLegacy bool
 		err := l.adapt(ctx, on, func(l *Ladder, ch *amqp.Channel) error {
 			isLegacy = l.legacy[q.Name]
-			return run(ctx, []step{verifyQueue(ch, l.Topology().Queues[i])})
+			return declare.Run(ctx, []declare.Step{verifyQueue(ch, l.Topology().Queues[i])})
 		})
 		if err != nil {
 			errs["queue "+q.Name] = err
