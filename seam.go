@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
@@ -32,7 +33,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.Copied = (*Delivery).copied
 	seam.Publishing = func(d *Delivery) amqp.Publishing { return wire.PublishingOf(&d.Delivery) }
 	seam.Originals = wire.RestoreOriginals
-	seam.OffersHolding = (*Ladder).offersHolding
+	seam.OffersHolding = func(l *Ladder, s *session.Session) bool { return holding.Offered(l, s) }
 	seam.WithoutHolding = withoutHolding
 	seam.AwaitHolding = awaitHolding
 	seam.NewLevelPublisher = newLevelPublisher
@@ -57,7 +58,7 @@ func awaitHolding(ctx context.Context, p *Publisher) error {
 	if p.packer.prober == nil {
 		return fmt.Errorf("%s has no holding queues", p.ladder)
 	}
-	return p.packer.prober.await(ctx)
+	return p.packer.prober.Await(ctx)
 }
 
 func newLevelPublisher(l *Ladder, config PublisherConfig) (*Publisher, error) {

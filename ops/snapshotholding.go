@@ -12,7 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
-	"github.com/rabbitladder/ladder/internal/seam"
+	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -62,7 +62,7 @@ func (o *Operator) lookAtHolding(ctx context.Context, with *session.Session, s *
 // readHolding reads the current numbers of holding queues, and returns the queues that answered.
 func (o *Operator) readHolding(ctx context.Context, with *session.Session, s *snapshot, names ...string) (found []string, err error) {
 	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
-	used := seam.VersionHolds(with.Version()) || seam.VersionHolds(s.version)
+	used := holding.VersionHolds(with.Version()) || holding.VersionHolds(s.version)
 	for _, name := range names {
 		state, err := o.count(ctx, with, s, name)
 		switch refused, ok := refusal(err); {

@@ -1,18 +1,5 @@
 package seam
 
-import "fmt"
-
-// BrokerHolds reports whether a ladder may try holding queues in a virtual host of a broker.
-// Package brokertest replaces it, to run tests with and without them on any version.
-var BrokerHolds = func(version, _, _ string) bool { return VersionHolds(version) }
-
-// VersionHolds reports whether a version of RabbitMQ is 4.4 or later.
-func VersionHolds(version string) bool {
-	var major, minor int
-	_, _ = fmt.Sscanf(version, "%d.%d", &major, &minor) // an unknown version counts as 0.0
-	return major > 4 || major == 4 && minor >= 4
-}
-
 var (
 	// OffersHolding reports whether a ladder and the broker's version allow holding queues.
 	//
