@@ -79,13 +79,13 @@ func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
 		return w.publisher.send(ctx, out)
 	}
-	if !w.intake.takesRetries() {
+	if !w.intake.TakesRetries() {
 		return send(w.ladder.RetryDestination(d.Queue), false)
 	}
-	err := send(w.intake.address, true)
+	err := send(w.intake.Address(), true)
 	// A topic permission may allow only the queue's RetryDestination.
 	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
-		w.intake.avoid(err)
+		w.intake.Avoid(err)
 		return nil
 	}
 	return err
@@ -117,7 +117,7 @@ func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) err
 		}
 		w.unsent.Store(d, err)
 		w.logger.Error("ladder: republishing a message failed, retrying",
-			w.intake.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", pause.String())...)
+			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", pause.String())...)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/seam"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -40,7 +41,7 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.EntryObjects = (*Ladder).entryObjects
 	seam.DeclareEntry = (*Ladder).declareEntry
 	seam.CommandFlags = func(l any) string { return l.(*Ladder).commandFlags() } //nolint:forcetypeassert // seam cannot name the type
-	seam.IsRetry = isRetry
+	seam.IsRetry = entry.IsRetry
 	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
 	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
 	seam.IsStream = declare.IsStream
@@ -49,8 +50,8 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 		return facts.Temporary, facts.Temporary || facts.Arguments != nil
 	}
 	seam.NewIntake = func(l *Ladder, queue string, logger *slog.Logger) seam.Intake {
-		in := newIntake(l, l.program(suggest.Operator, "", false), queue, logger)
-		return seam.Intake{Prepare: in.prepare, Bind: in.bind, Unbind: in.unbind, LookForEntry: in.lookForEntry}
+		in := l.intake(queue, l.program(suggest.Operator, "", false), logger)
+		return seam.Intake{Prepare: in.Prepare, Bind: in.Bind, Unbind: in.Unbind, LookForEntry: in.LookForEntry}
 	}
 }
 
@@ -89,7 +90,7 @@ func newInMemoryWorker(
 		return nil, config, err
 	}
 	logger, _ := config.Connection.reporting()
-	w := newWorker(newIntake(l, l.consumerProgram(config), config.Queue, logger), config, handler, publisher)
+	w := newWorker(l, l.intake(config.Queue, l.consumerProgram(config), logger), config, handler, publisher)
 	return func(ctx context.Context, raw amqp.Delivery) {
 		w.handle(lifetimes{running: ctx, channel: ctx, sending: ctx, handling: ctx}, raw, func() {})
 	}, config, nil
