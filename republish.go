@@ -9,6 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -28,8 +29,8 @@ func (w *worker) retry(ctx context.Context, d *Delivery, v verdict, ended time.T
 // fail sends a message to the failed queue. If the queue refuses it, for example because it is
 // full, the message waits in the ladder for another try. In the consumer it would take the place of
 // others.
-func (w *worker) fail(during lifetimes, d *Delivery, headers amqp.Table) error {
-	ctx := during.sending
+func (w *worker) fail(during consume.Lifetimes, d *Delivery, headers amqp.Table) error {
+	ctx := during.Sending
 	headers[HeaderAttempt] = int64(d.Attempt)
 	due, waited := d.Headers[headerFailed]
 	if !waited {
@@ -48,7 +49,7 @@ func (w *worker) fail(during lifetimes, d *Delivery, headers amqp.Table) error {
 		w.refusal.end()
 		return nil
 	}
-	if ctx.Err() != nil || during.running.Err() != nil || errors.Is(err, ErrClosed) {
+	if ctx.Err() != nil || during.Running.Err() != nil || errors.Is(err, ErrClosed) {
 		return err // the message goes back into its queue
 	}
 	if w.refusal.note(err) {
@@ -63,9 +64,9 @@ func (w *worker) fail(during lifetimes, d *Delivery, headers amqp.Table) error {
 }
 
 // handleFailed handles a message that the failed queue did not accept before.
-func (w *worker) handleFailed(during lifetimes, d *Delivery) {
+func (w *worker) handleFailed(during consume.Lifetimes, d *Delivery) {
 	outcome := OutcomeFailed
-	if w.insist(during.sending, d, func() error { return w.fail(during, d, keptHeaders(d)) }) != nil {
+	if w.insist(during.Sending, d, func() error { return w.fail(during, d, keptHeaders(d)) }) != nil {
 		outcome = OutcomeRequeued
 	}
 	_ = w.settle(d, outcome) // it logs an error

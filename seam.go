@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/holding"
@@ -42,8 +43,8 @@ func init() { //nolint:gochecknoinits // what packages laddertest and ops use ca
 	seam.DeclareEntry = (*Ladder).declareEntry
 	seam.CommandFlags = func(l any) string { return l.(*Ladder).commandFlags() } //nolint:forcetypeassert // seam cannot name the type
 	seam.IsRetry = entry.IsRetry
-	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.pause.interval = d }
-	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.pause.longestHold = d }
+	seam.SetPauseInterval = func(c *Consumer, d time.Duration) { c.subscriber.SetPauseInterval(d) }
+	seam.SetLongestHold = func(c *Consumer, d time.Duration) { c.subscriber.SetLongestHold(d) }
 	seam.IsStream = declare.IsStream
 	seam.IsTemporary = func(ctx context.Context, on *session.Session, queue string) (temporary, known bool) {
 		facts, _ := declare.Learn(ctx, on, queue, map[string]any{})
@@ -92,7 +93,7 @@ func newInMemoryWorker(
 	logger, _ := config.Connection.reporting()
 	w := newWorker(l, l.intake(config.Queue, l.consumerProgram(config), logger), config, handler, publisher)
 	return func(ctx context.Context, raw amqp.Delivery) {
-		w.handle(lifetimes{running: ctx, channel: ctx, sending: ctx, handling: ctx}, raw, func() {})
+		w.handle(consume.Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, func() {})
 	}, config, nil
 }
 
