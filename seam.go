@@ -165,3 +165,12 @@ func republishToQueues(ctx context.Context, p *Publisher, deliveries []*Delivery
 	}
 	return p.sendAll(ctx, outs)
 }
+
+// legacyChain is like withLegacyQueues, and also binds each exchange to the one below. Early
+// versions did that on request.
+func (l *Ladder) legacyChain() *Ladder {
+	c, chained := l.withLegacyQueues(), *l.format
+	chained.bindings = (*Ladder).chainBindings
+	c.format = &chained
+	return c
+}
