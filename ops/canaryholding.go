@@ -25,7 +25,7 @@ func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publ
 	defer func() { err = errors.Join(err, p.Close(context.WithoutCancel(ctx))) }()
 	waiting, cancel := context.WithTimeout(ctx, echoPatience)
 	defer cancel()
-	switch reason := awaitHolding(waiting, p); {
+	switch reason := internals.AwaitHolding(waiting, p); {
 	case reason == nil:
 		return "", f(p)
 	case errors.Is(reason, ladder.ErrTopologyMissing):

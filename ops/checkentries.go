@@ -34,7 +34,7 @@ func exposedQueues(l *ladder.Ladder, s *snapshot) (queues []string) {
 
 func isForRetries(l *ladder.Ladder, key string) bool {
 	words, ok := destinationIn(l, wordsOf(key))
-	return ok && isRetry(strings.Join(words, "."))
+	return ok && entry.IsRetry(strings.Join(words, "."))
 }
 
 // checkEntries checks the entry queues and the bindings around them.

@@ -13,7 +13,7 @@ func legacyQueues(l *ladder.Ladder, s *snapshot) (names []string) {
 		return len(compareArguments(withoutType(want.Arguments), withoutType(s.queue[want.Name].Arguments))) == 0
 	}
 	current := withParking(l).Queues
-	for i, legacy := range withParking(legacyChain(l)).Queues {
+	for i, legacy := range withParking(internals.LegacyChain(l)).Queues {
 		if matches(legacy) && !matches(current[i]) {
 			names = append(names, legacy.Name)
 		}

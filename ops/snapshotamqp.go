@@ -45,7 +45,7 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 		return err
 	}
 	var errs map[string]error
-	errs, s.legacy = verifyEach(ctx, o.ladder, with)
+	errs, s.legacy = internals.VerifyEach(ctx, o.ladder, with)
 	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
 		_, refused := refusal(err)

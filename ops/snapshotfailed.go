@@ -81,7 +81,7 @@ func (o *Operator) findAbandoned(ctx context.Context, s *snapshot, queues []mana
 			continue // it is in use
 		}
 		// Other programs have such names, too, but not the delivery limit that consumers declare.
-		if limit, _ := integer(q.Arguments["x-delivery-limit"]); limit == noDeliveryLimit && (q.Messages == nil || *q.Messages > 0) {
+		if limit, _ := integer(q.Arguments["x-delivery-limit"]); limit == internals.NoDeliveryLimit() && (q.Messages == nil || *q.Messages > 0) {
 			abandoned[q.Name] = true
 		}
 	}

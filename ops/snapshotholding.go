@@ -45,7 +45,7 @@ func (o *Operator) lookAtHolding(ctx context.Context, with *session.Session, s *
 		_, err := o.readHolding(ctx, with, s, s.holding...)
 		return err
 	}
-	if !offersHolding(o.ladder, with) {
+	if !holding.Offered(o.ladder, with) {
 		return nil
 	}
 	// The broker logs an error for each missing queue, so try the first and the last one first.

@@ -69,7 +69,7 @@ func (w *switchover) runLocked(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	if err := declareEntry(w.ladder, ctx, w.on, w.queue); err != nil {
+	if err := internals.DeclareEntry(ctx, w.ladder, w.on, w.queue); err != nil {
 		return err
 	}
 	if err := w.names.Switching().Set(ctx, w.on); err != nil {
