@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 const (
@@ -18,14 +19,14 @@ const (
 
 // withHoldingPublisher calls f with a publisher that uses holding queues, or returns why it cannot.
 func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publisher) error) (whyNot string, err error) {
-	p, err := ladder.NewPublisher(o.ladder, ladder.PublisherConfig{Connection: o.config.Connection, Passive: true})
+	p, err := ladder.NewPublisher(o.site.Ladder, ladder.PublisherConfig{Connection: o.config.Connection, Passive: true})
 	if err != nil {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, p.Close(context.WithoutCancel(ctx))) }()
 	waiting, cancel := context.WithTimeout(ctx, echoPatience)
 	defer cancel()
-	switch reason := internals.AwaitHolding(waiting, p); {
+	switch reason := site.Internals.AwaitHolding(waiting, p); {
 	case reason == nil:
 		return "", f(p)
 	case errors.Is(reason, ladder.ErrTopologyMissing):

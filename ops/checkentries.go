@@ -9,6 +9,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // exposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
@@ -79,7 +80,7 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
 			"Restart the queue's consumer, or run "+commandline.For("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")
 	} else if len(destinations) > 0 {
-		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
+		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+site.Some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
 			"Start the queue's consumer or node, then run `ladder parking replay`. If the queue is gone for good, run "+
 				commandline.For("unbind", append([]string{cmp.Or(queue, "QUEUE")}, destinations...)...)+".")
 	}
@@ -104,7 +105,7 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
 		}
 	}
 	if len(doubled) > 0 {
-		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+some(doubled)+" come twice: directly and through its entry queue. An earlier version, Ladder.Bind or a consumer that stalled during a switch has bound it.",
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+site.Some(doubled)+" come twice: directly and through its entry queue. An earlier version, Ladder.Bind or a consumer that stalled during a switch has bound it.",
 			"If that program stays, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
 	}
 }

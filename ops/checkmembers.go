@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // enoughMembers is the smallest size of a quorum queue that survives the loss of a node.
@@ -24,7 +25,7 @@ func (d *diagnosis) checkMembers() {
 	if few := d.snapshot.withFewMembers(queues); len(few) > 0 {
 		d.add(Warning, FewMembers, "ladder "+d.ladder.String(),
 			fmt.Sprintf("The cluster has %d nodes, but these queues have fewer than %d members: %s. The loss of one node can stop them, or lose their messages.",
-				d.snapshot.nodes, d.snapshot.wantedMembers(), some(few)),
+				d.snapshot.nodes, d.snapshot.wantedMembers(), site.Some(few)),
 			d.snapshot.howToGrow(d.ladder, few))
 	}
 }
@@ -78,5 +79,5 @@ func (s *snapshot) growPattern(l *ladder.Ladder, node string, queues []string) s
 			patterns[i] = regexp.QuoteMeta(prefix)
 		}
 	}
-	return anyOf(slices.Compact(patterns)...)
+	return site.AnyOf(slices.Compact(patterns)...)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // checkPaused reports each paused queue, so that no pause is forgotten.
@@ -53,11 +54,11 @@ func (d *diagnosis) pauseRisks(q management.Queue) string {
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
 		if limit := s.setting(q, key); limit != nil && !s.rejects(q) {
-			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, plain(limit))
+			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, site.Plain(limit))
 		}
 	}
 	if expires := s.setting(q, "expires"); expires != nil {
-		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", plain(expires))
+		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", site.Plain(expires))
 	}
 	return risks.String()
 }

@@ -6,11 +6,12 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // checkRunning checks that a queue runs. effect is added to the problem if it does not.
 func (d *diagnosis) checkRunning(object string, q management.Queue, effect string) {
-	down := missingFrom(q.Online, q.Members)
+	down := site.MissingFrom(q.Online, q.Members)
 	switch {
 	case d.snapshot.isLeaderless(q):
 		d.add(Error, QueueNotRunning, object, "It has no leader, although enough of its nodes run. It neither accepts nor delivers messages."+effect,
@@ -38,7 +39,7 @@ func lacksMajority(q management.Queue) bool {
 func (s *snapshot) isLeaderless(q management.Queue) bool {
 	running := q.Online
 	if s.nodes > 0 {
-		running = missingFrom(missingFrom(s.up, q.Members), q.Members)
+		running = site.MissingFrom(site.MissingFrom(s.up, q.Members), q.Members)
 	}
 	// RabbitMQ 3 names no leader of a stream.
 	return q.Leader == "" && q.Type != "stream" && 2*len(running) > len(q.Members)
@@ -49,9 +50,9 @@ func (d *diagnosis) checkAnswers() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
 	s, object := d.snapshot, "ladder "+d.ladder.String()
 	if s.gaveUp {
-		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+some(s.silent)+". The remaining ones were not asked.", remedy)
+		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+site.Some(s.silent)+". The remaining ones were not asked.", remedy)
 	} else if unexplained := slices.DeleteFunc(slices.Clone(s.silent), s.isStopped); len(unexplained) > 0 {
-		d.add(Warning, QueueNotRunning, object, "These queues do not answer: "+some(unexplained)+".", remedy)
+		d.add(Warning, QueueNotRunning, object, "These queues do not answer: "+site.Some(unexplained)+".", remedy)
 	}
 }
 
@@ -61,15 +62,6 @@ func (s *snapshot) isDown(q management.Queue) bool {
 		return false
 	}
 	return slices.Contains(s.down, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
-}
-
-// missingFrom returns the elements of all that are not in some.
-func missingFrom(some, all []string) []string {
-	sorted := slices.Sorted(slices.Values(some))
-	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {
-		_, found := slices.BinarySearch(sorted, name)
-		return found
-	})
 }
 
 func inBrackets(s string) string {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // checkStreams reports the streams among the destinations, and nodes whose workers have crashed.
@@ -27,7 +28,7 @@ func (d *diagnosis) checkStreams() {
 	why := "A known cause is a message that a stream cannot hold, in any virtual host. Another is a quorum queue that was deleted under load."
 	first := "Search the node's log for rabbit_fifo_dlx_worker, and unbind the stream if there is one."
 	if len(streams) > 0 {
-		why, first = "The likely cause is a message for the stream "+some(streams)+", for example with a decimal header.", "Unbind the stream first, or they crash again."
+		why, first = "The likely cause is a message for the stream "+site.Some(streams)+", for example with a decimal header.", "Unbind the stream first, or they crash again."
 	}
 	for _, node := range s.crashed {
 		d.add(Error, DeadLetteringStopped, "node "+node,

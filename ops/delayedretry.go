@@ -8,6 +8,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // ErrDelayedRetry means that a queue was not read, because it has a delayed retry (RabbitMQ 4.3).
@@ -28,10 +29,10 @@ func (s *snapshot) delaysReturns(q management.Queue) bool {
 // requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
 func (o *Operator) requireReadable(ctx context.Context, with *session.Session, queue string) error {
 	s := &snapshot{version: with.Version()}
-	if v, known := parseVersion(s.version); o.management == nil || known && v.before(4, 3, 0) {
+	if v, known := site.ParseVersion(s.version); o.site.Management == nil || known && v.Before(4, 3, 0) {
 		return nil
 	}
-	q, err := o.management.Queue(ctx, o.vhost, queue)
+	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
 		_ = o.lookAtPolicies(ctx, s) // without them, the queue's effective definition decides
 	}
@@ -44,17 +45,17 @@ func (o *Operator) requireReadable(ctx context.Context, with *session.Session, q
 		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, delayedRetryType, advice)
 	case err == nil || errors.Is(err, management.ErrNotFound):
 		return ctx.Err()
-	case canContinueWithoutAPI(ctx, err):
-		o.logger.WarnContext(ctx, "ladder: reading a queue without knowing whether a policy hides returned messages", "queue", queue, "error", err)
+	case site.CanContinueWithoutAPI(ctx, err):
+		o.site.Logger.WarnContext(ctx, "ladder: reading a queue without knowing whether a policy hides returned messages", "queue", queue, "error", err)
 		return nil
 	}
 	return err
 }
 
 // unguarded returns an operator that reads queues without asking the management API first. The
-// caller has checked readingHarms.
+// caller has checked ReadingHarms.
 func (o *Operator) unguarded() *Operator {
 	other := *o
-	other.management = nil
+	other.site.Management = nil
 	return &other
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // Only statistics count the messages of a holding queue, and they lag. They prove that a queue is
@@ -47,7 +48,7 @@ func deleteFenced(ch *amqp.Channel, queue string) error {
 
 // unfenceAfter binds queues again after a failure, even if ctx has ended. It returns the failure.
 func (o *Operator) unfenceAfter(ctx context.Context, queues []string, failure error) error {
-	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), o.session.DialTimeout+statisticsAge)
+	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), o.site.Session.DialTimeout+site.StatisticsAge)
 	defer cancel()
 	if err := o.eachQueue(ctx, "bind", queues, unfence); err != nil {
 		return errors.Join(failure, fmt.Errorf("ladder: holding queues may be unbound until the next `ladder declare`: %w", err))
@@ -60,10 +61,10 @@ func (o *Operator) eachQueue(ctx context.Context, verb string, queues []string, 
 	if len(queues) == 0 {
 		return nil
 	}
-	return o.connected(ctx, func(s *session.Session) error {
+	return o.site.Connected(ctx, func(s *session.Session) error {
 		for _, queue := range queues {
 			if err := s.Do(ctx, func(ch *amqp.Channel) error { return f(ch, queue) }); err != nil && !isNotFound(err) {
-				return during(ctx, verb+" queue "+queue, session.Explain(err))
+				return site.During(ctx, verb+" queue "+queue, session.Explain(err))
 			}
 		}
 		return nil

@@ -12,17 +12,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // isolateNewcomers isolates the queues that another program has declared and that are not bound
 // yet, if the ladder isolates all queues. Call it before binding them: no message is then on its
 // way. It only logs a failure, and leaves time for the binding.
 func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, queues ...string) {
-	if o.management == nil || !hasEntries(o.ladder) || len(queues) == 0 {
+	if o.site.Management == nil || !site.HasEntries(o.site.Ladder) || len(queues) == 0 {
 		return
 	}
 	// A user who may not look for the mark could not isolate a queue either.
-	if all, _ := entry.AllIsolated(o.ladder.String()).Exists(ctx, s, false); !all {
+	if all, _ := entry.AllIsolated(o.site.Ladder.String()).Exists(ctx, s, false); !all {
 		return
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -36,16 +37,16 @@ func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, que
 		_, err = o.Isolate(ctx, IsolateConfig{Queues: queues})
 	}
 	if err != nil {
-		o.logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
-			"queues", some(queues), "error", err, suggest.Key, suggest.Program{Flags: commandline.Flags(o.ladder)}.Command("isolate", queues...))
+		o.site.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
+			"queues", site.Some(queues), "error", err, suggest.Key, suggest.Program{Flags: commandline.Flags(o.site.Ladder)}.Command("isolate", queues...))
 	}
 }
 
 // newcomers returns the queues that exist, can be isolated and have no binding to the ladder.
 func (o *Operator) newcomers(ctx context.Context, queues []string) (unbound []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, o.session.DialTimeout/4)
+	ctx, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/4)
 	defer cancel()
-	bindings, err := o.management.BindingsFrom(ctx, o.vhost, o.ladder.DeliveryExchange())
+	bindings, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, o.site.Ladder.DeliveryExchange())
 	if err != nil {
 		return nil, err
 	}
@@ -54,10 +55,10 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (unbound []st
 		bound[b.Destination] = bound[b.Destination] || b.DestinationType == string(ladder.ToQueue)
 	}
 	for _, name := range queues {
-		if bound[name] || strings.HasPrefix(name, o.ladder.String()+".") {
+		if bound[name] || strings.HasPrefix(name, o.site.Ladder.String()+".") {
 			continue
 		}
-		switch q, err := o.management.Queue(ctx, o.vhost, name); {
+		switch q, err := o.site.Management.Queue(ctx, o.site.VHost, name); {
 		case errors.Is(err, management.ErrNotFound):
 		case err != nil:
 			return nil, err

@@ -4,16 +4,17 @@ import (
 	"fmt"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // legacyQueues returns the queues of a ladder that have the arguments of early versions, and not
 // today's.
 func legacyQueues(l *ladder.Ladder, s *snapshot) (names []string) {
 	matches := func(want ladder.Queue) bool {
-		return len(compareArguments(withoutType(want.Arguments), withoutType(s.queue[want.Name].Arguments))) == 0
+		return len(site.CompareArguments(site.WithoutType(want.Arguments), site.WithoutType(s.queue[want.Name].Arguments))) == 0
 	}
-	current := withParking(l).Queues
-	for i, legacy := range withParking(internals.LegacyChain(l)).Queues {
+	current := site.WithParking(l).Queues
+	for i, legacy := range site.WithParking(site.Internals.LegacyChain(l)).Queues {
 		if matches(legacy) && !matches(current[i]) {
 			names = append(names, legacy.Name)
 		}

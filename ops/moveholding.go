@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // errLeaving marks a message that has just become ready, as each does before it expires.
@@ -43,7 +44,7 @@ func dueOfReady(now, notBefore time.Time, expiration string, allowance time.Dura
 // requireAllMoved returns an error if messages that a move cannot read are still in the ladder.
 func (o *Operator) requireAllMoved(ctx context.Context, result *Result) error {
 	held, err := o.countHolding(ctx, result)
-	if err == nil && o.management != nil {
+	if err == nil && o.site.Management != nil {
 		err = o.requireNoneHeld(ctx, result)
 	}
 	if len(held) == 0 {
@@ -54,22 +55,22 @@ func (o *Operator) requireAllMoved(ctx context.Context, result *Result) error {
 	} else if err != nil {
 		return err
 	}
-	return &stillHoldingError{o.ladder, result.Holding, &ladder.NotEmptyError{Messages: held}}
+	return &stillHoldingError{o.site.Ladder, result.Holding, &ladder.NotEmptyError{Messages: held}}
 }
 
 // countHolding returns the number of messages for each holding queue that has any. It notes their
 // sum in result, or that it is unknown.
 func (o *Operator) countHolding(ctx context.Context, result *Result) (held map[string]int, err error) {
 	const unseen = "messages in holding queues, which are not moved and need this ladder: "
-	queues, err := o.existingHolding(ctx, o.ladder.HoldingQueues())
+	queues, err := o.existingHolding(ctx, o.site.Ladder.HoldingQueues())
 	if err != nil || len(queues) == 0 {
 		return nil, err
 	}
-	if o.management == nil {
+	if o.site.Management == nil {
 		result.Unseen = append(result.Unseen, unseen+"only the management API counts them")
 		return nil, ctx.Err()
 	}
-	if err := await.Sleep(ctx, statisticsAge); err != nil {
+	if err := await.Sleep(ctx, site.StatisticsAge); err != nil {
 		return nil, err
 	}
 	err = o.requireNone(ctx, queues, countAll)

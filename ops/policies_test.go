@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 func TestPolicyPatterns(t *testing.T) {
@@ -48,7 +49,7 @@ func TestLowestLimitCounts(t *testing.T) {
 	for _, c := range [][3]float64{{3, 5, 7}, {5, 3, 7}, {7, 5, 3}, {-1, 3, -1}, {3, -1, -1}} {
 		s := &snapshot{policiesSeen: true, policies: limit(c[0]), operatorPolicies: limit(c[1])}
 		q := management.Queue{Type: "quorum", Arguments: management.Definition{"x-delivery-limit": c[2]}}
-		assert.Equal(t, "3", plain(s.setting(q, "delivery-limit")), c)
+		assert.Equal(t, "3", site.Plain(s.setting(q, "delivery-limit")), c)
 	}
 }
 

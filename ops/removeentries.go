@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // HasEntries reports whether the broker has entry queues of the ladder, or their exchanges. Earlier
@@ -24,19 +25,19 @@ func (o *Operator) HasEntries(ctx context.Context) (bool, error) {
 
 // listEntries returns the ladder's entry queues, and their exchanges, marks and bypasses.
 func (o *Operator) listEntries(ctx context.Context) (queues, exchanges []string, err error) {
-	if !o.format.prefixed && o.management == nil {
+	if !o.site.Format.Prefixed && o.site.Management == nil {
 		return nil, nil, nil
 	}
-	if o.management == nil {
+	if o.site.Management == nil {
 		return nil, nil, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
 	}
 	list := func(kind string, prefixes ...string) ([]string, error) {
 		for i, prefix := range prefixes {
 			prefixes[i] = regexp.QuoteMeta(prefix)
 		}
-		return o.management.Names(ctx, kind, o.vhost, regexp.MustCompile(anyOf(prefixes...)+"([.-]|$)"))
+		return o.site.Management.Names(ctx, kind, o.site.VHost, regexp.MustCompile(site.AnyOf(prefixes...)+"([.-]|$)"))
 	}
-	all := entry.Names{Ladder: o.ladder.String()}
+	all := entry.Names{Ladder: o.site.Ladder.String()}
 	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
 		string(all.Isolated()), string(all.Switching()), string(all.Paused()), string(all.PauseHint()))
 	if err != nil {
@@ -66,7 +67,7 @@ func (o *Operator) removeEntries(ctx context.Context) error {
 
 // requireRemoved returns an error if the delivery exchange exists.
 func (o *Operator) requireRemoved(ctx context.Context, s *session.Session) error {
-	name := o.ladder.DeliveryExchange()
+	name := o.site.Ladder.DeliveryExchange()
 	switch err := s.Do(ctx, func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclarePassive(name, "topic", true, false, false, false, nil)
 	}); {
@@ -75,7 +76,7 @@ func (o *Operator) requireRemoved(ctx context.Context, s *session.Session) error
 	case isNotFound(err):
 		return nil
 	default:
-		return during(ctx, "look for exchange "+name, session.Explain(err))
+		return site.During(ctx, "look for exchange "+name, session.Explain(err))
 	}
 }
 
@@ -85,7 +86,7 @@ func (o *Operator) deleteEntries(ctx context.Context, queues, exchanges []string
 	if len(names) == 0 {
 		return nil
 	}
-	return o.connected(ctx, func(s *session.Session) error {
+	return o.site.Connected(ctx, func(s *session.Session) error {
 		for i, name := range names {
 			if check != nil {
 				if err := check(ctx, s); err != nil {
@@ -99,7 +100,7 @@ func (o *Operator) deleteEntries(ctx context.Context, queues, exchanges []string
 				_, err := ch.QueueDelete(name, false, false, false)
 				return err
 			}); err != nil {
-				return during(ctx, "delete "+name, session.Explain(err))
+				return site.During(ctx, "delete "+name, session.Explain(err))
 			}
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // Routes index the bindings of a delivery exchange by destination, because there can be thousands.
@@ -38,7 +39,7 @@ func routesOf(l *ladder.Ladder, bindings []management.Binding) *routes {
 		rest, ok := destinationIn(l, found.words)
 		switch {
 		// "#.1.billing" also matches messages for billing, by their last bit.
-		case ok && !isPattern(rest) && (formatOf(l).exact || rest[0] != "0" && rest[0] != "1"):
+		case ok && !isPattern(rest) && (site.FormatOf(l).Exact || rest[0] != "0" && rest[0] != "1"):
 			found.destination = strings.Join(rest, ".")
 			r.exact[found.destination] = append(r.exact[found.destination], found)
 		case matchesSome(found.words, l.Config().Levels):
@@ -52,7 +53,7 @@ func routesOf(l *ladder.Ladder, bindings []management.Binding) *routes {
 // to returns the routes that match messages for a destination.
 func (r *routes) to(destination string) []*route {
 	found := slices.Clone(r.exact[destination])
-	if !formatOf(r.ladder).exact { // a binding for billing catches sales.billing
+	if !site.FormatOf(r.ladder).Exact { // a binding for billing catches sales.billing
 		for _, rest, more := strings.Cut(destination, "."); more; _, rest, more = strings.Cut(rest, ".") {
 			for _, shorter := range r.exact[rest] {
 				if shorter.words[0] == "#" {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // This file lets readers share a failed or parking queue. Each hides the messages that it has read
@@ -28,7 +29,7 @@ const othersTime = 5 * time.Second
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
 // shared if the reader may have missed messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader) error) error {
-	return o.connected(ctx, func(s *session.Session) error {
+	return o.site.Connected(ctx, func(s *session.Session) error {
 		settled := false
 		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
 		// panics.
@@ -61,10 +62,10 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 func (r *reader) awaitOthers(ctx context.Context) error {
 	for end := time.Now().Add(r.patience); ; {
 		state, err := r.count(ctx)
-		if _, refused := refusal(err); err != nil && !refused && !errors.Is(err, errUncounted) {
+		if _, refused := site.Refusal(err); err != nil && !refused && !errors.Is(err, site.ErrUncounted) {
 			return err // reading reports a refusal itself
 		}
-		r.expected, r.shared = state.Messages, state.Consumers > 0 || errors.Is(err, errUncounted)
+		r.expected, r.shared = state.Messages, state.Consumers > 0 || errors.Is(err, site.ErrUncounted)
 		if !r.shared || !time.Now().Before(end) {
 			return nil
 		}
@@ -120,10 +121,10 @@ func (r *reader) giveBackAndWait(ctx context.Context) (back bool, err error) {
 
 // count returns the numbers of the queue, or errUncounted. A busy quorum queue reports zeros.
 func (r *reader) count(ctx context.Context) (amqp.Queue, error) {
-	for range countTries {
-		if state, late, err := declarePassively(ctx, r.session, r.queue); err != nil || !late || state.Messages+state.Consumers > 0 {
+	for range site.CountTries {
+		if state, late, err := site.DeclarePassively(ctx, r.session, r.queue); err != nil || !late || state.Messages+state.Consumers > 0 {
 			return state, err
 		}
 	}
-	return amqp.Queue{}, errUncounted
+	return amqp.Queue{}, site.ErrUncounted
 }

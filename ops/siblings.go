@@ -54,10 +54,10 @@ func (o *Operator) siblingsIn(s *snapshot) (siblings []Sibling) {
 // siblingWith returns the sibling that has a parking or holding queue.
 func (o *Operator) siblingWith(q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
-	if !o.format.sized || name == o.ladder.String() {
+	if !o.site.Format.Sized || name == o.site.Ladder.String() {
 		return nil, false
 	}
-	config := o.ladder.Config()
+	config := o.site.Ladder.Config()
 	config.QueueType = cmp.Or(ladder.QueueType(q.Type), config.QueueType)
 	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
 	// The comparison of names below catches parse errors.
@@ -95,7 +95,7 @@ const earlyLevels = 20
 // lookForEarlyDefault looks for the only sibling that can be guessed without the management API:
 // the ladder that the same configuration had in early versions.
 func (o *Operator) lookForEarlyDefault(ctx context.Context, with *session.Session, s *snapshot) {
-	config := o.ladder.Config()
+	config := o.site.Ladder.Config()
 	if config.Levels != ladder.DefaultLevels {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
@@ -18,17 +19,17 @@ const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers
 // look takes a snapshot.
 func (o *Operator) look(ctx context.Context) (*snapshot, error) {
 	s := newSnapshot()
-	if o.management == nil {
+	if o.site.Management == nil {
 		s.unseen = append(s.unseen, onlyManaged+"this needs the management API, and no URL of it is configured")
 	} else if err := o.lookManaged(ctx, s); err != nil {
-		if !canContinueWithoutAPI(ctx, err) || errors.Is(err, ladder.ErrNotConnected) {
+		if !site.CanContinueWithoutAPI(ctx, err) || errors.Is(err, ladder.ErrNotConnected) {
 			return nil, err
 		}
 		s.failure = err
 		s.unseen = append(s.unseen, onlyManaged+err.Error())
 	}
 	s.applyLeaders()
-	return s, o.connected(ctx, func(session *session.Session) error {
+	return s, o.site.Connected(ctx, func(session *session.Session) error {
 		if s.version == "" {
 			s.version = session.Version()
 		}
@@ -45,17 +46,17 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 		return err
 	}
 	var errs map[string]error
-	errs, s.legacy = internals.VerifyEach(ctx, o.ladder, with)
+	errs, s.legacy = site.Internals.VerifyEach(ctx, o.site.Ladder, with)
 	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
-		_, refused := refusal(err)
+		_, refused := site.Refusal(err)
 		switch {
 		case errors.As(err, &mismatch):
 			s.mismatches = append(s.mismatches, mismatch)
 		case errors.Is(err, ladder.ErrTopologyMissing):
 			s.missing = append(s.missing, what)
 		case !refused || ctx.Err() != nil:
-			return during(ctx, "verify "+what, err)
+			return site.During(ctx, "verify "+what, err)
 		default:
 			s.refused, s.reason = append(s.refused, what), err.Error()
 		}
@@ -70,15 +71,15 @@ func (o *Operator) lookAMQP(ctx context.Context, with *session.Session, s *snaps
 // the siblings.
 func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *snapshot) error {
 	unknown, fullest := s.failedToCount()
-	for _, name := range append(queueNames(withParking(o.ladder)), unknown...) {
+	for _, name := range append(queueNames(site.WithParking(o.site.Ladder)), unknown...) {
 		state, err := o.count(ctx, with, s, name)
-		refused, ok := refusal(err)
+		refused, ok := site.Refusal(err)
 		switch {
 		case err == nil:
 			s.ready[name] = int64(state.Messages)
-		case errors.Is(err, errUncounted): // reported below
+		case errors.Is(err, site.ErrUncounted): // reported below
 		case !ok || ctx.Err() != nil:
-			return during(ctx, "look into queue "+name, err)
+			return site.During(ctx, "look into queue "+name, err)
 		case session.NodeDown(refused):
 			// Before version 4, RabbitMQ's management API does not list such a queue.
 			s.queue[name] = management.Queue{Name: name, State: nodeDown}
@@ -99,7 +100,7 @@ func (o *Operator) lookAtDepths(ctx context.Context, with *session.Session, s *s
 	}
 	err := o.lookAtHolding(ctx, with, s)
 	if len(s.uncounted) > 0 {
-		s.unseen = append(s.unseen, "the depth of "+some(s.uncounted)+": no leader, or no answer")
+		s.unseen = append(s.unseen, "the depth of "+site.Some(s.uncounted)+": no leader, or no answer")
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // occupied returns the entries that have messages, the fullest first.
@@ -40,7 +41,7 @@ func (o *Operator) lookAtBacklogs(ctx context.Context, s *snapshot, entries []en
 			return err
 		})
 	}
-	return concurrently(calls)
+	return site.Concurrently(calls)
 }
 
 // backlogAge returns a lower bound of the age of an entry's backlog, up to an hour.

@@ -11,14 +11,15 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // lookAtTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
 func (o *Operator) lookAtTotals(ctx context.Context, s *snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, o.session.DialTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/2)
 	defer cancel()
 	var err error
-	if s.totals, err = o.management.Totals(ctx, o.vhost); err != nil {
+	if s.totals, err = o.site.Management.Totals(ctx, o.site.VHost); err != nil {
 		s.unseen = append(s.unseen, "messages that are stuck, being read or in holding queues: "+err.Error())
 	}
 }
@@ -39,7 +40,7 @@ func (s *snapshot) counted(q management.Queue) management.Queue {
 
 // listQueues lists the queues whose names match a pattern, with their numbers.
 func (o *Operator) listQueues(ctx context.Context, s *snapshot, pattern string) ([]management.Queue, error) {
-	queues, err := o.management.Queues(ctx, o.vhost, pattern)
+	queues, err := o.site.Management.Queues(ctx, o.site.VHost, pattern)
 	for i, q := range queues {
 		queues[i] = s.counted(q)
 	}
@@ -95,12 +96,12 @@ func (s *snapshot) failedToCount() (unknown, fullest []string) {
 func (o *Operator) recount(ctx context.Context, with *session.Session, s *snapshot, names []string) error {
 	for _, name := range names {
 		state, err := o.count(ctx, with, s, name)
-		switch refused, ok := refusal(err); {
+		switch refused, ok := site.Refusal(err); {
 		case err == nil:
 			s.ready[name] = int64(state.Messages)
-		case errors.Is(err, errUncounted):
+		case errors.Is(err, site.ErrUncounted):
 		case !ok || ctx.Err() != nil:
-			return during(ctx, "look into queue "+name, err)
+			return site.During(ctx, "look into queue "+name, err)
 		case refused.Code == amqp.AccessRefused:
 			return nil
 		}

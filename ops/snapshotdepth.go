@@ -4,20 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
-)
-
-// errUncounted means that a queue did not report its depth.
-var errUncounted = errors.New("the queue does not answer")
-
-const (
-	countTries = 6 // how often a slow queue is asked
-	mostSilent = 3 // after so many silent queues, an inspection asks no others
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // count returns the numbers of a queue, or errUncounted. RabbitMQ reports 0 for a quorum queue that
@@ -25,9 +17,9 @@ const (
 func (o *Operator) count(ctx context.Context, with *session.Session, s *snapshot, queue string) (amqp.Queue, error) {
 	state, err := o.ask(ctx, with, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
-		err = errUncounted
+		err = site.ErrUncounted
 	}
-	if errors.Is(err, errUncounted) && !slices.Contains(s.uncounted, queue) {
+	if errors.Is(err, site.ErrUncounted) && !slices.Contains(s.uncounted, queue) {
 		s.uncounted = append(s.uncounted, queue)
 	}
 	return state, err
@@ -36,14 +28,14 @@ func (o *Operator) count(ctx context.Context, with *session.Session, s *snapshot
 // ask returns the numbers of a queue if they arrive in time.
 func (o *Operator) ask(ctx context.Context, with *session.Session, s *snapshot, queue string) (amqp.Queue, error) {
 	if q := s.quorum[queue]; s.gaveUp || len(q.Members) > 0 && q.Leader == "" {
-		return amqp.Queue{}, errUncounted
+		return amqp.Queue{}, site.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. The
 	// management API may have used up a whole DialTimeout for the same reason.
-	limited, cancel := context.WithTimeout(ctx, o.session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/2)
 	defer cancel()
-	for range countTries {
-		state, late, err := declarePassively(limited, with, queue)
+	for range site.CountTries {
+		state, late, err := site.DeclarePassively(limited, with, queue)
 		if limited.Err() != nil && ctx.Err() == nil {
 			break
 		}
@@ -52,21 +44,8 @@ func (o *Operator) ask(ctx context.Context, with *session.Session, s *snapshot, 
 		}
 	}
 	s.silent = append(s.silent, queue)
-	s.gaveUp = len(s.silent) >= mostSilent || limited.Err() != nil // the timeout ends the session
-	return amqp.Queue{}, errUncounted
-}
-
-// declarePassively returns the numbers of a queue. late is true if the broker may have stopped
-// waiting for them.
-func declarePassively(ctx context.Context, with *session.Session, queue string) (state amqp.Queue, late bool, err error) {
-	start := time.Now()
-	err = with.Do(ctx, func(ch *amqp.Channel) (err error) {
-		roundTrip := time.Since(start) // of opening the channel
-		state, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-		late = time.Since(start)-roundTrip >= max(session.CountTimeout, roundTrip+session.CountTimeout/2)
-		return err
-	})
-	return state, late, err
+	s.gaveUp = len(s.silent) >= site.MostSilent || limited.Err() != nil // the timeout ends the session
+	return amqp.Queue{}, site.ErrUncounted
 }
 
 // mayHideMessages tells whether a queue that looks empty may have messages. With a member down, our
@@ -79,6 +58,6 @@ func (s *snapshot) mayHideMessages(queue string) bool {
 
 // depthOf returns the number of ready messages that a passive declaration reports.
 func depthOf(ctx context.Context, with *session.Session, queue string) (int64, error) {
-	state, _, err := declarePassively(ctx, with, queue)
+	state, _, err := site.DeclarePassively(ctx, with, queue)
 	return int64(state.Messages), err
 }

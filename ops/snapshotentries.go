@@ -13,6 +13,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // entryIn returns the ladder's entry that a binding leads to, or whose bypass it leads to.
@@ -45,7 +46,7 @@ func (s *snapshot) sortOutEntries(l *ladder.Ladder) {
 
 // lookAtEntries reads all that concerns the listed entries.
 func (o *Operator) lookAtEntries(ctx context.Context, s *snapshot) error {
-	if !hasEntries(o.ladder) && len(s.entries) == 0 {
+	if !site.HasEntries(o.site.Ladder) && len(s.entries) == 0 {
 		return nil
 	}
 	if err := o.lookForMarks(ctx, s); err != nil {
@@ -60,7 +61,7 @@ func (o *Operator) lookAtEntries(ctx context.Context, s *snapshot) error {
 // glanceAtEntries examines only the fullest entries, because each takes three requests.
 func (o *Operator) glanceAtEntries(ctx context.Context, s *snapshot) error {
 	fullest := s.occupied()
-	fullest = fullest[:min(len(fullest), atOnce)]
+	fullest = fullest[:min(len(fullest), site.AtOnce)]
 	if err := o.lookBehind(ctx, s, fullest); err != nil {
 		return err
 	}
@@ -71,17 +72,17 @@ var anyMark = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.
 
 // lookForMarks reads the marks. That of a running switchover has a queue of the same name.
 func (o *Operator) lookForMarks(ctx context.Context, s *snapshot) error {
-	marks, err := o.management.Names(ctx, "exchanges", o.vhost, anyMark)
+	marks, err := o.site.Management.Names(ctx, "exchanges", o.site.VHost, anyMark)
 	if err != nil {
 		return err
 	}
-	s.isolatesNew = slices.Contains(marks, string(entry.AllIsolated(o.ladder.String())))
+	s.isolatesNew = slices.Contains(marks, string(entry.AllIsolated(o.site.Ladder.String())))
 	for names := range s.entries {
 		mark := string(names.Switching())
 		if !slices.Contains(marks, mark) {
 			continue
 		}
-		_, err := o.management.Queue(ctx, o.vhost, mark)
+		_, err := o.site.Management.Queue(ctx, o.site.VHost, mark)
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
@@ -107,7 +108,7 @@ func (o *Operator) lookBehind(ctx context.Context, s *snapshot, entries []entry.
 			queues = append(queues, queue)
 		}
 	}
-	return concurrently(o.queueCalls(ctx, s, new(sync.Mutex), queues))
+	return site.Concurrently(o.queueCalls(ctx, s, new(sync.Mutex), queues))
 }
 
 func (o *Operator) lookAtBindings(ctx context.Context, s *snapshot, exchanges []string) error {
@@ -115,7 +116,7 @@ func (o *Operator) lookAtBindings(ctx context.Context, s *snapshot, exchanges []
 	var calls []func() error
 	for _, name := range exchanges {
 		calls = append(calls, func() error {
-			onward, err := o.management.BindingsFrom(ctx, o.vhost, name)
+			onward, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -125,7 +126,7 @@ func (o *Operator) lookAtBindings(ctx context.Context, s *snapshot, exchanges []
 			return err
 		})
 	}
-	return concurrently(calls)
+	return site.Concurrently(calls)
 }
 
 // behind returns the queue that an entry leads to, or "".

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // lookAtFailed reads the failed queues.
@@ -20,7 +21,7 @@ func (o *Operator) lookAtFailed(ctx context.Context, s *snapshot) error {
 		return err
 	}
 	for _, name := range o.config.FailedQueues {
-		q, err := o.management.Queue(ctx, o.vhost, name)
+		q, err := o.site.Management.Queue(ctx, o.site.VHost, name)
 		switch {
 		case errors.Is(err, management.ErrNotFound):
 			s.unseen = append(s.unseen, "the failed queue "+name+": it does not exist")
@@ -52,7 +53,7 @@ func (o *Operator) listFailedQueues(ctx context.Context, s *snapshot) ([]managem
 		_, isEntry := entry.Parse(q.Name)
 		return isEntry || slices.Contains(o.config.FailedQueues, q.Name)
 	})
-	bindings := s.bindings[o.ladder.DeliveryExchange()]
+	bindings := s.bindings[o.site.Ladder.DeliveryExchange()]
 	s.failedFrom = map[string]string{}
 	for _, b := range bindings {
 		if b.DestinationType == "queue" {
@@ -62,7 +63,7 @@ func (o *Operator) listFailedQueues(ctx context.Context, s *snapshot) ([]managem
 	if s.abandoned, err = o.findAbandoned(ctx, s, queues, bindings); err != nil {
 		return nil, err
 	}
-	bound := boundQueues(o.ladder.String(), bindings)
+	bound := boundQueues(o.site.Ladder.String(), bindings)
 	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(s.consumedQueue(q.Name)) && !s.abandoned[q.Name] }), nil
 }
 
@@ -75,13 +76,13 @@ func (s *snapshot) consumedQueue(failed string) string {
 // findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
 // not exist. It lists the broker's queues only if the bindings leave that open.
 func (o *Operator) findAbandoned(ctx context.Context, s *snapshot, queues []management.Queue, bindings []management.Binding) (map[string]bool, error) {
-	abandoned, bound := map[string]bool{}, boundQueues(o.ladder.String(), bindings)
+	abandoned, bound := map[string]bool{}, boundQueues(o.site.Ladder.String(), bindings)
 	for _, q := range queues {
 		if bound(q.Name) || orZero(q.Consumers) > 0 {
 			continue // it is in use
 		}
 		// Other programs have such names, too, but not the delivery limit that consumers declare.
-		if limit, _ := integer(q.Arguments["x-delivery-limit"]); limit == internals.NoDeliveryLimit() && (q.Messages == nil || *q.Messages > 0) {
+		if limit, _ := integer(q.Arguments["x-delivery-limit"]); limit == site.Internals.NoDeliveryLimit() && (q.Messages == nil || *q.Messages > 0) {
 			abandoned[q.Name] = true
 		}
 	}
@@ -96,7 +97,7 @@ func (o *Operator) findAbandoned(ctx context.Context, s *snapshot, queues []mana
 	if len(abandoned) == 0 {
 		return abandoned, nil
 	}
-	names, err := o.management.Names(ctx, "queues", o.vhost, anyQueueName)
+	names, err := o.site.Management.Names(ctx, "queues", o.site.VHost, anyQueueName)
 	for _, name := range names {
 		delete(abandoned, ladder.FailedQueue(name))
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // holdingPart returns the holding queues with their exchanges and bindings. It omits the objects
@@ -45,11 +46,11 @@ func (o *Operator) lookAtHolding(ctx context.Context, with *session.Session, s *
 		_, err := o.readHolding(ctx, with, s, s.holding...)
 		return err
 	}
-	if !holding.Offered(o.ladder, with) {
+	if !holding.Offered(o.site.Ladder, with) {
 		return nil
 	}
 	// The broker logs an error for each missing queue, so try the first and the last one first.
-	names := o.ladder.HoldingQueues()
+	names := o.site.Ladder.HoldingQueues()
 	found, err := o.readHolding(ctx, with, s, names[0], names[len(names)-1])
 	if len(found) == 0 {
 		return err
@@ -65,13 +66,13 @@ func (o *Operator) readHolding(ctx context.Context, with *session.Session, s *sn
 	used := holding.VersionHolds(with.Version()) || holding.VersionHolds(s.version)
 	for _, name := range names {
 		state, err := o.count(ctx, with, s, name)
-		switch refused, ok := refusal(err); {
+		switch refused, ok := site.Refusal(err); {
 		case err == nil:
 			s.ready[name], s.consumed[name] = int64(state.Messages), used && state.Consumers > 0
 			found = append(found, name)
-		case errors.Is(err, errUncounted):
+		case errors.Is(err, site.ErrUncounted):
 		case !ok || ctx.Err() != nil:
-			return nil, during(ctx, "look into queue "+name, err)
+			return nil, site.During(ctx, "look into queue "+name, err)
 		case refused.Code != amqp.NotFound && s.listedSeen:
 			s.unseen = append(s.unseen, "the depth of queue "+name+": "+refused.Reason)
 		}

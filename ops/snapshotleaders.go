@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // election is how long a queue may be without a leader, after its declaration or a node's failure.
@@ -40,7 +41,7 @@ func (o *Operator) lookAtLeaders(ctx context.Context, s *snapshot) (err error) {
 
 // glanceAtLeaders is like lookAtLeaders, but ignores errors and does not wait for elections.
 func (o *Operator) glanceAtLeaders(ctx context.Context, s *snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, o.session.DialTimeout/4)
+	ctx, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/4)
 	defer cancel()
 	s.quorum, _ = o.quorumQueues(ctx, s)
 }
@@ -48,8 +49,8 @@ func (o *Operator) glanceAtLeaders(ctx context.Context, s *snapshot) {
 // quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
 // error, it returns the part that it could read.
 func (o *Operator) quorumQueues(ctx context.Context, s *snapshot) (map[string]management.Queue, error) {
-	queues, err := o.management.QuorumQueues(ctx, o.vhost, o.patternWith(slices.Collect(maps.Keys(s.queue))))
-	if v, ok := parseVersion(s.version); len(queues) > 0 && (!ok || !v.before(4, 1, 0)) {
+	queues, err := o.site.Management.QuorumQueues(ctx, o.site.VHost, o.patternWith(slices.Collect(maps.Keys(s.queue))))
+	if v, ok := site.ParseVersion(s.version); len(queues) > 0 && (!ok || !v.Before(4, 1, 0)) {
 		err = o.dropSilentLeaders(ctx, queues)
 	}
 	for name, q := range queues {
@@ -68,7 +69,7 @@ var ladderOrFailed = regexp.MustCompile(anyGeometry + `|\.failed$`)
 
 // patternWith matches at least the given queues, those of ladders and the failed queues.
 func (o *Operator) patternWith(queues []string) string {
-	patterns := []string{ladderOrFailed.String(), "^" + objects(o.ladder)}
+	patterns := []string{ladderOrFailed.String(), "^" + objects(o.site.Ladder)}
 	for _, name := range slices.Concat(queues, o.config.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
 			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
@@ -83,7 +84,7 @@ func (o *Operator) patternWith(queues []string) string {
 // dropSilentLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
 // no member on the node that answers. Behind a load balancer, that can be any node that runs.
 func (o *Operator) dropSilentLeaders(ctx context.Context, queues map[string]management.Queue) error {
-	names, err := o.management.WithoutLeader(ctx, o.vhost)
+	names, err := o.site.Management.WithoutLeader(ctx, o.site.VHost)
 	if errors.Is(err, management.ErrNotFound) {
 		return nil
 	}
@@ -95,7 +96,7 @@ func (o *Operator) dropSilentLeaders(ctx context.Context, queues map[string]mana
 		return err
 	}
 	for _, name := range names {
-		if q, ok := queues[name]; ok && len(missingFrom(q.Members, cluster.up)) == 0 {
+		if q, ok := queues[name]; ok && len(site.MissingFrom(q.Members, cluster.up)) == 0 {
 			q.Leader = ""
 			queues[name] = q
 		}
@@ -118,9 +119,9 @@ func (s *snapshot) withLeader(q management.Queue) management.Queue {
 	if !ok {
 		return q
 	}
-	if v, ok := parseVersion(s.version); ok && !v.before(3, 13, 0) {
+	if v, ok := site.ParseVersion(s.version); ok && !v.Before(3, 13, 0) {
 		// In these versions, only the statistics show a stopped member on a running node.
-		current.Online = missingFrom(missingFrom(q.Online, q.Members), current.Online)
+		current.Online = site.MissingFrom(site.MissingFrom(q.Online, q.Members), current.Online)
 	}
 	q.Leader, q.Members, q.Online = current.Leader, current.Members, current.Online
 	return q

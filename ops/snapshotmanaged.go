@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // A step reads a part of a snapshot. It can use the parts before it.
@@ -29,7 +30,7 @@ func (s *snapshot) take(ctx context.Context, steps ...step) error {
 // checks wait for frozen nodes.
 func (o *Operator) optional(subject string, look step) step {
 	return func(ctx context.Context, s *snapshot) error {
-		limited, cancel := deadline.Within(ctx, o.session.DialTimeout/2)
+		limited, cancel := deadline.Within(ctx, o.site.Session.DialTimeout/2)
 		defer cancel()
 		err := look(limited, s)
 		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
@@ -52,14 +53,14 @@ func (o *Operator) lookManaged(ctx context.Context, s *snapshot) error {
 		o.optional("quorum queues without a leader", o.lookAtLeaders),
 		o.lookAtDeadLetters, o.lookForCrashes, o.sampleDeadLetters,
 	)
-	s.managed, s.legacy = err == nil, legacyQueues(o.ladder, s)
+	s.managed, s.legacy = err == nil, legacyQueues(o.site.Ladder, s)
 	s.nameMissingStatistics()
 	return err
 }
 
 func (o *Operator) lookAtOverview(ctx context.Context, s *snapshot) error {
-	overview, err := o.management.Overview(ctx)
-	s.vhost, s.version, s.cluster, s.statisticsOff = o.vhost, overview.Version, overview.ClusterName, overview.StatisticsOff
+	overview, err := o.site.Management.Overview(ctx)
+	s.vhost, s.version, s.cluster, s.statisticsOff = o.site.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
 	if s.statisticsOff {
 		o.lookAtTotals(ctx, s)
 	}
@@ -67,7 +68,7 @@ func (o *Operator) lookAtOverview(ctx context.Context, s *snapshot) error {
 }
 
 func (o *Operator) lookAtAlarms(ctx context.Context, s *snapshot) (err error) {
-	s.alarms, err = o.management.Alarms(ctx)
+	s.alarms, err = o.site.Management.Alarms(ctx)
 	return err
 }
 
@@ -75,11 +76,11 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	if err := o.lookAtOverview(ctx, s); err != nil {
 		return err
 	}
-	delivery, parking := o.ladder.DeliveryExchange(), o.ladder.ParkingQueue()
-	if s.bindings[delivery], err = o.management.BindingsFrom(ctx, o.vhost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
+	delivery, parking := o.site.Ladder.DeliveryExchange(), o.site.Ladder.ParkingQueue()
+	if s.bindings[delivery], err = o.site.Management.BindingsFrom(ctx, o.site.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
-	if s.queue[parking], err = o.management.Queue(ctx, o.vhost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
+	if s.queue[parking], err = o.site.Management.Queue(ctx, o.site.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
 	s.queue[parking] = s.counted(s.queue[parking])
@@ -90,7 +91,7 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 		return err
 	}
 	for _, q := range s.listed {
-		if q.Held()+orZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, o.ladder.String()+".level-") || slices.Contains(s.holding, q.Name) {
+		if q.Held()+orZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, o.site.Ladder.String()+".level-") || slices.Contains(s.holding, q.Name) {
 			s.queue[q.Name] = q
 		}
 	}
@@ -100,7 +101,7 @@ func (o *Operator) glanceManaged(ctx context.Context, s *snapshot) (err error) {
 	s.siblings = o.siblingsIn(s)
 	o.glanceAtLeaders(ctx, s)
 	err = s.take(ctx, o.lookAtDeadLetters, o.glanceAtEntries, o.lookAtFailed, o.lookAtConsumerQueues)
-	s.judgeDeadLetters(o.ladder, noCause)
+	s.judgeDeadLetters(o.site.Ladder, noCause)
 	return err
 }
 
@@ -113,8 +114,8 @@ func (o *Operator) listLadders(ctx context.Context, s *snapshot) (err error) {
 		return err
 	}
 	s.listedSeen = true
-	s.sortOutEntries(o.ladder)
-	s.holding = slices.DeleteFunc(o.ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	s.sortOutEntries(o.site.Ladder)
+	s.holding = slices.DeleteFunc(o.site.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
 	return nil
 }
 
@@ -123,22 +124,22 @@ func (s *snapshot) isListed(queue string) bool {
 }
 
 func (o *Operator) lookAtObjects(ctx context.Context, s *snapshot) error {
-	t := withParking(o.ladder)
+	t := site.WithParking(o.site.Ladder)
 	if len(s.holding) > 0 {
-		t = joined(t, holdingPart(o.ladder))
+		t = site.Joined(t, holdingPart(o.site.Ladder))
 	}
 	var mu sync.Mutex
 	var calls []func() error
 	for _, e := range t.Exchanges {
 		calls = append(calls, func() error {
-			found, err := o.management.Exchange(ctx, o.vhost, e.Name)
+			found, err := o.site.Management.Exchange(ctx, o.site.VHost, e.Name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			bindings, err := o.management.BindingsFrom(ctx, o.vhost, e.Name)
+			bindings, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, e.Name)
 			if err != nil && !errors.Is(err, management.ErrNotFound) {
 				return err
 			}
@@ -148,7 +149,7 @@ func (o *Operator) lookAtObjects(ctx context.Context, s *snapshot) error {
 			return nil
 		})
 	}
-	return concurrently(append(calls, o.queueCalls(ctx, s, &mu, queueNames(t))...))
+	return site.Concurrently(append(calls, o.queueCalls(ctx, s, &mu, queueNames(t))...))
 }
 
 // queueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
@@ -156,7 +157,7 @@ func (o *Operator) queueCalls(ctx context.Context, s *snapshot, mu *sync.Mutex, 
 	calls := make([]func() error, len(names))
 	for i, name := range names {
 		calls[i] = func() error {
-			found, err := o.management.Queue(ctx, o.vhost, name)
+			found, err := o.site.Management.Queue(ctx, o.site.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -177,11 +178,11 @@ func (o *Operator) lookAtDestinations(ctx context.Context, s *snapshot) error {
 		return err
 	}
 	var bindings []management.Binding
-	for _, w := range s.ways(o.ladder) {
+	for _, w := range s.ways(o.site.Ladder) {
 		bindings = append(bindings, w.Binding)
 	}
-	if o.format.viaExchanges {
-		for _, b := range s.bindings[o.ladder.DeliveryExchange()] {
+	if o.site.Format.ViaExchanges {
+		for _, b := range s.bindings[o.site.Ladder.DeliveryExchange()] {
 			if _, seen := s.bindings[b.Destination]; seen || b.DestinationType != "exchange" {
 				continue
 			}
@@ -199,14 +200,14 @@ func (o *Operator) lookAtDestinations(ctx context.Context, s *snapshot) error {
 			names[b.Destination] = true
 		}
 	}
-	return concurrently(o.queueCalls(ctx, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
+	return site.Concurrently(o.queueCalls(ctx, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
 }
 
 // exchangeBehind reads an exchange that is bound to the delivery exchange. It ignores an exchange
 // that was just deleted.
 func (o *Operator) exchangeBehind(ctx context.Context, name string) (e management.Exchange, onward []management.Binding, err error) {
-	if e, err = o.management.Exchange(ctx, o.vhost, name); err == nil {
-		onward, err = o.management.BindingsFrom(ctx, o.vhost, name)
+	if e, err = o.site.Management.Exchange(ctx, o.site.VHost, name); err == nil {
+		onward, err = o.site.Management.BindingsFrom(ctx, o.site.VHost, name)
 	}
 	if errors.Is(err, management.ErrNotFound) {
 		err = nil
@@ -227,15 +228,15 @@ func boundQueues(ladderName string, bindings []management.Binding) func(queue st
 // both.
 func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
 	s.siblings = o.siblingsIn(s)
-	ours := s.ways(o.ladder)
+	ours := s.ways(o.site.Ladder)
 	s.shared = map[string][]string{}
 	for _, q := range s.listed {
 		other, parking := strings.CutSuffix(q.Name, ".parking")
-		if !parking || q.Name == o.ladder.ParkingQueue() {
+		if !parking || q.Name == o.site.Ladder.ParkingQueue() {
 			continue
 		}
 		s.ladders = append(s.ladders, other)
-		theirs, err := o.management.BindingsFrom(ctx, o.vhost, other+".delivery")
+		theirs, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, other+".delivery")
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
@@ -250,7 +251,7 @@ func (o *Operator) lookAtOtherLadders(ctx context.Context, s *snapshot) error {
 }
 
 func (o *Operator) lookAtFlags(ctx context.Context, s *snapshot) error {
-	flags, err := o.management.FeatureFlags(ctx)
+	flags, err := o.site.Management.FeatureFlags(ctx)
 	if err != nil {
 		return err
 	}

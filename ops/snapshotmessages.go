@@ -6,16 +6,17 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // lookAtParked reads a sample of the parked messages, unless that can drop or hide them.
 func (o *Operator) lookAtParked(ctx context.Context, s *snapshot) error {
-	name := o.ladder.ParkingQueue()
+	name := o.site.Ladder.ParkingQueue()
 	const what = "a sample of the parked messages: "
 	switch {
 	case s.ready[name] == 0:
 		return nil
-	case !s.managed && o.ladder.Config().QueueType == ladder.Quorum:
+	case !s.managed && o.site.Ladder.Config().QueueType == ladder.Quorum:
 		s.unseen = append(s.unseen, what+"the queue may have a delivery limit, which only the management API shows, and each look would count")
 		return nil
 	case s.managed && s.readingHarms(s.queue[name]):
@@ -37,12 +38,12 @@ const sampleSize = 5
 // lookForEarlierMessages finds out whether a message still waits that was published before the
 // broker started. It reads only the first message of each level, which has been there longest.
 func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot) error {
-	if s.started.IsZero() || !o.format.dated {
+	if s.started.IsZero() || !o.site.Format.Dated {
 		return nil
 	}
-	return o.connected(ctx, func(with *session.Session) error {
-		for k := range o.ladder.Config().Levels {
-			name := o.ladder.Level(k)
+	return o.site.Connected(ctx, func(with *session.Session) error {
+		for k := range o.site.Ladder.Config().Levels {
+			name := o.site.Ladder.Level(k)
 			if s.waited || s.ready[name] == 0 || s.readingHarms(s.queue[name]) {
 				continue
 			}
@@ -53,13 +54,13 @@ func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot) erro
 					return err
 				}
 				r.keep(raw)
-				d := o.ladder.ParseDelivery(raw)
-				units, _, err := o.ladder.ParseKey(raw.RoutingKey)
+				d := o.site.Ladder.ParseDelivery(raw)
+				units, _, err := o.site.Ladder.ParseKey(raw.RoutingKey)
 				if err == nil && units > 0 && !d.NotBefore.IsZero() {
-					latest := d.NotBefore.Add(-time.Duration(units-1) * o.ladder.Config().Unit) // delays are rounded up to units
+					latest := d.NotBefore.Add(-time.Duration(units-1) * o.site.Ladder.Config().Unit) // delays are rounded up to units
 					// With slack, a message waits longer than it must. Its timestamp can be from an
 					// earlier publish. So both must be before the start.
-					before := s.started.Add(-statisticsAge)
+					before := s.started.Add(-site.StatisticsAge)
 					s.waited = latest.Before(before) && raw.Timestamp.Before(before)
 				}
 				return nil

@@ -6,7 +6,7 @@ import (
 )
 
 func (o *Operator) lookAtNodes(ctx context.Context, s *snapshot) error {
-	nodes, err := o.management.Nodes(ctx)
+	nodes, err := o.site.Management.Nodes(ctx)
 	if err != nil {
 		return err
 	}

@@ -15,13 +15,13 @@ var periods = []struct{ age, step time.Duration }{{50 * time.Second, historyStep
 // pastOf returns a queue and its samples, newest first. It reads further back while needsMore
 // returns true, up to an hour.
 func (o *Operator) pastOf(ctx context.Context, queue string, needsMore func([]management.Sample) bool) (management.Queue, []management.Sample, error) {
-	q, past, err := o.management.History(ctx, o.vhost, queue, periods[0].age, periods[0].step)
+	q, past, err := o.site.Management.History(ctx, o.site.VHost, queue, periods[0].age, periods[0].step)
 	for _, period := range periods[1:] {
 		if err != nil || len(past) == 0 || !needsMore(past) {
 			break
 		}
 		var earlier []management.Sample
-		_, earlier, err = o.management.History(ctx, o.vhost, queue, period.age, period.step)
+		_, earlier, err = o.site.Management.History(ctx, o.site.VHost, queue, period.age, period.step)
 		oldest := past[len(past)-1].At
 		past = append(past, slices.DeleteFunc(earlier, func(s management.Sample) bool { return s.At >= oldest })...)
 	}

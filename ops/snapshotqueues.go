@@ -9,6 +9,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
@@ -49,10 +50,10 @@ func (o *Operator) lookAtConsumerQueues(ctx context.Context, s *snapshot) error 
 }
 
 func (o *Operator) listPaused(ctx context.Context) (paused []entry.Names, err error) {
-	prefix := regexp.QuoteMeta(string(entry.Names{Ladder: o.ladder.String()}.Paused()))
-	marks, err := o.management.Names(ctx, "exchanges", o.vhost, regexp.MustCompile("^"+prefix))
+	prefix := regexp.QuoteMeta(string(entry.Names{Ladder: o.site.Ladder.String()}.Paused()))
+	marks, err := o.site.Management.Names(ctx, "exchanges", o.site.VHost, regexp.MustCompile("^"+prefix))
 	for _, mark := range marks {
-		if names, ok := entry.ParsePaused(o.ladder.String(), mark); ok {
+		if names, ok := entry.ParsePaused(o.site.Ladder.String(), mark); ok {
 			paused = append(paused, names)
 		}
 	}
@@ -63,13 +64,13 @@ func (o *Operator) listPaused(ctx context.Context) (paused []entry.Names, err er
 // its hash is known.
 func (o *Operator) namesOfBound(s *snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
-	for _, b := range s.bindings[o.ladder.DeliveryExchange()] {
-		names, entered := entryIn(o.ladder.String(), b)
+	for _, b := range s.bindings[o.site.Ladder.DeliveryExchange()] {
+		names, entered := entryIn(o.site.Ladder.String(), b)
 		switch {
 		case entered && bound[names] == "":
 			bound[names] = names.Target()
 		case b.DestinationType == string(ladder.ToQueue) && !o.ownsQueue(b.Destination):
-			bound[entry.Of(o.ladder.String(), b.Destination)] = b.Destination
+			bound[entry.Of(o.site.Ladder.String(), b.Destination)] = b.Destination
 		}
 	}
 	return bound
@@ -92,13 +93,13 @@ func (o *Operator) findQueues(ctx context.Context, s *snapshot, wanted map[entry
 	if len(lacking) == 0 {
 		return found, nil
 	}
-	pattern := anyOf(lacking...)
+	pattern := site.AnyOf(lacking...)
 	if len(pattern) > longestPattern {
 		pattern = "."
 	}
 	listed, err := o.listQueues(ctx, s, pattern)
 	for _, q := range listed {
-		found[entry.Of(o.ladder.String(), q.Name)] = q
+		found[entry.Of(o.site.Ladder.String(), q.Name)] = q
 	}
 	return found, err
 }

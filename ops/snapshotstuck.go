@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 func levelsOf(l *ladder.Ladder) []string {
@@ -35,7 +36,7 @@ func (s *snapshot) withDeadLetters(l *ladder.Ladder) []string {
 func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 	var mu sync.Mutex
 	var calls []func() error
-	for _, name := range levelsOf(o.ladder) {
+	for _, name := range levelsOf(o.site.Ladder) {
 		if s.statisticsOff || s.queue[name].Held() == 0 || s.isStopped(name) {
 			continue
 		}
@@ -52,7 +53,7 @@ func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 			return err
 		})
 	}
-	return concurrently(calls)
+	return site.Concurrently(calls)
 }
 
 // lookForCrashes finds the nodes that have dead letters, but no workers for them. Without an answer,
@@ -60,16 +61,16 @@ func (o *Operator) lookAtDeadLetters(ctx context.Context, s *snapshot) error {
 func (o *Operator) lookForCrashes(ctx context.Context, s *snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}
-	for _, name := range s.withDeadLetters(o.ladder) {
+	for _, name := range s.withDeadLetters(o.site.Ladder) {
 		// The question is expensive, so skip levels whose messages visibly leave.
 		if node := s.queue[name].Leader; node != "" && !slices.Contains(s.down, node) && s.history[name].last(2*historyStep).peaks == 0 {
 			nodes[node] = true
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, o.session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/2)
 	defer cancel()
 	for node := range nodes {
-		if crashed, _ := o.management.LacksDeadLetterWorkers(limited, node); crashed {
+		if crashed, _ := o.site.Management.LacksDeadLetterWorkers(limited, node); crashed {
 			s.crashed = append(s.crashed, node)
 		}
 	}
@@ -118,9 +119,9 @@ func (s *snapshot) needsSamples(q management.Queue, suspected bool) bool {
 
 // sampleDeadLetters watches the queues that need it. The snapshot keeps the last sample.
 func (o *Operator) sampleDeadLetters(ctx context.Context, s *snapshot) error {
-	suspects, _ := s.suspects(o.ladder)
+	suspects, _ := s.suspects(o.site.Ladder)
 	seen, before := map[string][]backlog{}, maps.Clone(s.queue)
-	for _, name := range s.withDeadLetters(o.ladder) {
+	for _, name := range s.withDeadLetters(o.site.Ladder) {
 		if q := s.queue[name]; s.needsSamples(q, len(suspects) > 0) {
 			seen[name] = []backlog{backlogOf(q)}
 		}
@@ -132,7 +133,7 @@ func (o *Operator) sampleDeadLetters(ctx context.Context, s *snapshot) error {
 		if s.statisticsOff {
 			o.lookAtTotals(ctx, s)
 		}
-		if err := concurrently(o.queueCalls(ctx, s, new(sync.Mutex), slices.Collect(maps.Keys(seen)))); err != nil {
+		if err := site.Concurrently(o.queueCalls(ctx, s, new(sync.Mutex), slices.Collect(maps.Keys(seen)))); err != nil {
 			return err
 		}
 		for name, earlier := range seen {

@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // A switchover moves bindings between a queue and its entry. AMQP cannot replace a binding in one
@@ -41,7 +42,7 @@ const (
 
 func (w *switchover) run(ctx context.Context) error {
 	if !w.isolate {
-		if _, err := w.management.Exchange(ctx, w.vhost, w.names.Queue()); errors.Is(err, management.ErrNotFound) {
+		if _, err := w.site.Management.Exchange(ctx, w.site.VHost, w.names.Queue()); errors.Is(err, management.ErrNotFound) {
 			return w.names.Isolated().Clear(ctx, w.on)
 		}
 	}
@@ -65,11 +66,11 @@ func (w *switchover) runLocked(ctx context.Context) error {
 		return err
 	}
 	if err := w.on.Do(ctx, func(ch *amqp.Channel) error {
-		return w.ladder.Bind(ctx, ch, w.queue, w.ladder.RetryDestination(w.queue))
+		return w.site.Ladder.Bind(ctx, ch, w.queue, w.site.Ladder.RetryDestination(w.queue))
 	}); err != nil {
 		return err
 	}
-	if err := internals.DeclareEntry(ctx, w.ladder, w.on, w.queue); err != nil {
+	if err := site.Internals.DeclareEntry(ctx, w.site.Ladder, w.on, w.queue); err != nil {
 		return err
 	}
 	if err := w.names.Switching().Set(ctx, w.on); err != nil {
@@ -87,7 +88,7 @@ func (w *switchover) lock(ctx context.Context) error {
 		_, err := ch.QueueDeclare(string(w.names.Switching()), false, false, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
 		return err
 	})
-	if refused, ok := refusal(err); ok && refused.Code == amqp.ResourceLocked {
+	if refused, ok := site.Refusal(err); ok && refused.Code == amqp.ResourceLocked {
 		return fmt.Errorf("ladder: another operator is switching queue %q: try again later", w.queue)
 	}
 	return err
@@ -133,13 +134,13 @@ func (w *switchover) side(isolated bool) string {
 // misplaced returns the bindings to move. Those of retries stay where they are.
 func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error) {
 	bindings, err := w.bindingsTo(ctx, ladder.ToQueue, w.side(!w.isolate))
-	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool { return isForRetries(w.ladder, b.Key) })
+	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool { return isForRetries(w.site.Ladder, b.Key) })
 	for _, b := range bindings {
 		if len(b.Arguments) > 0 {
 			return nil, fmt.Errorf("%w: binding key %q of queue %q has arguments: replace it with `ladder bind`",
 				ladder.ErrInvalidDestination, b.Key, b.Destination)
 		}
-		if w.isolate && overlap(wordsOf(b.Key), keyWords(w.ladder, w.ladder.RetryDestination(w.queue))) {
+		if w.isolate && overlap(wordsOf(b.Key), keyWords(w.site.Ladder, w.site.Ladder.RetryDestination(w.queue))) {
 			return nil, fmt.Errorf("%w: binding key %q also matches the retries of queue %q: replace it with `ladder bind`",
 				ladder.ErrInvalidDestination, b.Key, w.queue)
 		}
@@ -148,7 +149,7 @@ func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error
 }
 
 func (w *switchover) bindingsTo(ctx context.Context, kind ladder.BindingTarget, name string) ([]management.Binding, error) {
-	bindings, err := w.management.BindingsFrom(ctx, w.vhost, w.ladder.DeliveryExchange())
+	bindings, err := w.site.Management.BindingsFrom(ctx, w.site.VHost, w.site.Ladder.DeliveryExchange())
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
 		return b.Destination != name || b.DestinationType != string(kind)
 	}), err
@@ -204,7 +205,7 @@ func (w *switchover) point(ctx context.Context, isolated bool) error {
 // leaveBypass replaces the bypass, if there is one, by bindings to the queue that it leads to.
 func (w *switchover) leaveBypass(ctx context.Context) error {
 	bypass := w.names.Bypass()
-	onward, err := w.management.BindingsFrom(ctx, w.vhost, bypass)
+	onward, err := w.site.Management.BindingsFrom(ctx, w.site.VHost, bypass)
 	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
@@ -241,7 +242,7 @@ func (w *switchover) each(ctx context.Context, bindings []management.Binding, f 
 
 func (w *switchover) call(ctx context.Context, f func(*amqp.Channel) error) error {
 	if err := w.on.Do(ctx, f); err != nil {
-		return during(ctx, "switch queue "+w.queue, session.Explain(err))
+		return site.During(ctx, "switch queue "+w.queue, session.Explain(err))
 	}
 	return nil
 }
