@@ -10,6 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // exposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
@@ -34,7 +35,7 @@ func exposedQueues(l *ladder.Ladder, s *snapshot) (queues []string) {
 }
 
 func isForRetries(l *ladder.Ladder, key string) bool {
-	words, ok := destinationIn(l, wordsOf(key))
+	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
 	return ok && entry.IsRetry(strings.Join(words, "."))
 }
 
@@ -72,7 +73,7 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 	name, bypass := names.Queue(), names.Bypass()
 	for _, b := range d.snapshot.bindings[d.ladder.DeliveryExchange()] {
 		if (b.Destination == name || b.Destination == bypass) && !isForRetries(d.ladder, b.Key) {
-			destinations = append(destinations, d.destinationOf(&route{key: b.Key, words: wordsOf(b.Key)}))
+			destinations = append(destinations, d.destinationOf(&topic.Route{Key: b.Key, Words: topic.WordsOf(b.Key)}))
 		}
 	}
 	object, queue := "queue "+name, d.snapshot.ownerOf(names)
@@ -90,18 +91,18 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
 	var doubled []string
 	for _, w := range ways {
-		words := wordsOf(w.Key)
+		words := topic.WordsOf(w.Key)
 		retries := names.Address() // those that take the other way
 		if w.isolated {
 			retries = d.ladder.RetryDestination(queue)
 		}
 		switch {
-		case !matchesSome(words, d.ladder.Config().Levels):
-		case overlap(words, keyWords(d.ladder, retries)):
+		case !topic.MatchesSome(words, d.ladder.Config().Levels):
+		case topic.Overlap(words, topic.KeyWords(d.ladder, retries)):
 			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
 				"Bind each destination with `ladder bind`, then delete this binding.")
-		case !w.isolated && slices.ContainsFunc(ways, func(other way) bool { return other.isolated && overlap(words, wordsOf(other.Key)) }) && !isForRetries(d.ladder, w.Key):
-			doubled = append(doubled, d.destinationOf(&route{key: w.Key, words: words}))
+		case !w.isolated && slices.ContainsFunc(ways, func(other way) bool { return other.isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !isForRetries(d.ladder, w.Key):
+			doubled = append(doubled, d.destinationOf(&topic.Route{Key: w.Key, Words: words}))
 		}
 	}
 	if len(doubled) > 0 {

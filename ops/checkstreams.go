@@ -7,6 +7,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // checkStreams reports the streams among the destinations, and nodes whose workers have crashed.
@@ -47,7 +48,7 @@ func (d *diagnosis) detach(queue string) string {
 		if w.isolated {
 			return "delete the stream's binding to exchange " + d.ladder.EntryQueue(queue)
 		}
-		arguments = append(arguments, d.destinationOf(&route{key: w.Key, words: wordsOf(w.Key)}))
+		arguments = append(arguments, d.destinationOf(&topic.Route{Key: w.Key, Words: topic.WordsOf(w.Key)}))
 	}
 	if len(arguments) == 1 {
 		return "unbind the stream from its exchange"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/policy"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
@@ -20,15 +21,15 @@ func TestPolicyPatterns(t *testing.T) {
 		`sms|ail`: true, `^(eu\.)?mailers?`: true, `^m.*x`: false, `^(?!amq\.).*`: true, `^(?!(amq|mailer)\.)`: false,
 		`^(?!.*\.failed$)mailer`: false, `^(?!a)(?!b)mail`: true, `^(?!a)ail`: false,
 	} {
-		l := newPolicyList("policy", []management.Policy{{Name: "p", Pattern: pattern, ApplyTo: "all"}}, "")
-		assert.NotNil(t, l.all[0].matches, pattern)
-		assert.Equal(t, want, l.of(policyTarget{name: "mailer.failed", kind: "quorum"}) != nil, pattern)
+		l := policy.NewList("policy", []management.Policy{{Name: "p", Pattern: pattern, ApplyTo: "all"}}, "")
+		assert.NotNil(t, l.All[0].Matches, pattern)
+		assert.Equal(t, want, l.Of(policy.Target{Name: "mailer.failed", Kind: "quorum"}) != nil, pattern)
 	}
 }
 
 func TestQueueDecidesOpenChoicesOfPolicies(t *testing.T) {
 	t.Parallel()
-	l := newPolicyList("policy", []management.Policy{
+	l := policy.NewList("policy", []management.Policy{
 		{Name: "low", ApplyTo: "all"},
 		{Name: "a", ApplyTo: "queues", Priority: 1},
 		{Name: "b", ApplyTo: "quorum_queues", Priority: 1},
@@ -37,14 +38,14 @@ func TestQueueDecidesOpenChoicesOfPolicies(t *testing.T) {
 		{Name: "streams", ApplyTo: "streams", Priority: 3},
 	}, "")
 	for says, want := range map[string]string{"": "a", "low": "a", "streams": "a", "b": "b", "unreadable": "unreadable", "ambiguous": "ambiguous"} {
-		assert.Equal(t, want, l.of(policyTarget{"q", "quorum", says}).Name, says)
+		assert.Equal(t, want, l.Of(policy.Target{Name: "q", Kind: "quorum", Says: says}).Name, says)
 	}
 }
 
 func TestLowestLimitCounts(t *testing.T) {
 	t.Parallel()
-	limit := func(n float64) *policyList {
-		return newPolicyList("", []management.Policy{{ApplyTo: "queues", Definition: management.Definition{"delivery-limit": n}}}, "")
+	limit := func(n float64) *policy.List {
+		return policy.NewList("", []management.Policy{{ApplyTo: "queues", Definition: management.Definition{"delivery-limit": n}}}, "")
 	}
 	for _, c := range [][3]float64{{3, 5, 7}, {5, 3, 7}, {7, 5, 3}, {-1, 3, -1}, {3, -1, -1}} {
 		s := &snapshot{policiesSeen: true, policies: limit(c[0]), operatorPolicies: limit(c[1])}
@@ -69,7 +70,7 @@ func BenchmarkPolicies(b *testing.B) {
 			}
 		}
 		start := time.Now()
-		s.policies, s.policiesSeen = newPolicyList("policy", policies, ""), true
+		s.policies, s.policiesSeen = policy.NewList("policy", policies, ""), true
 		d.checkPolicies()
 		require.Len(b, d.findings, n)
 		return time.Since(start)

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // entryIn returns the ladder's entry that a binding leads to, or whose bypass it leads to.
@@ -168,7 +169,7 @@ func (s *snapshot) ways(l *ladder.Ladder) (all []way) {
 		}
 		isolated := b.DestinationType == "queue" || len(s.bindings[names.Bypass()]) == 0
 		b.Destination, b.DestinationType = s.behind(names), "queue"
-		if b.Destination != "" && !slices.Equal(wordsOf(b.Key), keyWords(l, names.Address())) {
+		if b.Destination != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())) {
 			all = append(all, way{b, isolated})
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // A switchover moves bindings between a queue and its entry. AMQP cannot replace a binding in one
@@ -140,7 +141,7 @@ func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error
 			return nil, fmt.Errorf("%w: binding key %q of queue %q has arguments: replace it with `ladder bind`",
 				ladder.ErrInvalidDestination, b.Key, b.Destination)
 		}
-		if w.isolate && overlap(wordsOf(b.Key), keyWords(w.site.Ladder, w.site.Ladder.RetryDestination(w.queue))) {
+		if w.isolate && topic.Overlap(topic.WordsOf(b.Key), topic.KeyWords(w.site.Ladder, w.site.Ladder.RetryDestination(w.queue))) {
 			return nil, fmt.Errorf("%w: binding key %q also matches the retries of queue %q: replace it with `ladder bind`",
 				ladder.ErrInvalidDestination, b.Key, w.queue)
 		}
@@ -166,7 +167,7 @@ func (w *switchover) enterBypass(ctx context.Context) error {
 		if err := ch.QueueBind(w.names.Queue(), "", alternate, false, nil); err != nil {
 			return err
 		}
-		return ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, amqp.Table{alternateExchange: alternate})
+		return ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, amqp.Table{topic.AlternateExchange: alternate})
 	}); err != nil {
 		return err
 	}
