@@ -4,6 +4,8 @@ import (
 	"context"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/ops/internal/reader"
 )
 
 // A Scan says how much of a queue [Operator.ScanFailed] or [Operator.ScanParked] has seen.
@@ -18,19 +20,19 @@ type Scan struct {
 
 // scan calls f with the messages of a queue, and leaves them there.
 func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
-	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader) error {
-		r.looking = true
-		defer func() { result.Unread = r.length - result.Read }()
+	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
+		r.Looking = true
+		defer func() { result.Unread = r.Length - result.Read }()
 		for more := true; more; {
-			raw, ok, err := r.next(ctx)
+			raw, ok, err := r.Next(ctx)
 			if err != nil || !ok {
 				return err
 			}
-			r.keep(raw)
+			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil
 			// The prefetch suits the messages so far, but the next ones can be far larger.
-			lift := r.session.Throttle(batchBytes / 2)
+			lift := r.Session.Throttle(reader.BatchBytes / 2)
 			more = f(raw)
 			lift()
 		}

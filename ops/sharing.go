@@ -2,33 +2,14 @@ package ops
 
 import (
 	"context"
-	"errors"
-	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/reader"
 )
-
-// This file lets readers share a failed or parking queue. Each hides the messages that it has read
-// from the others, so a reader waits for them, and says if it has waited in vain. A lock would
-// need more permissions, and earlier versions would ignore it.
-
-// sharing is a reader's state towards other readers. Its zero value ignores them.
-type sharing struct {
-	expected int           // the length of the queue before the first message
-	patience time.Duration // how long to wait for other readers
-	shared   bool          // messages were out of reach
-}
-
-// othersTime is how long a reader of a whole queue waits for another one.
-const othersTime = 5 * time.Second
 
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
 // shared if the reader may have missed messages.
-func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader) error) error {
+func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
 	return o.site.Connected(ctx, func(s *session.Session) error {
 		settled := false
 		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
@@ -38,93 +19,21 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 				session.Linger(context.WithoutCancel(ctx), s.Channel)
 			}
 		}()
-		return o.readQueueOn(ctx, s, queue, func(r *reader) error {
-			r.idle, r.done = idle, o.done
-			if r.most == 0 {
-				r.patience = othersTime
+		return o.readQueueOn(ctx, s, queue, func(r *reader.Reader) error {
+			r.Idle, r.Done = reader.Idle, o.done
+			if r.Most == 0 {
+				r.Patience = reader.OthersTime
 			}
-			if err := r.awaitOthers(ctx); err != nil {
+			if err := r.AwaitOthers(ctx); err != nil {
 				return err
 			}
-			if err := r.acknowledging(ctx, f); err != nil {
+			if err := r.Acknowledging(ctx, f); err != nil {
 				return err
 			}
-			*shared = r.shared && (r.done == nil || !r.done())
-			back, err := r.giveBackAndWait(ctx)
-			settled = back && r.looking
+			*shared = r.Shared && (r.Done == nil || !r.Done())
+			back, err := r.GiveBackAndWait(ctx)
+			settled = back && r.Looking
 			return err
 		})
 	})
-}
-
-// awaitOthers waits until the queue has no consumer. A quorum queue counts a reader as one until
-// its messages are back.
-func (r *reader) awaitOthers(ctx context.Context) error {
-	for end := time.Now().Add(r.patience); ; {
-		state, err := r.count(ctx)
-		if _, refused := site.Refusal(err); err != nil && !refused && !errors.Is(err, site.ErrUncounted) {
-			return err // reading reports a refusal itself
-		}
-		r.expected, r.shared = state.Messages, state.Consumers > 0 || errors.Is(err, site.ErrUncounted)
-		if !r.shared || !time.Now().Before(end) {
-			return nil
-		}
-		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return err
-		}
-	}
-}
-
-// get fetches one message. If the queue is empty too early, another reader has taken the rest, and
-// get waits for that to come back.
-func (r *reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err error) {
-	for end := time.Now().Add(r.patience); ; {
-		err = r.session.Call(ctx, func() (err error) {
-			raw, found, err = r.session.Channel.Get(r.queue, false)
-			return err
-		})
-		if err != nil || found || r.expected == 0 {
-			return raw, found, err
-		}
-		if r.shared || !time.Now().Before(end) {
-			r.shared = true
-			return raw, false, nil
-		}
-		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return raw, false, err
-		}
-	}
-}
-
-// giveBackAndWait is giveBack, and waits while the messages return to the queue. The next reader
-// would miss those still on their way. back is true if all have arrived.
-func (r *reader) giveBackAndWait(ctx context.Context) (back bool, err error) {
-	if err := r.stop(ctx); err != nil || len(r.kept) == 0 {
-		return err == nil, err
-	}
-	state, unknown := r.count(ctx)
-	wanted := state.Messages + len(r.kept)
-	if err := r.giveBack(ctx); err != nil {
-		return false, err
-	}
-	// Others can take messages meanwhile, so it waits only while the queue grows.
-	for grown := time.Now(); unknown == nil && state.Messages < wanted && time.Since(grown) < time.Second; {
-		time.Sleep(2 * time.Millisecond)
-		before := state.Messages
-		state, unknown = r.count(ctx)
-		if state.Messages > before {
-			grown = time.Now()
-		}
-	}
-	return state.Messages >= wanted, nil
-}
-
-// count returns the numbers of the queue, or errUncounted. A busy quorum queue reports zeros.
-func (r *reader) count(ctx context.Context) (amqp.Queue, error) {
-	for range site.CountTries {
-		if state, late, err := site.DeclarePassively(ctx, r.session, r.queue); err != nil || !late || state.Messages+state.Consumers > 0 {
-			return state, err
-		}
-	}
-	return amqp.Queue{}, site.ErrUncounted
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/reader"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
@@ -47,13 +48,13 @@ func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot) erro
 			if s.waited || s.ready[name] == 0 || s.readingHarms(s.queue[name]) {
 				continue
 			}
-			if err := o.unguarded().readQueueOn(ctx, with, name, func(r *reader) error {
-				r.most = 1
-				raw, ok, err := r.next(ctx)
+			if err := o.unguarded().readQueueOn(ctx, with, name, func(r *reader.Reader) error {
+				r.Most = 1
+				raw, ok, err := r.Next(ctx)
 				if !ok || err != nil {
 					return err
 				}
-				r.keep(raw)
+				r.Keep(raw)
 				d := o.site.Ladder.ParseDelivery(raw)
 				units, _, err := o.site.Ladder.ParseKey(raw.RoutingKey)
 				if err == nil && units > 0 && !d.NotBefore.IsZero() {
