@@ -4,61 +4,34 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
-
-// exposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
-// of earlier versions does not count if the queue has an entry.
-func exposedQueues(l *ladder.Ladder, s *snapshot) (queues []string) {
-	exchanges := map[string]bool{}
-	for _, w := range s.ways(l) {
-		switch {
-		case w.DestinationType != "queue":
-			exchanges[w.Destination] = true
-		case !w.isolated && (!isForRetries(l, w.Key) || s.behind(entry.Of(l.String(), w.Destination)) == ""):
-			queues = append(queues, w.Destination)
-		}
-	}
-	for name := range exchanges {
-		for _, b := range s.bindings[name] {
-			queues = append(queues, b.Destination)
-		}
-	}
-	slices.Sort(queues)
-	return slices.Compact(queues)
-}
-
-func isForRetries(l *ladder.Ladder, key string) bool {
-	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
-	return ok && entry.IsRetry(strings.Join(words, "."))
-}
 
 // checkEntries checks the entry queues and the bindings around them.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
-	ways := map[string][]way{}
-	for _, w := range s.ways(d.ladder) {
+	ways := map[string][]survey.Way{}
+	for _, w := range s.Ways(d.ladder) {
 		if w.DestinationType == "queue" {
 			ways[w.Destination] = append(ways[w.Destination], w)
 		}
 	}
-	for names, q := range s.entries {
+	for names, q := range s.Entries {
 		d.checkRunning("queue "+q.Name, q, blocksLevel)
-		switch queue := s.behind(names); {
+		switch queue := s.Behind(names); {
 		case queue == "":
 			d.checkDeadEnd(names)
-		case !s.switching[names]: // otherwise its bindings change while they are read
+		case !s.Switching[names]: // otherwise its bindings change while they are read
 			d.checkDoubles(names, queue, ways[queue])
 		}
 	}
-	for names, running := range s.switching {
-		if queue := s.behind(names); !running && queue != "" {
+	for names, running := range s.Switching {
+		if queue := s.Behind(names); !running && queue != "" {
 			d.add(Warning, IsolationInterrupted, "queue "+queue,
 				"The switch of its destinations was interrupted. Messages still arrive, but its consumers cannot bind destinations.",
 				"Run "+commandline.For("isolate", queue)+" again, with or without --undo.")
@@ -71,13 +44,13 @@ func (d *diagnosis) checkEntries() {
 func (d *diagnosis) checkDeadEnd(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
-	for _, b := range d.snapshot.bindings[d.ladder.DeliveryExchange()] {
-		if (b.Destination == name || b.Destination == bypass) && !isForRetries(d.ladder, b.Key) {
+	for _, b := range d.snapshot.Bindings[d.ladder.DeliveryExchange()] {
+		if (b.Destination == name || b.Destination == bypass) && !survey.IsForRetries(d.ladder, b.Key) {
 			destinations = append(destinations, d.destinationOf(&topic.Route{Key: b.Key, Words: topic.WordsOf(b.Key)}))
 		}
 	}
-	object, queue := "queue "+name, d.snapshot.ownerOf(names)
-	if _, exists := d.snapshot.queue[queue]; exists {
+	object, queue := "queue "+name, d.snapshot.OwnerOf(names)
+	if _, exists := d.snapshot.Queue[queue]; exists {
 		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
 			"Restart the queue's consumer, or run "+commandline.For("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")
 	} else if len(destinations) > 0 {
@@ -88,12 +61,12 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 }
 
 // checkDoubles finds messages that reach a queue both directly and through its entry.
-func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
+func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []survey.Way) {
 	var doubled []string
 	for _, w := range ways {
 		words := topic.WordsOf(w.Key)
 		retries := names.Address() // those that take the other way
-		if w.isolated {
+		if w.Isolated {
 			retries = d.ladder.RetryDestination(queue)
 		}
 		switch {
@@ -101,7 +74,7 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []way) {
 		case topic.Overlap(words, topic.KeyWords(d.ladder, retries)):
 			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
 				"Bind each destination with `ladder bind`, then delete this binding.")
-		case !w.isolated && slices.ContainsFunc(ways, func(other way) bool { return other.isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !isForRetries(d.ladder, w.Key):
+		case !w.Isolated && slices.ContainsFunc(ways, func(other survey.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !survey.IsForRetries(d.ladder, w.Key):
 			doubled = append(doubled, d.destinationOf(&topic.Route{Key: w.Key, Words: words}))
 		}
 	}

@@ -4,13 +4,13 @@ import "github.com/rabbitladder/ladder/internal/commandline"
 
 // checkFailedMessages finds messages in failed queues, and failed queues that do not run.
 func (d *diagnosis) checkFailedMessages() {
-	for _, q := range d.snapshot.failed {
-		object, consumed := "queue "+q.Queue, d.snapshot.consumedQueue(q.Queue)
+	for _, q := range d.snapshot.Failed {
+		object, consumed := "queue "+q.Queue, d.snapshot.ConsumedQueue(q.Queue)
 		if !d.looked[q.Queue] {
-			d.checkRunning(object, d.snapshot.queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
+			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
 		}
 		problem, repair := " that ran out of attempts or failed for good.", "Repair the cause"
-		if d.snapshot.abandoned[q.Queue] {
+		if d.snapshot.Abandoned[q.Queue] {
 			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
 			repair = "Messages go back only to the queue that they failed in, so start a consumer of that queue"
 		}

@@ -6,13 +6,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 func TestFailedQueueThatDoesNotRun(t *testing.T) {
 	t.Parallel()
-	d := &diagnosis{snapshot: newSnapshot()}
-	d.snapshot.failed = []FailedQueue{{Queue: "mailer.failed"}}
-	d.snapshot.queue["mailer.failed"] = management.Queue{Name: "mailer.failed", State: nodeDown}
+	d := &diagnosis{snapshot: survey.NewSnapshot()}
+	d.snapshot.Failed = []survey.FailedQueue{{Queue: "mailer.failed"}}
+	d.snapshot.Queue["mailer.failed"] = management.Queue{Name: "mailer.failed", State: survey.NodeDown}
 	d.checkFailedMessages()
 	require.Len(t, d.findings, 1)
 	require.Equal(t, QueueNotRunning, d.findings[0].Code)
@@ -24,8 +25,8 @@ func TestAdviceQuotesTheFailedQueue(t *testing.T) {
 		"mailer.failed": "mailer", "it's $(x).failed": `'it'\''s $(x)'`, "-v.failed": "-- -v", ".failed": ".failed",
 		"payment.failed.failed": "payment.failed.failed",
 	} {
-		d := &diagnosis{snapshot: newSnapshot()}
-		d.snapshot.failed = []FailedQueue{{Queue: queue, Ready: 1}}
+		d := &diagnosis{snapshot: survey.NewSnapshot()}
+		d.snapshot.Failed = []survey.FailedQueue{{Queue: queue, Ready: 1}}
 		d.checkFailedMessages()
 		require.Len(t, d.findings, 1)
 		for _, verb := range []string{"list", "replay", "drop --note WHY"} {

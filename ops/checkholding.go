@@ -6,25 +6,13 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/commandline"
-	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
-// presentHolding returns the holding objects that the management API showed. Missing ones are no
-// fault, because publishers then use the levels.
-func (s *snapshot) presentHolding(l *ladder.Ladder) ladder.Topology {
-	t := holdingPart(l)
-	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return s.exchange[e.Name].Name == "" })
-	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return s.queue[q.Name].Name == "" })
-	t.Bindings = slices.DeleteFunc(t.Bindings, func(want ladder.Binding) bool {
-		return !slices.ContainsFunc(s.bindings[want.Source], func(b management.Binding) bool { return bindingOf(b) == want })
-	})
-	return t
-}
-
 // holdingNotes returns a note if only some of the holding queues can be used.
-func holdingNotes(l *ladder.Ladder, s *snapshot) []string {
-	missing := len(l.HoldingQueues()) - len(s.presentHolding(l).Bindings)
-	if !s.managed || len(s.holding) == 0 || missing == 0 {
+func holdingNotes(l *ladder.Ladder, s *survey.Snapshot) []string {
+	missing := len(l.HoldingQueues()) - len(s.PresentHolding(l).Bindings)
+	if !s.Managed || len(s.Holding) == 0 || missing == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("Publishers cannot reach %d of the holding queues: a queue, an exchange or a binding is missing. "+
@@ -33,14 +21,14 @@ func holdingNotes(l *ladder.Ladder, s *snapshot) []string {
 
 // checkHolding finds holding queues whose messages do not reach their destinations on time.
 func (d *diagnosis) checkHolding() {
-	for _, name := range d.snapshot.holding {
+	for _, name := range d.snapshot.Holding {
 		object := "queue " + name
-		if slices.Contains(d.snapshot.blocked, name) {
+		if slices.Contains(d.snapshot.Blocked, name) {
 			d.add(Error, HoldingBlocked, object,
-				messages(d.snapshot.ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
+				messages(d.snapshot.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
 				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A publish that stalled on its way has the same effect.")
 		}
-		if d.snapshot.consumed[name] {
+		if d.snapshot.Consumed[name] {
 			d.add(Error, HoldingConsumed, object, "It has a consumer, which takes messages when they are due. They do not reach their destinations.",
 				"Stop the consumer, unless it is a running command of ladder. The management UI shows its connection.")
 		}
@@ -49,8 +37,8 @@ func (d *diagnosis) checkHolding() {
 
 // isOrphaned tells whether the ladder is missing, except for holding queues that may have messages.
 func (d *diagnosis) isOrphaned() bool {
-	return d.isMissing() && slices.ContainsFunc(d.snapshot.holding, func(name string) bool {
-		n := d.snapshot.queue[name].Messages
+	return d.isMissing() && slices.ContainsFunc(d.snapshot.Holding, func(name string) bool {
+		n := d.snapshot.Queue[name].Messages
 		return n == nil || *n > 0
 	})
 }
@@ -60,7 +48,7 @@ func (d *diagnosis) isOrphaned() bool {
 func (d *diagnosis) checkOrphans() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"
-		if n := d.snapshot.heldBy(l); n > 0 {
+		if n := d.snapshot.HeldBy(l); n > 0 {
 			content = messages(n)
 		}
 		d.add(Error, HoldingOrphaned, "ladder "+l.String(),
@@ -70,8 +58,8 @@ func (d *diagnosis) checkOrphans() {
 	if d.isOrphaned() {
 		add(d.ladder)
 	}
-	for _, sibling := range d.snapshot.siblings {
-		if !sibling.Parking.Exists {
+	for _, sibling := range d.snapshot.Siblings {
+		if sibling.Orphan {
 			add(sibling.Ladder)
 		}
 	}

@@ -8,19 +8,20 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 func TestThreeMembersOfFiveNodesAreEnough(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	s := &snapshot{vhost: "/", nodes: 5, up: []string{"b", "c", "d", "e"}, down: []string{"a"}, quorum: map[string]management.Queue{
+	s := &survey.Snapshot{VHost: "/", Nodes: 5, Up: []string{"b", "c", "d", "e"}, Down: []string{"a"}, Quorum: map[string]management.Queue{
 		l.Level(0): {Members: []string{"c", "d", "e"}},
 		l.Level(1): {Members: []string{"d", "e"}},
 	}}
-	few := s.withFewMembers([]string{l.Level(0), l.Level(1), "classic"})
+	few := s.WithFewMembers([]string{l.Level(0), l.Level(1), "classic"})
 	assert.Equal(t, []string{l.Level(1)}, few)
-	assert.Contains(t, s.howToGrow(l, few), "Run `rabbitmq-queues grow b all --vhost-pattern '^/$' --queue-pattern '^ladder\\.25x1s\\.level-01$'`.")
+	assert.Contains(t, s.HowToGrow(l, few), "Run `rabbitmq-queues grow b all --vhost-pattern '^/$' --queue-pattern '^ladder\\.25x1s\\.level-01$'`.")
 }
 
 func TestTwoNodesAreTooFew(t *testing.T) {
@@ -28,7 +29,7 @@ func TestTwoNodesAreTooFew(t *testing.T) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	for nodes, findings := range map[int]int{1: 0, 2: 1, 3: 0} {
-		d := &diagnosis{ladder: l, snapshot: &snapshot{nodes: nodes}}
+		d := &diagnosis{ladder: l, snapshot: &survey.Snapshot{Nodes: nodes}}
 		d.checkMembers()
 		assert.Len(t, d.findings, findings, nodes)
 	}

@@ -8,11 +8,12 @@ import (
 	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // checkPaused reports each paused queue, so that no pause is forgotten.
 func (d *diagnosis) checkPaused() {
-	for names, q := range d.snapshot.paused {
+	for names, q := range d.snapshot.Paused {
 		name := cmp.Or(q.Name, names.Target())
 		if name == "" {
 			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
@@ -31,7 +32,7 @@ func (d *diagnosis) checkPaused() {
 func pausedState(q management.Queue) string {
 	waiting := "Its number of messages is unknown"
 	if q.Ready != nil {
-		waiting = messages(*q.Ready + orZero(q.Unacknowledged))
+		waiting = messages(*q.Ready + survey.OrZero(q.Unacknowledged))
 	}
 	const why = " A consumer needs up to 20 seconds and the time to finish its messages. Earlier versions and other libraries ignore a pause."
 	switch {
@@ -49,15 +50,15 @@ func pausedState(q management.Queue) string {
 func (d *diagnosis) pauseRisks(q management.Queue) string {
 	s := d.snapshot
 	var risks strings.Builder
-	if ttl, ok := s.ttl(q); ok {
+	if ttl, ok := s.TTL(q); ok {
 		fmt.Fprintf(&risks, " Its messages expire after %s, also during a pause.", ttl)
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
-		if limit := s.setting(q, key); limit != nil && !s.rejects(q) {
+		if limit := s.Setting(q, key); limit != nil && !s.Rejects(q) {
 			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, site.Plain(limit))
 		}
 	}
-	if expires := s.setting(q, "expires"); expires != nil {
+	if expires := s.Setting(q, "expires"); expires != nil {
 		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", site.Plain(expires))
 	}
 	return risks.String()

@@ -14,10 +14,10 @@ import (
 func (d *diagnosis) checkStreams() {
 	s := d.snapshot
 	streams := slices.DeleteFunc(slices.Collect(maps.Keys(d.looked)), func(name string) bool {
-		return s.queue[name].Type != "stream" || d.ladder.Config().QueueType != ladder.Quorum
+		return s.Queue[name].Type != "stream" || d.ladder.Config().QueueType != ladder.Quorum
 	})
 	severity := Warning
-	if len(s.crashed) > 0 {
+	if len(s.Crashed) > 0 {
 		severity = Error
 	}
 	for _, name := range streams {
@@ -31,7 +31,7 @@ func (d *diagnosis) checkStreams() {
 	if len(streams) > 0 {
 		why, first = "The likely cause is a message for the stream "+site.Some(streams)+", for example with a decimal header.", "Unbind the stream first, or they crash again."
 	}
-	for _, node := range s.crashed {
+	for _, node := range s.Crashed {
 		d.add(Error, DeadLetteringStopped, "node "+node,
 			"Its dead-letter workers crashed too often, and RabbitMQ does not start them again. No due message leaves a queue that this node leads. "+why,
 			first+" Then run `rabbitmqctl stop_app` and `rabbitmqctl start_app` on this node. Waiting messages are kept.")
@@ -41,11 +41,11 @@ func (d *diagnosis) checkStreams() {
 // detach says how to keep the ladder's messages from a queue, including those that are due.
 func (d *diagnosis) detach(queue string) string {
 	arguments := []string{queue}
-	for _, w := range d.snapshot.ways(d.ladder) {
+	for _, w := range d.snapshot.Ways(d.ladder) {
 		if w.Destination != queue || w.DestinationType != "queue" {
 			continue
 		}
-		if w.isolated {
+		if w.Isolated {
 			return "delete the stream's binding to exchange " + d.ladder.EntryQueue(queue)
 		}
 		arguments = append(arguments, d.destinationOf(&topic.Route{Key: w.Key, Words: topic.WordsOf(w.Key)}))

@@ -9,6 +9,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // ErrDelayedRetry means that a queue was not read, because it has a delayed retry (RabbitMQ 4.3).
@@ -16,33 +17,23 @@ import (
 // messages check this, but only if they can reach the management API.
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
-const delayedRetryType = "delayed-retry-type"
-
-// delaysReturns tells whether a queue hides messages that are put back. The type "failed" spares
-// those of a nack, but not those of a reader that is interrupted.
-func (s *snapshot) delaysReturns(q management.Queue) bool {
-	kind := s.setting(q, delayedRetryType)
-	least, _ := integer(s.setting(q, "delayed-retry-min"))
-	return q.Type == string(ladder.Quorum) && kind != nil && kind != "disabled" && least > 0
-}
-
 // requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
 func (o *Operator) requireReadable(ctx context.Context, with *session.Session, queue string) error {
-	s := &snapshot{version: with.Version()}
-	if v, known := site.ParseVersion(s.version); o.site.Management == nil || known && v.Before(4, 3, 0) {
+	s := &survey.Snapshot{Version: with.Version()}
+	if v, known := site.ParseVersion(s.Version); o.site.Management == nil || known && v.Before(4, 3, 0) {
 		return nil
 	}
 	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = o.lookAtPolicies(ctx, s) // without them, the queue's effective definition decides
+		_ = survey.LookAtPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
 	}
 	switch {
-	case s.delaysReturns(q):
+	case s.DelaysReturns(q):
 		advice := `override its argument with a policy that sets this key to "disabled"`
-		for _, p := range s.policyValues(q, delayedRetryType) {
-			advice = "change " + p.source + " so that it does not apply to the queue"
+		for _, p := range s.PolicyValues(q, survey.DelayedRetryType) {
+			advice = "change " + p.Source + " so that it does not apply to the queue"
 		}
-		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, delayedRetryType, advice)
+		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, survey.DelayedRetryType, advice)
 	case err == nil || errors.Is(err, management.ErrNotFound):
 		return ctx.Err()
 	case site.CanContinueWithoutAPI(ctx, err):

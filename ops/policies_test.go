@@ -5,72 +5,31 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
-
-func TestPolicyPatterns(t *testing.T) {
-	t.Parallel()
-	for pattern, want := range map[string]bool{
-		``: true, `^mailer`: true, `^mailer$`: false, `failed$`: true, `(?i)MAILER`: true, `^(sms|mailer)\.`: true,
-		`sms|ail`: true, `^(eu\.)?mailers?`: true, `^m.*x`: false, `^(?!amq\.).*`: true, `^(?!(amq|mailer)\.)`: false,
-		`^(?!.*\.failed$)mailer`: false, `^(?!a)(?!b)mail`: true, `^(?!a)ail`: false,
-	} {
-		l := policy.NewList("policy", []management.Policy{{Name: "p", Pattern: pattern, ApplyTo: "all"}}, "")
-		assert.NotNil(t, l.All[0].Matches, pattern)
-		assert.Equal(t, want, l.Of(policy.Target{Name: "mailer.failed", Kind: "quorum"}) != nil, pattern)
-	}
-}
-
-func TestQueueDecidesOpenChoicesOfPolicies(t *testing.T) {
-	t.Parallel()
-	l := policy.NewList("policy", []management.Policy{
-		{Name: "low", ApplyTo: "all"},
-		{Name: "a", ApplyTo: "queues", Priority: 1},
-		{Name: "b", ApplyTo: "quorum_queues", Priority: 1},
-		{Name: "unreadable", ApplyTo: "all", Priority: 2, Pattern: `(?<!x)q`},
-		{Name: "ambiguous", ApplyTo: "all", Priority: 2, Pattern: `^q{,2}`},
-		{Name: "streams", ApplyTo: "streams", Priority: 3},
-	}, "")
-	for says, want := range map[string]string{"": "a", "low": "a", "streams": "a", "b": "b", "unreadable": "unreadable", "ambiguous": "ambiguous"} {
-		assert.Equal(t, want, l.Of(policy.Target{Name: "q", Kind: "quorum", Says: says}).Name, says)
-	}
-}
-
-func TestLowestLimitCounts(t *testing.T) {
-	t.Parallel()
-	limit := func(n float64) *policy.List {
-		return policy.NewList("", []management.Policy{{ApplyTo: "queues", Definition: management.Definition{"delivery-limit": n}}}, "")
-	}
-	for _, c := range [][3]float64{{3, 5, 7}, {5, 3, 7}, {7, 5, 3}, {-1, 3, -1}, {3, -1, -1}} {
-		s := &snapshot{policiesSeen: true, policies: limit(c[0]), operatorPolicies: limit(c[1])}
-		q := management.Queue{Type: "quorum", Arguments: management.Definition{"x-delivery-limit": c[2]}}
-		assert.Equal(t, "3", site.Plain(s.setting(q, "delivery-limit")), c)
-	}
-}
 
 // BenchmarkPolicies reports how much longer the check takes with ten times the queues and policies.
 func BenchmarkPolicies(b *testing.B) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(b, err)
 	check := func(n int) time.Duration {
-		d := &diagnosis{ladder: l, snapshot: newSnapshot()}
+		d := &diagnosis{ladder: l, snapshot: survey.NewSnapshot()}
 		s, policies := d.snapshot, make([]management.Policy, n)
 		for i := range policies {
 			pattern := fmt.Sprintf([]string{`^team-%d\.`, `^team.*-%d\..*failed$`}[i%2], i)
 			policies[i] = management.Policy{Name: pattern, Pattern: pattern, ApplyTo: "all", Definition: management.Definition{"expires": 1.0}}
 			for k := range 10 {
 				name := fmt.Sprintf("team-%d.queue%d.failed", i, k)
-				s.queue[name], s.failed = management.Queue{Name: name, Type: "quorum"}, append(s.failed, FailedQueue{Queue: name})
+				s.Queue[name], s.Failed = management.Queue{Name: name, Type: "quorum"}, append(s.Failed, survey.FailedQueue{Queue: name})
 			}
 		}
 		start := time.Now()
-		s.policies, s.policiesSeen = policy.NewList("policy", policies, ""), true
+		s.Policies, s.PoliciesSeen = policy.NewList("policy", policies, ""), true
 		d.checkPolicies()
 		require.Len(b, d.findings, n)
 		return time.Since(start)

@@ -3,6 +3,7 @@ package ops
 import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // A queueRole is a set of jobs that queues have in a ladder.
@@ -19,7 +20,7 @@ const (
 // A harm is what a key of a policy does to queues.
 type harm struct {
 	roles    queueRole
-	when     func(s *snapshot, q management.Queue, value any) bool // nil: always
+	when     func(s *survey.Snapshot, q management.Queue, value any) bool // nil: always
 	severity Severity
 	code     Code
 	effect   string
@@ -59,7 +60,7 @@ var harms = map[string][]harm{
 		{asHolding, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A ready message that is read and put back more often can leave early."},
 		{asFailed, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A failed message that is listed more often is dropped."},
 	},
-	delayedRetryType: {
+	survey.DelayedRetryType: {
 		{asLevel | asHolding, hidesReturns, Warning, PolicyDelayedRetry, "A message that is read and put back is hidden for a while, and can be late. Moving and realigning are refused."},
 		{asParking, hidesReturns, Warning, PolicyDelayedRetry, hidesListed},
 		{asFailed, hidesReturns, Warning, PolicyDelayedRetry, hidesListed},
@@ -78,32 +79,34 @@ var overruled = []harm{{asLevel, nil, Warning, PolicyDeadLetter, "This has no ef
 
 const hidesListed = "A message that is read and put back is hidden for a while. Listing, replaying and dropping are refused."
 
-func shortensWait(_ *snapshot, q management.Queue, value any) bool {
-	ttl, _ := integer(value)
-	wait, known := integer(q.Arguments["x-message-ttl"])
+func shortensWait(_ *survey.Snapshot, q management.Queue, value any) bool {
+	ttl, _ := survey.Integer(value)
+	wait, known := survey.Integer(q.Arguments["x-message-ttl"])
 	return !known || ttl < wait
 }
 
-func deadLetters(s *snapshot, q management.Queue, _ any) bool {
-	return s.setting(q, "dead-letter-exchange") != nil
+func deadLetters(s *survey.Snapshot, q management.Queue, _ any) bool {
+	return s.Setting(q, "dead-letter-exchange") != nil
 }
 
-func endsAtLeastOnce(_ *snapshot, q management.Queue, overflow any) bool {
+func endsAtLeastOnce(_ *survey.Snapshot, q management.Queue, overflow any) bool {
 	return q.Type == string(ladder.Quorum) && overflow != "reject-publish"
 }
 
 // dropsOldest also holds for a quorum queue with reject-publish-dlx, which it does not support.
-func dropsOldest(s *snapshot, q management.Queue, _ any) bool {
-	return !s.rejects(q) || endsAtLeastOnce(s, q, s.setting(q, "overflow"))
+func dropsOldest(s *survey.Snapshot, q management.Queue, _ any) bool {
+	return !s.Rejects(q) || endsAtLeastOnce(s, q, s.Setting(q, "overflow"))
 }
 
-func lacksOverflow(s *snapshot, q management.Queue, _ any) bool {
-	return len(s.policyValues(q, "overflow")) == 0
+func lacksOverflow(s *survey.Snapshot, q management.Queue, _ any) bool {
+	return len(s.PolicyValues(q, "overflow")) == 0
 }
 
-func isDeliveryLimit(_ *snapshot, _ management.Queue, value any) bool { return limitsReturns(value) }
+func isDeliveryLimit(_ *survey.Snapshot, _ management.Queue, value any) bool {
+	return survey.LimitsReturns(value)
+}
 
-func hidesReturns(s *snapshot, q management.Queue, _ any) bool { return s.delaysReturns(q) }
+func hidesReturns(s *survey.Snapshot, q management.Queue, _ any) bool { return s.DelaysReturns(q) }
 
 const changePolicy = "Change the policy's pattern or priority so that it does not apply to the ladder, or remove this key from it."
 

@@ -7,6 +7,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // checkConsumerQueue returns an error if a consumer's queue or failed queue cannot have this name.
@@ -14,7 +15,7 @@ import (
 // prefix.
 func checkConsumerQueue(l *ladder.Ladder, name string) error {
 	names, ofEntry := entry.Owner(l.String(), name)
-	if ofEntry && names.Queue() == name || name != l.ParkingQueue() && slices.Contains(queueNames(site.Joined(l.Topology(), l.Holding())), name) {
+	if ofEntry && names.Queue() == name || name != l.ParkingQueue() && slices.Contains(survey.QueueNames(site.Joined(l.Topology(), l.Holding())), name) {
 		return fmt.Errorf("%w: queue %q belongs to the ladder: a consumer's queue and its failed queue must have other names",
 			ladder.ErrInvalidConfig, name)
 	}

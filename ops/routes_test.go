@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // The diagnosis looks destinations up. With 30,000 of them, comparing each with each other would
@@ -48,9 +49,9 @@ func TestDiagnosisOfThousandsOfDestinations(t *testing.T) {
 				}
 			}
 		}
-		s := &snapshot{
-			managed: true, policiesSeen: true, bindings: bindings,
-			exchange: map[string]management.Exchange{delivery: {Name: delivery}, c.through: {Name: c.through, Type: "topic"}},
+		s := &survey.Snapshot{
+			Managed: true, PoliciesSeen: true, Bindings: bindings,
+			Exchange: map[string]management.Exchange{delivery: {Name: delivery}, c.through: {Name: c.through, Type: "topic"}},
 		}
 		found := map[Code][]Finding{}
 		for _, f := range diagnose(l, s, destinations, time.Minute) {

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 func TestBacklogsOfAnEntryWithoutAVisibleCause(t *testing.T) {
@@ -33,10 +34,10 @@ func TestBacklogsOfAnEntryWithoutAVisibleCause(t *testing.T) {
 		for i, n := range c.lengths {
 			history = append(history, management.Sample{At: int64(-5000 * i), Messages: n})
 		}
-		s, names := newSnapshot(), entry.Of("ladder.3x1s", "orders")
-		s.entries[names], s.backlogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, standstill(history)
-		assert.Equal(t, c.seconds, int(s.backlogAge[names].Seconds()), name)
-		assert.Equal(t, c.stuck, s.isStuck(names), name)
+		s, names := survey.NewSnapshot(), entry.Of("ladder.3x1s", "orders")
+		s.Entries[names], s.BacklogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, survey.Standstill(history)
+		assert.Equal(t, c.seconds, int(s.BacklogAge[names].Seconds()), name)
+		assert.Equal(t, c.stuck, s.IsStuck(names), name)
 	}
 }
 
@@ -54,21 +55,21 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		unseen   int
 	}{
 		"just retried":        {true, 30, 0, 0, 1},
-		"a few that stay":     {true, 2, mediumStay, 1, 0},
-		"passing":             {true, 2, historyStep, 0, 0},
+		"a few that stay":     {true, 2, survey.MediumStay, 1, 0},
+		"passing":             {true, 2, survey.HistoryStep, 0, 0},
 		"busy, with no limit": {false, 30, 0, 0, 0},
-		"was down":            {false, 2, mediumStay, 0, 1},
+		"was down":            {false, 2, survey.MediumStay, 0, 1},
 	} {
-		s := newSnapshot()
-		s.entries[names], s.backlogAge[names] = management.Queue{Name: names.Queue(), DeadLettering: &c.held}, c.age
-		s.bindings[names.Queue()] = []management.Binding{{Destination: "orders", DestinationType: "queue"}}
+		s := survey.NewSnapshot()
+		s.Entries[names], s.BacklogAge[names] = management.Queue{Name: names.Queue(), DeadLettering: &c.held}, c.age
+		s.Bindings[names.Queue()] = []management.Binding{{Destination: "orders", DestinationType: "queue"}}
 		if c.limited {
-			s.queue["orders"] = management.Queue{Ready: new(int64(0)), Arguments: map[string]any{"x-overflow": "reject-publish", "x-max-length": 5.0}}
+			s.Queue["orders"] = management.Queue{Ready: new(int64(0)), Arguments: map[string]any{"x-overflow": "reject-publish", "x-max-length": 5.0}}
 		}
 		d := diagnosis{ladder: l, snapshot: s}
 		d.checkStuckEntries()
 		require.Len(t, d.findings, c.findings, name)
-		assert.Len(t, s.unseen, c.unseen, name)
+		assert.Len(t, s.Unseen, c.unseen, name)
 		for _, f := range d.findings {
 			assert.Contains(t, f.Remedy, "cannot be raised")
 		}

@@ -8,28 +8,29 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
 
 // lookAtParked reads a sample of the parked messages, unless that can drop or hide them.
-func (o *Operator) lookAtParked(ctx context.Context, s *snapshot) error {
+func (o *Operator) lookAtParked(ctx context.Context, s *survey.Snapshot, into parkedSamples) error {
 	name := o.site.Ladder.ParkingQueue()
 	const what = "a sample of the parked messages: "
 	switch {
-	case s.ready[name] == 0:
+	case s.Ready[name] == 0:
 		return nil
-	case !s.managed && o.site.Ladder.Config().QueueType == ladder.Quorum:
-		s.unseen = append(s.unseen, what+"the queue may have a delivery limit, which only the management API shows, and each look would count")
+	case !s.Managed && o.site.Ladder.Config().QueueType == ladder.Quorum:
+		s.Unseen = append(s.Unseen, what+"the queue may have a delivery limit, which only the management API shows, and each look would count")
 		return nil
-	case s.managed && s.readingHarms(s.queue[name]):
-		s.unseen = append(s.unseen, what+"the queue has a delivery limit or a delayed retry, so a look could drop or hide messages")
+	case s.Managed && s.ReadingHarms(s.Queue[name]):
+		s.Unseen = append(s.Unseen, what+"the queue has a delivery limit or a delayed retry, so a look could drop or hide messages")
 		return nil
 	}
 	sample, err := o.unguarded().ListParked(ctx, sampleSize)
 	if err != nil && ctx.Err() == nil {
-		s.unseen = append(s.unseen, what+err.Error())
+		s.Unseen = append(s.Unseen, what+err.Error())
 		return nil
 	}
-	s.parked = sample
+	into[name] = sample
 	return err
 }
 
@@ -38,14 +39,14 @@ const sampleSize = 5
 
 // lookForEarlierMessages finds out whether a message still waits that was published before the
 // broker started. It reads only the first message of each level, which has been there longest.
-func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot) error {
-	if s.started.IsZero() || !o.site.Format.Dated {
+func (o *Operator) lookForEarlierMessages(ctx context.Context, s *survey.Snapshot) error {
+	if s.Started.IsZero() || !o.site.Format.Dated {
 		return nil
 	}
 	return o.site.Connected(ctx, func(with *session.Session) error {
 		for k := range o.site.Ladder.Config().Levels {
 			name := o.site.Ladder.Level(k)
-			if s.waited || s.ready[name] == 0 || s.readingHarms(s.queue[name]) {
+			if s.Waited || s.Ready[name] == 0 || s.ReadingHarms(s.Queue[name]) {
 				continue
 			}
 			if err := o.unguarded().readQueueOn(ctx, with, name, func(r *reader.Reader) error {
@@ -61,8 +62,8 @@ func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot) erro
 					latest := d.NotBefore.Add(-time.Duration(units-1) * o.site.Ladder.Config().Unit) // delays are rounded up to units
 					// With slack, a message waits longer than it must. Its timestamp can be from an
 					// earlier publish. So both must be before the start.
-					before := s.started.Add(-site.StatisticsAge)
-					s.waited = latest.Before(before) && raw.Timestamp.Before(before)
+					before := s.Started.Add(-site.StatisticsAge)
+					s.Waited = latest.Before(before) && raw.Timestamp.Before(before)
 				}
 				return nil
 			}); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
@@ -135,7 +136,7 @@ func (w *switchover) side(isolated bool) string {
 // misplaced returns the bindings to move. Those of retries stay where they are.
 func (w *switchover) misplaced(ctx context.Context) ([]management.Binding, error) {
 	bindings, err := w.bindingsTo(ctx, ladder.ToQueue, w.side(!w.isolate))
-	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool { return isForRetries(w.site.Ladder, b.Key) })
+	bindings = slices.DeleteFunc(bindings, func(b management.Binding) bool { return survey.IsForRetries(w.site.Ladder, b.Key) })
 	for _, b := range bindings {
 		if len(b.Arguments) > 0 {
 			return nil, fmt.Errorf("%w: binding key %q of queue %q has arguments: replace it with `ladder bind`",
