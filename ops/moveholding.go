@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/ops/internal/change"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
@@ -62,7 +63,7 @@ func (o *Operator) requireAllMoved(ctx context.Context, result *Result) error {
 // sum in result, or that it is unknown.
 func (o *Operator) countHolding(ctx context.Context, result *Result) (held map[string]int, err error) {
 	const unseen = "messages in holding queues, which are not moved and need this ladder: "
-	queues, err := o.existingHolding(ctx, o.site.Ladder.HoldingQueues())
+	queues, err := change.ExistingHolding(ctx, &o.site, o.site.Ladder.HoldingQueues())
 	if err != nil || len(queues) == 0 {
 		return nil, err
 	}
@@ -73,7 +74,7 @@ func (o *Operator) countHolding(ctx context.Context, result *Result) (held map[s
 	if err := await.Sleep(ctx, site.StatisticsAge); err != nil {
 		return nil, err
 	}
-	err = o.requireNone(ctx, queues, countAll)
+	err = change.RequireNone(ctx, &o.site, queues, change.CountAll)
 	if found, ok := errors.AsType[*ladder.NotEmptyError](err); ok {
 		held = found.Messages
 	} else if err != nil {

@@ -2,107 +2,14 @@ package ops
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"regexp"
-	"slices"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/change"
 )
 
 // HasEntries reports whether the broker has entry queues of the ladder, or their exchanges. Earlier
 // versions and [ladder.Ladder.Remove] leave these behind. [Operator.Remove] deletes them.
 // HasEntries needs the management API.
 func (o *Operator) HasEntries(ctx context.Context) (bool, error) {
-	queues, exchanges, err := o.listEntries(ctx)
+	queues, exchanges, err := change.ListEntries(ctx, &o.site)
 	return len(queues)+len(exchanges) > 0, err
-}
-
-// listEntries returns the ladder's entry queues, and their exchanges, marks and bypasses.
-func (o *Operator) listEntries(ctx context.Context) (queues, exchanges []string, err error) {
-	if !o.site.Format.Prefixed && o.site.Management == nil {
-		return nil, nil, nil
-	}
-	if o.site.Management == nil {
-		return nil, nil, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
-	}
-	list := func(kind string, prefixes ...string) ([]string, error) {
-		for i, prefix := range prefixes {
-			prefixes[i] = regexp.QuoteMeta(prefix)
-		}
-		return o.site.Management.Names(ctx, kind, o.site.VHost, regexp.MustCompile(site.AnyOf(prefixes...)+"([.-]|$)"))
-	}
-	all := entry.Names{Ladder: o.site.Ladder.String()}
-	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
-		string(all.Isolated()), string(all.Switching()), string(all.Paused()), string(all.PauseHint()))
-	if err != nil {
-		return nil, nil, err
-	}
-	if queues, err = list("queues", all.Queue()); err != nil {
-		return nil, nil, err
-	}
-	return queues, exchanges, nil
-}
-
-// removeEntries deletes the entries of a ladder that was just removed, if all are empty. Statistics
-// can prove that only now: no message enters them without the delivery exchange.
-func (o *Operator) removeEntries(ctx context.Context) error {
-	queues, exchanges, err := o.listEntries(ctx)
-	if err == nil && len(queues) > 0 {
-		err = o.requireStillEmpty(ctx, queues)
-	}
-	if err == nil {
-		err = o.deleteEntries(ctx, queues, exchanges, o.requireRemoved)
-	}
-	if err != nil {
-		return fmt.Errorf("%w; the ladder was deleted except for its entry queues, which still deliver: remove it again later", err)
-	}
-	return nil
-}
-
-// requireRemoved returns an error if the delivery exchange exists.
-func (o *Operator) requireRemoved(ctx context.Context, s *session.Session) error {
-	name := o.site.Ladder.DeliveryExchange()
-	switch err := s.Do(ctx, func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclarePassive(name, "topic", true, false, false, false, nil)
-	}); {
-	case err == nil:
-		return errors.New("ladder: not removed, the ladder was declared again: stop the programs that use it")
-	case isNotFound(err):
-		return nil
-	default:
-		return site.During(ctx, "look for exchange "+name, session.Explain(err))
-	}
-}
-
-// deleteEntries deletes queues, then exchanges. It calls check, if not nil, before each.
-func (o *Operator) deleteEntries(ctx context.Context, queues, exchanges []string, check func(context.Context, *session.Session) error) error {
-	names := slices.Concat(queues, exchanges)
-	if len(names) == 0 {
-		return nil
-	}
-	return o.site.Connected(ctx, func(s *session.Session) error {
-		for i, name := range names {
-			if check != nil {
-				if err := check(ctx, s); err != nil {
-					return err
-				}
-			}
-			if err := s.Do(ctx, func(ch *amqp.Channel) error {
-				if i >= len(queues) {
-					return ch.ExchangeDelete(name, false, false)
-				}
-				_, err := ch.QueueDelete(name, false, false, false)
-				return err
-			}); err != nil {
-				return site.During(ctx, "delete "+name, session.Explain(err))
-			}
-		}
-		return nil
-	})
 }
