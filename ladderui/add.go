@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/timerlines"
+	"github.com/rabbitladder/ladder/internal/text/timerlines"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
 // An explanation describes the way of a message through the ladder. page.js computes the same in

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 

@@ -12,7 +12,7 @@ import (
 	_ "time/tzdata" // containers often have no time zones
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 

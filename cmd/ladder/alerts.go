@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
 type alertsCommand struct {

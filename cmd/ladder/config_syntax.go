@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/rabbitladder/ladder/internal/textfile"
+	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
 // A setting is a value of the configuration file.

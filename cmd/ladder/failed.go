@@ -12,9 +12,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/jsontime"
-	"github.com/rabbitladder/ladder/internal/sheet"
 	tables "github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/jsontime"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 

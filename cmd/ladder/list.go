@@ -16,7 +16,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 

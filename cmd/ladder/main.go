@@ -21,9 +21,9 @@ import (
 	"github.com/willabides/kongplete"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 

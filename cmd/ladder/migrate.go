@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 

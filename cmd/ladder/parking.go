@@ -10,8 +10,8 @@ import (
 	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/sheet"
 	tables "github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 

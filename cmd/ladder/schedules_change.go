@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/rabbitladder/ladder/internal/commandline"
-	"github.com/rabbitladder/ladder/internal/timerlines"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/timerlines"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/brokertest"
-	"github.com/rabbitladder/ladder/internal/commandline"
 	"github.com/rabbitladder/ladder/internal/postgrestest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ladderotel"
 	"github.com/rabbitladder/ladder/timer"
 )

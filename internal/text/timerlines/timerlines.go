@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/commandline"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
 // Example is a valid line.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/textfile"
+	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
 func encoded(order binary.AppendByteOrder, text string) (file []byte) {

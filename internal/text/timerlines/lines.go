@@ -8,7 +8,7 @@ import (
 	"io"
 	"unicode/utf8"
 
-	"github.com/rabbitladder/ladder/internal/textfile"
+	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
 // maxLine is the most bytes of a line in UTF-8. A timer fits, even with an escape for each

@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/sheet"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
