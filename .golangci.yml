@@ -68,9 +68,7 @@ linters:
           list-mode: strict
           files:
             - "!$test"
-            - "!**/internal/brokertest/**"
-            - "!**/internal/cmd/**"
-            - "!**/internal/servers/**"
+            - "!**/internal/test/**"
             - "!**/bench/**"
             - "!**/cmd/ladder/**"
             - "!**/examples/observability/**"
@@ -246,7 +244,7 @@ linters:
         linters: [errcheck]
         text: Rollback
       # It sends requests to the URLs that it is given, which is what it is for.
-      - path: internal/brokertest/
+      - path: internal/test/brokertest/
         linters: [gosec]
         text: G704
       - path: _test\.go

@@ -11,16 +11,16 @@ TESTFLAGS ?=
 BENCHFLAGS ?= -out docs/performance
 
 GOLANGCI_LINT := $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
-WITHBROKER    := $(GO) run ./internal/cmd/withbroker --
+WITHBROKER    := $(GO) run ./internal/test/withbroker --
 
 # The race detector needs cgo and a C compiler.
 RACE := $(shell test "$$($(GO) env CGO_ENABLED)" = 1 && command -v "$$($(GO) env CC)" >/dev/null && echo -race)
 
 # The same for tests: with the race detector it shares what they compile.
-WITHRACE = $(GO) run $(RACE) ./internal/cmd/withbroker --
+WITHRACE = $(GO) run $(RACE) ./internal/test/withbroker --
 
 # The two packages that wait longest begin.
-PACKAGES := ./internal/integration ./cmd/ladder/... ./... ./examples/observability/... ./examples/watermill/... ./internal/servers/... ./ladderotel/... ./ladderwatermill/...
+PACKAGES := ./internal/test/integration ./cmd/ladder/... ./... ./examples/observability/... ./examples/watermill/... ./internal/test/servers/... ./ladderotel/... ./ladderwatermill/...
 
 # The modules that need PostgreSQL or a browser. A few tests of cmd/ladder do, too; without one, make test skips them.
 MODULES := ./bench/... ./timer/... ./examples/timers/... ./ladderui/...
@@ -59,7 +59,7 @@ test: ## run the tests on a real broker that it finds or installs, in three to f
 
 # Before RabbitMQ 4.4 a stand-in holds the messages.
 .PHONY: test-holding
-test-holding: PACKAGES = ./internal/integration
+test-holding: PACKAGES = ./internal/test/integration
 test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
 	@scripts/ensure-broker
 	@LADDER_HOLDING=on $(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 16 $(TESTFLAGS)
@@ -73,7 +73,7 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 	@$(WITHRACE) $(GOTEST) -parallel 12 $(TESTFLAGS)
 
 .PHONY: test-faults
-test-faults: PACKAGES = ./internal/integration/ $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
+test-faults: PACKAGES = ./internal/test/integration/ $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
 test-faults: ## kill brokers, split clusters and cut networks, for nine minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
@@ -89,7 +89,7 @@ test-watermill: ## run the tests that Watermill has for each Pub/Sub, in two min
 
 # The cache of go test does not see the code that these tests build.
 .PHONY: compat
-compat: PACKAGES = ./internal/compat
+compat: PACKAGES = ./internal/test/compat
 compat: RACE =
 compat: ## check that the programs and the data of each release still work
 	@scripts/ensure-broker
@@ -98,8 +98,8 @@ compat: ## check that the programs and the data of each release still work
 
 .PHONY: lint
 lint: ## vet, lint and check the format
-	$(GO) vet $(PACKAGES) $(MODULES) ./internal/compat
-	$(GOLANGCI_LINT) run $(PACKAGES) $(MODULES) ./internal/compat
+	$(GO) vet $(PACKAGES) $(MODULES) ./internal/test/compat
+	$(GOLANGCI_LINT) run $(PACKAGES) $(MODULES) ./internal/test/compat
 	$(GOLANGCI_LINT) fmt --diff
 
 .PHONY: bench
@@ -118,7 +118,7 @@ fuzz: ## fuzz each target for FUZZTIME (default 1m)
 .PHONY: soak
 soak: ## publish and consume through cut connections for SOAKTIME (default 5m), and look for what grows
 	@scripts/ensure-broker
-	@$(WITHBROKER) $(GO) test -run '^TestFaultSoak$$' -v -timeout 1h -soak $(SOAKTIME) ./internal/integration
+	@$(WITHBROKER) $(GO) test -run '^TestFaultSoak$$' -v -timeout 1h -soak $(SOAKTIME) ./internal/test/integration
 
 .PHONY: golden
 golden: ## write missing golden files, and docs/explain.html anew

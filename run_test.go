@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/internal/test/patience"
 )
 
 // untilStopped returns a task that waits for its context, and then returns err.

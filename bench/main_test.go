@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }

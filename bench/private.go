@@ -8,7 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 )
 
 // private starts a broker for a scenario that fills it, changes its settings, or restarts it.

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
-	"github.com/rabbitladder/ladder/internal/testserver"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 const timersRate = 500 // a second

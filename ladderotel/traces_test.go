@@ -17,8 +17,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/brokertest"
-	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/ladderotel"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/ops"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/timer"
 )
 

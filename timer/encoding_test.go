@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/brokertest"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/patience"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/brokertest"
-	"github.com/rabbitladder/ladder/internal/patience"
-	"github.com/rabbitladder/ladder/internal/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 )
 
 // An id that only the retries had would let a duplicate take effect a second time.

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/patience"
+	"github.com/rabbitladder/ladder/internal/test/patience"
 )
 
 // A language says how to run one code block of the page.

@@ -35,8 +35,8 @@ func TestFaultInstall(t *testing.T) {
 	}
 	assert.ElementsMatch(t, tags, strings.Fields(shell(t, origin, "git tag")))
 	assert.Equal(t, commit, shell(t, origin, "git rev-parse "+version))
-	assert.Equal(t, "1\t0\tinternal/compat/released", shell(t, origin, "git diff --numstat "+commit+" trunk"))
-	assert.Equal(t, commit, shell(t, origin, "git show trunk:internal/compat/released | tail -n 1"))
+	assert.Equal(t, "1\t0\tinternal/test/compat/released", shell(t, origin, "git diff --numstat "+commit+" trunk"))
+	assert.Equal(t, commit, shell(t, origin, "git show trunk:internal/test/compat/released | tail -n 1"))
 	refused(t, clone, "exists already", version)
 
 	cache := filepath.Join(t.TempDir(), "modules")

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/rabbitladder/ladder/internal/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }

@@ -1,0 +1,92 @@
+package brokertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/test/testserver"
+)
+
+// startNodes starts n nodes and returns when all are ready and know each other. The first node
+// starts alone, because the others can only join it when it is ready. The others start in parallel.
+func startNodes(ctx context.Context, n int) ([]*Broker, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(n)*startTimeout)
+	defer cancel()
+	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n}, ErrNoBroker)
+	if err != nil {
+		return nil, err
+	}
+	brokers := make([]*Broker, n)
+	for i, server := range servers {
+		brokers[i] = started(server)
+		brokers[i].cluster = brokers
+	}
+	errs := make([]error, n)
+	errs[0] = brokers[0].Start(ctx)
+	if errs[0] == nil {
+		var wg sync.WaitGroup
+		for i := 1; i < n; i++ {
+			wg.Go(func() { errs[i] = brokers[i].Start(ctx) })
+		}
+		wg.Wait()
+	}
+	if err = errors.Join(errs...); err == nil {
+		err = brokers[0].WaitForNodes(ctx, n)
+	}
+	if err != nil {
+		for _, b := range brokers {
+			err = errors.Join(err, b.Close()) //nolint:contextcheck // closing has its own time limit, and ctx may have ended
+		}
+		return nil, err
+	}
+	return brokers, nil
+}
+
+// started returns the broker of a server.
+func started(server *testserver.Server) *Broker {
+	guest := url.UserPassword("guest", "guest")
+	return &Broker{
+		amqp:       &url.URL{Scheme: "amqp", User: guest, Host: server.Addresses[0], Path: "/"},
+		management: &url.URL{Scheme: "http", User: guest, Host: server.Addresses[1]},
+		prometheus: &url.URL{Scheme: "http", Host: server.Addresses[2]},
+		source:     server.Source,
+		server:     server,
+	}
+}
+
+// WaitForNodes waits until the node sees exactly want running nodes, including itself.
+func (b *Broker) WaitForNodes(ctx context.Context, want int) error {
+	for {
+		got, err := b.runningNodes(ctx)
+		if err == nil && got == want {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("brokertest: %s sees %d running nodes instead of %d: %w", b, got, want, errors.Join(context.Cause(ctx), err))
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// runningNodes returns how many running nodes of its cluster the node sees, including itself.
+func (b *Broker) runningNodes(ctx context.Context) (int, error) {
+	var nodes []struct {
+		Running bool `json:"running"`
+	}
+	if err := b.manage(ctx, http.MethodGet, "/api/nodes", nil, &nodes); err != nil {
+		return 0, err
+	}
+	running := 0
+	for _, node := range nodes {
+		if node.Running {
+			running++
+		}
+	}
+	return running, nil
+}

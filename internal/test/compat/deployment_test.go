@@ -1,0 +1,112 @@
+package compat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// beforeEntries is the last release without entry queues.
+const beforeEntries = "0f24ccf"
+
+func TestDataDuringDeploymentAndRollback(t *testing.T) {
+	t.Parallel()
+	all := releases(t)
+	released := all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == beforeEntries })]
+	old, current, command := released.program(t, "service"), workingTree(t).program(t, "service"), workingTree(t).command(t)
+	s := newSite(t)
+	s.configure(t, map[string]any{"levels": 4})
+	s.succeed(t, released.command(t), "declare", "--consumer", "mailer=welcome")
+	stopSending := s.keepSending(t)
+
+	before := s.deploy(t, old)
+	deployed := s.deploy(t, current)
+	_, err := s.run(t, command, "isolate", "mailer")
+	require.ErrorContains(t, err, "consumers of an earlier version")
+	before.stop()
+	s.succeed(t, command, "isolate", "mailer")
+	s.succeed(t, released.command(t), "verify")
+	s.succeed(t, command, "isolate", "--undo", "mailer")
+	after := s.deploy(t, old)
+	deployed.stop()
+
+	var want []string
+	for i := range 3 * stopSending() {
+		want = append(want, fmt.Sprintf(`mailer: received "%d" for welcome, attempt %d`, i/3, i%3+1))
+	}
+	got := func() []string { return slices.Concat(before.lines(), deployed.lines(), after.lines()) }
+	assert.Eventually(t, func() bool { return !lostOrEarly(want, got()) }, 2*patience.Limit, 200*time.Millisecond)
+	after.stop()
+	require.NoError(t, difference(want, got()))
+	t.Log("attempts:", len(want))
+}
+
+// A service is a running testdata/service or testdata/timing.
+type service struct {
+	lines func() []string
+	stop  func()
+}
+
+// deploy starts a service, and waits until it has handled some messages.
+func (s site) deploy(t *testing.T, program string) service {
+	t.Helper()
+	out, err := os.Create(filepath.Join(t.TempDir(), "out"))
+	require.NoError(t, err)
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), program)
+	cmd.Env, cmd.Stdout = s.environment(), out
+	in, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	running := service{
+		stop: sync.OnceFunc(func() { assert.NoError(t, errors.Join(in.Close(), cmd.Wait(), out.Close())) }),
+		lines: func() []string {
+			text, err := os.ReadFile(out.Name())
+			assert.NoError(t, err)
+			return lines(string(text))
+		},
+	}
+	t.Cleanup(running.stop)
+	require.Eventually(t, func() bool { return len(running.lines()) > 200 }, 2*patience.Limit, 50*time.Millisecond)
+	return running
+}
+
+// keepSending publishes numbered messages for the service. stop returns how many.
+func (s site) keepSending(t *testing.T) (stop func() int) {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{Levels: 4})
+	require.NoError(t, err)
+	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{s.url}}})
+	require.NoError(t, err)
+	sending, end := context.WithCancel(t.Context())
+	count := make(chan int)
+	go func() {
+		ctx, sent := context.WithoutCancel(sending), 0
+		for ; sending.Err() == nil; sent++ {
+			assert.NoError(t, p.PublishDelayed(ctx, "welcome", time.Second, amqp.Publishing{Body: []byte(strconv.Itoa(sent))}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		assert.NoError(t, p.Close(ctx))
+		count <- sent
+	}()
+	stop = sync.OnceValue(func() int {
+		end()
+		return <-count
+	})
+	t.Cleanup(func() { stop() })
+	return stop
+}

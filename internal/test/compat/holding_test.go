@@ -1,0 +1,60 @@
+package compat
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
+	t.Parallel()
+	for _, released := range releases(t) {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			command, program := released.command(t), released.program(t, "beside")
+			s := newSite(t)
+			brokertest.UseHolding(t, s.url)
+			s.succeed(t, command, "declare", "--levels", "4", "--consumer", "mailer=welcome")
+
+			l, err := ladder.New(ladder.Config{Levels: 4})
+			require.NoError(t, err)
+			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{s.url}}})
+			require.NoError(t, err)
+			defer func() { assert.NoError(t, p.Close(patience.Context(t))) }()
+			awaitHolding := inside.Of(l).AwaitHolding
+			require.Eventually(t, func() bool { return awaitHolding(t.Context(), p) == nil }, 3*patience.Limit, 20*time.Millisecond)
+			require.NoError(t, p.PublishDelayed(patience.Context(t), "welcome", 1500*time.Millisecond, amqp.Publishing{Body: []byte("held")}))
+
+			out, err := s.run(t, program)
+			require.NoError(t, err)
+			require.NoError(t, difference([]string{
+				`mailer: received "held" for welcome, attempt 1`, `mailer: received "held" for welcome, attempt 2`,
+				`mailer: received "own" for welcome, attempt 1`, `mailer: received "own" for welcome, attempt 2`,
+			}, lines(out)))
+			s.succeed(t, command, "verify", "--levels", "4")
+		})
+	}
+}
+
+// withoutHolding returns the site with a user who may not use holding queues. Its messages wait in
+// the levels, where a program can read them.
+func (s site) withoutHolding(t *testing.T) site {
+	t.Helper()
+	broker := brokertest.For(t).Broker
+	uri, err := amqp.ParseURI(s.url)
+	require.NoError(t, err)
+	const allowed = `^(?!.*\.(hold-|echo))`
+	require.NoError(t, broker.AddUser(patience.Context(t), s.schema, "secret", uri.Vhost, allowed, allowed, allowed))
+	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), s.schema)) })
+	s.url = broker.UserURL(s.schema, "secret", uri.Vhost)
+	return s
+}

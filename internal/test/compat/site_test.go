@@ -1,0 +1,67 @@
+package compat
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+)
+
+// A site is where programs store data: a virtual host, a schema and a working directory.
+type site struct {
+	url, managementURL string
+	database, schema   string
+	dir                string
+}
+
+// newSite returns an empty site, which is deleted after the test.
+func newSite(t *testing.T) site {
+	t.Helper()
+	s := site{
+		url: brokertest.VHost(t), managementURL: brokertest.For(t).Broker.ManagementURL(),
+		database: postgrestest.URL(t), schema: "compat_" + strings.ToLower(rand.Text()), dir: t.TempDir(),
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
+		defer cancel()
+		conn, err := pgx.Connect(ctx, s.database)
+		require.NoError(t, err)
+		defer func() { require.NoError(t, conn.Close(ctx)) }()
+		_, err = conn.Exec(ctx, "DROP SCHEMA IF EXISTS "+s.schema+" CASCADE")
+		require.NoError(t, err)
+	})
+	return s
+}
+
+// run is like execute. The program finds the site in the variables that the ladder command reads.
+func (s site) run(t *testing.T, program string, args ...string) (string, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*patience.Limit) // a program waits several times
+	defer cancel()
+	return execute(ctx, s.dir, s.environment(), program, args...)
+}
+
+func (s site) environment() []string {
+	return []string{
+		"LADDER_AMQP_URL=" + s.url, "LADDER_MANAGEMENT_URL=" + s.managementURL,
+		"LADDER_DATABASE=" + s.database, "LADDER_SCHEMA=" + s.schema,
+	}
+}
+
+// configure writes the site's ladder.json.
+func (s site) configure(t *testing.T, values map[string]any) {
+	t.Helper()
+	text, err := json.Marshal(values)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "ladder.json"), text, 0o600))
+}

@@ -1,0 +1,378 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// requireWorks sends a message through every level and checks that it arrives.
+func requireWorks(t *testing.T, l *ladder.Ladder, url string) {
+	t.Helper()
+	ch := openChannel(t, url)
+	declareBound(t, ch, l, "works", "works")
+	got := collect(t, ch, l, "works")
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url), Passive: true})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "works", l.Horizon(), amqp.Publishing{}))
+	requireOnTime(t, got.waitFor(t, 1))
+}
+
+func TestDeclareIsRepeatable(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ch := declare(t, l, url)
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	requireWorks(t, l, url)
+}
+
+func TestDeclareFromManyAtOnce(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ctx := patience.Context(t)
+	errs := make([]error, 10)
+	var declaring sync.WaitGroup
+	for i := range errs {
+		ch := openChannel(t, url)
+		declaring.Go(func() { errs[i] = l.Declare(ctx, ch) })
+	}
+	declaring.Wait()
+	for _, err := range errs {
+		require.NoError(t, err)
+	}
+	requireWorks(t, l, url)
+}
+
+func TestDeclareHealsWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ch := openChannel(t, url)
+	for _, object := range []struct {
+		name   string
+		remove func() error
+	}{
+		{"a level queue", func() error { _, err := ch.QueueDelete(l.Level(2), false, false, false); return err }},
+		{"a level exchange", func() error { return ch.ExchangeDelete(l.Level(3), false, false) }},
+		{"the delivery exchange", func() error { return ch.ExchangeDelete(l.DeliveryExchange(), false, false) }},
+		{"the unroutable exchange", func() error { return ch.ExchangeDelete(l.UnroutableExchange(), false, false) }},
+		{"the parking queue", func() error { _, err := ch.QueueDelete(l.ParkingQueue(), false, false, false); return err }},
+		{"a binding", func() error {
+			b := l.Topology().Bindings[3]
+			if b.Target == ladder.ToExchange {
+				return ch.ExchangeUnbind(b.Destination, b.Key, b.Source, false, nil)
+			}
+			return ch.QueueUnbind(b.Destination, b.Key, b.Source, nil)
+		}},
+	} {
+		require.NoError(t, l.Declare(patience.Context(t), ch), "before removing %s", object.name)
+		require.NoError(t, object.remove(), object.name)
+	}
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	requireWorks(t, l, url)
+}
+
+func TestVerifyNamesWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	err := l.Verify(patience.Context(t), openChannel(t, url))
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	assert.ErrorContains(t, err, l.UnroutableExchange())
+
+	ch := declare(t, l, url)
+	_, err = ch.QueueDelete(l.Level(4), false, false, false)
+	require.NoError(t, err)
+	err = l.Verify(patience.Context(t), ch)
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	assert.ErrorContains(t, err, l.Level(4))
+	assert.ErrorIs(t, l.Verify(patience.Context(t), openChannel(t, url)), ladder.ErrTopologyMissing, "Verify must not have declared it")
+}
+
+// declareLevel declares the queue of a level with another value of one argument.
+func declareLevel(k int, argument string, value any) func(*ladder.Ladder, *amqp.Channel) error {
+	return func(l *ladder.Ladder, ch *amqp.Channel) error {
+		q := l.Topology().Queues[1+k] // the parking queue is the first
+		q.Arguments[argument] = value
+		_, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+		return err
+	}
+}
+
+func TestTopologyMismatch(t *testing.T) {
+	t.Parallel()
+	brokertest.For(t)
+	long := mustLadder(t, ladder.Config{Name: strings.Repeat("n", 230), Unit: 10 * time.Millisecond, Levels: 5})
+	for _, c := range []struct {
+		name string
+		l    *ladder.Ladder
+		make func(l *ladder.Ladder, ch *amqp.Channel) error
+		want ladder.TopologyMismatchError
+	}{
+		{
+			"another TTL", small(t),
+			declareLevel(1, "x-message-ttl", int64(21)),
+			ladder.TopologyMismatchError{Kind: "queue", Object: small(t).Level(1), Argument: "x-message-ttl", Want: "20", Got: "21"},
+		},
+		{
+			"another leader locator", small(t),
+			declareLevel(1, "x-queue-leader-locator", "client-local"),
+			ladder.TopologyMismatchError{Kind: "queue", Object: small(t).Level(1), Argument: "x-queue-leader-locator", Want: "balanced", Got: "client-local"},
+		},
+		{
+			"another queue type", small(t),
+			func(_ *ladder.Ladder, ch *amqp.Channel) error {
+				return mustLadder(t, ladder.Config{Name: "small", Unit: 10 * time.Millisecond, Levels: 5, QueueType: ladder.Classic}).Declare(patience.Context(t), ch)
+			},
+			ladder.TopologyMismatchError{Kind: "queue", Object: small(t).ParkingQueue(), Argument: "x-queue-type", Want: "quorum", Got: "classic"},
+		},
+		{
+			"no alternate exchange", small(t),
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				return ch.ExchangeDeclare(l.DeliveryExchange(), "topic", true, false, false, false, nil)
+			},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: small(t).DeliveryExchange(), Argument: "alternate-exchange", Want: small(t).UnroutableExchange(), Got: "none"},
+		},
+		{
+			"another exchange type", small(t),
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				return ch.ExchangeDeclare(l.Level(0), "fanout", true, false, false, false, amqp.Table{"alternate-exchange": l.UnroutableExchange()})
+			},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: small(t).Level(0), Argument: "type", Want: "topic", Got: "fanout"},
+		},
+		{
+			"an empty value", small(t),
+			declareLevel(0, "x-dead-letter-exchange", ""),
+			ladder.TopologyMismatchError{Kind: "queue", Object: small(t).Level(0), Argument: "x-dead-letter-exchange", Want: small(t).DeliveryExchange(), Got: `""`},
+		},
+		{
+			// RabbitMQ truncates its error to 255 bytes, within the name.
+			"a message cut short", long,
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				_, err := ch.QueueDeclare(l.ParkingQueue(), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+				return err
+			},
+			ladder.TopologyMismatchError{Kind: "queue", Object: long.ParkingQueue(), Argument: "x-queue-type", Want: "quorum"},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			url := brokertest.VHost(t)
+			require.NoError(t, c.make(c.l, openChannel(t, url)))
+
+			check := func(t *testing.T, err error) {
+				t.Helper()
+				var mismatch *ladder.TopologyMismatchError
+				require.ErrorAs(t, err, &mismatch)
+				got := ladder.TopologyMismatchError{Kind: mismatch.Kind, Object: mismatch.Object, Argument: mismatch.Argument, Want: mismatch.Want, Got: mismatch.Got}
+				assert.Equal(t, c.want, got, err.Error())
+				var refused *amqp.Error
+				require.ErrorAs(t, err, &refused)
+				assert.Equal(t, amqp.PreconditionFailed, refused.Code)
+			}
+			check(t, c.l.Declare(patience.Context(t), openChannel(t, url)))
+			// Declare created some objects before the mismatch, such as the parking queue. So
+			// Verify finds the same mismatch.
+			declareAround(t, c.l, url)
+			check(t, c.l.Verify(patience.Context(t), openChannel(t, url)))
+			check(t, connect(t, c.l, ladder.PublisherConfig{Connection: connectionTo(url)}))
+		})
+	}
+}
+
+// declareAround declares all of a ladder that the broker accepts.
+func declareAround(t *testing.T, l *ladder.Ladder, url string) {
+	t.Helper()
+	conn := openConnection(t, url)
+	for _, e := range l.Topology().Exchanges {
+		_ = channelOn(t, conn).ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
+	}
+	for _, q := range l.Topology().Queues {
+		_, _ = channelOn(t, conn).QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+	}
+}
+
+func TestBind(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ch := declare(t, l, url)
+	_, err := ch.QueueDeclare("work", true, false, false, false, nil)
+	require.NoError(t, err)
+
+	err = l.Bind(patience.Context(t), ch, "work", "first", "bad.#", "second", "")
+	require.ErrorIs(t, err, ladder.ErrInvalidDestination)
+	assert.ErrorContains(t, err, `"bad.#"`)
+	assert.NotContains(t, err.Error(), "first")
+	got := collect(t, openChannel(t, url), l, "work")
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+	require.NoError(t, p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "first"}, {Destination: "second"}}))
+	got.waitFor(t, 2)
+
+	require.NoError(t, l.Unbind(patience.Context(t), ch, "work", "first", "first"))
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "first", 0, amqp.Publishing{}))
+	waitForCount(t, url, l.ParkingQueue(), 1)
+
+	err = l.Bind(patience.Context(t), ch, "no such queue", "third", "fourth")
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	require.ErrorIs(t, err, amqp.ErrClosed, "the second is named as not bound because the broker closed the channel")
+	assert.ErrorContains(t, err, "third")
+	assert.ErrorContains(t, err, "fourth")
+}
+
+func TestRemove(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url) // AMQP cannot count held messages
+	ch := openChannel(t, url)
+	require.NoError(t, l.Remove(patience.Context(t), ch), "a ladder that is not there")
+
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	_, err := ch.QueueDelete(l.Level(1), false, false, false)
+	require.NoError(t, err)
+	require.NoError(t, l.Remove(patience.Context(t), ch), "a part of a ladder")
+	requireGone(t, l, url)
+
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}))
+	waitForCount(t, url, l.ParkingQueue(), 1)
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{l.ParkingQueue(): 1}, notEmpty.Messages)
+	assert.ErrorContains(t, notEmpty, l.ParkingQueue())
+	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+
+	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	requireGone(t, l, url)
+}
+
+// TestFaultRemoveWhileMessagesMove checks that the broker can still dead-letter afterwards. When
+// queues were deleted while messages moved, RabbitMQ 4.3 stopped dead-lettering from all quorum
+// queues, about every second time.
+func TestFaultRemoveWhileMessagesMove(t *testing.T) {
+	t.Parallel()
+	const rounds, messages = 8, 5000
+	broker := brokertest.Private(t)
+	url := broker.URL(broker.LastingVHost(t))
+	ch := openChannel(t, url)
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(t, err)
+	l := mustLadder(t, ladder.Config{Name: "moving", Unit: time.Millisecond, Levels: 10})
+	for range rounds {
+		p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+		require.NoError(t, l.Bind(patience.Context(t), ch, "work", "work"))
+		batch := make([]ladder.Message, messages)
+		for i := range batch {
+			batch[i] = ladder.Message{Destination: "work", Delay: rand.N(l.Horizon())}
+		}
+		require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+		require.NoError(t, p.Close(patience.Context(t)))
+		require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	}
+
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+	declareBound(t, ch, l, "last", "last")
+	for range 20 {
+		require.NoError(t, p.PublishDelayed(patience.Context(t), "last", 700*time.Millisecond, amqp.Publishing{}))
+	}
+	waitForCount(t, url, "last", 20)
+}
+
+func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
+	t.Parallel()
+	l, url := mustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
+	ch := openChannel(t, url)
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{l.Level(1): 1}, notEmpty.Messages)
+	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+}
+
+// RabbitMQ reports 0 messages for a quorum queue that does not answer within 250 ms.
+func TestFaultRemoveKeepsTheMessagesOfASlowQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.Controlled(t), slow())
+	level := s.ladder.Level(3)
+	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
+	ch := openChannel(t, s.url)
+	// The broker resumes the queue, because rabbitmqctl can take longer to start than a read waits.
+	s.withMember(level, "sys:suspend(Member), timer:apply_after(5000, sys, resume, [Member])")
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, s.ladder.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{level: 3}, notEmpty.Messages)
+	waitForCount(t, s.url, level, 3)
+}
+
+func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ch := openChannel(t, url)
+	_, err := ch.QueueDeclare(l.Level(0), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+	require.NoError(t, err)
+	var mismatch *ladder.TopologyMismatchError
+	require.ErrorAs(t, l.Remove(patience.Context(t), openChannel(t, url)), &mismatch)
+	_, err = ch.QueueDeclarePassive(l.Level(0), true, false, false, false, nil)
+	require.NoError(t, err, "it is still there")
+	require.NoError(t, l.Remove(patience.Context(t), openChannel(t, url), ladder.Force()))
+	requireGone(t, l, url)
+}
+
+func requireGone(t *testing.T, l *ladder.Ladder, url string) {
+	t.Helper()
+	conn := openConnection(t, url)
+	for _, e := range l.Topology().Exchanges {
+		require.Error(t, channelOn(t, conn).ExchangeDeclarePassive(e.Name, e.Kind, true, false, e.Internal, false, nil), e.Name)
+	}
+	for _, q := range l.Topology().Queues {
+		_, err := channelOn(t, conn).QueueDeclarePassive(q.Name, true, false, false, false, nil)
+		require.Error(t, err, q.Name)
+	}
+}
+
+func TestTopologyCallsEndWithTheirContext(t *testing.T) {
+	t.Parallel()
+	l, url := small(t), brokertest.VHost(t)
+	ch := openChannel(t, url)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, call := range map[string]func() error{
+		"Declare": func() error { return l.Declare(ended, ch) },
+		"Verify":  func() error { return l.Verify(ended, ch) },
+		"Bind":    func() error { return l.Bind(ended, ch, "work", "work") },
+		"Unbind":  func() error { return l.Unbind(ended, ch, "work", "work") },
+		"Remove":  func() error { return l.Remove(ended, ch) },
+	} {
+		assert.ErrorIs(t, call(), context.Canceled, name)
+	}
+	requireGone(t, l, url)
+}
+
+func TestDeclareWithoutPermission(t *testing.T) {
+	t.Parallel()
+	env := brokertest.For(t)
+	l := small(t)
+	vhost, user := fmt.Sprintf("%s-nobody", env.VHost), "nobody-"+env.VHost
+	ctx := patience.Context(t)
+	require.NoError(t, env.Broker.CreateVHost(ctx, vhost))
+	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteVHost(context.Background(), vhost)) })
+	require.NoError(t, env.Broker.AddUser(ctx, user, "secret", vhost, "^$", "^$", "^$"))
+	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteUser(context.Background(), user)) })
+	url := env.Broker.UserURL(user, "secret", vhost)
+	require.ErrorIs(t, l.Declare(ctx, openChannel(t, url)), ladder.ErrAccessRefused)
+	err := connect(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
+	require.ErrorIs(t, err, ladder.ErrAccessRefused)
+	assert.NotContains(t, err.Error(), "secret")
+}

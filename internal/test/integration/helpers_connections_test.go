@@ -1,0 +1,82 @@
+package integration_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// connectionTo returns a new Connection, not shared with other publishers or consumers.
+func connectionTo(urls ...string) *ladder.Connection { return &ladder.Connection{URLs: urls} }
+
+// patient returns a connection for operations that don't try again. A busy broker can take longer
+// than the default timeouts.
+func patient(url string) *ladder.Connection {
+	return &ladder.Connection{URLs: []string{url}, DialTimeout: patience.Limit / 2, WriteTimeout: patience.Limit / 2, SetupTimeout: patience.Limit / 2}
+}
+
+// impatient returns a connection with short timeouts.
+func impatient(o ladder.Observer, urls ...string) *ladder.Connection {
+	return &ladder.Connection{
+		URLs: urls, Observer: o, Heartbeat: time.Second, DialTimeout: 2 * time.Second, WriteTimeout: time.Second, SetupTimeout: 10 * time.Second,
+	}
+}
+
+// openConnection opens a connection that is closed with the test.
+func openConnection(tb testing.TB, url string) *amqp.Connection {
+	tb.Helper()
+	conn, err := amqp.DialConfig(url, amqp.Config{Heartbeat: 10 * time.Second})
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// openChannel opens a channel on a new connection.
+func openChannel(tb testing.TB, url string) *amqp.Channel {
+	tb.Helper()
+	return channelOn(tb, openConnection(tb, url))
+}
+
+func channelOn(tb testing.TB, conn *amqp.Connection) *amqp.Channel {
+	tb.Helper()
+	ch, err := conn.Channel()
+	require.NoError(tb, err)
+	return ch
+}
+
+// asUser creates a user with the given permissions in the URL's virtual host, and returns the URL
+// with that user.
+func asUser(t *testing.T, target, configure, write, read string) string {
+	t.Helper()
+	broker := brokertest.For(t).Broker
+	vhost := vhostOf(t, target)
+	user := "user-" + vhost
+	require.NoError(t, broker.AddUser(patience.Context(t), user, "secret", vhost, configure, write, read))
+	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), user)) })
+	return broker.UserURL(user, "secret", vhost)
+}
+
+// vhostOf returns the virtual host in an AMQP URL.
+func vhostOf(t *testing.T, target string) string {
+	t.Helper()
+	uri, err := amqp.ParseURI(target)
+	require.NoError(t, err)
+	return uri.Vhost
+}
+
+// limitConnections limits the number of connections to a virtual host until the end of the test.
+// Its deletion needs one.
+func limitConnections(t *testing.T, url string, most int) {
+	t.Helper()
+	broker, vhost := brokertest.For(t).Broker, vhostOf(t, url)
+	t.Cleanup(func() { assert.NoError(t, broker.LimitConnections(context.Background(), vhost, -1)) })
+	require.NoError(t, broker.LimitConnections(patience.Context(t), vhost, most))
+}
