@@ -18,6 +18,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -394,7 +395,7 @@ func TestConsumerKeepsItsTemporaryQueue(t *testing.T) {
 func TestConsumerThatMayNotSeeAPause(t *testing.T) {
 	t.Parallel()
 	s, g := sharedShift(t, nil), newGate()
-	if s.broker.Version() < "4.3" {
+	if version.Before(s.broker.Version(), 4, 3, 0) {
 		t.Skip("every user may look for an exchange")
 	}
 	close(g.open)
@@ -411,7 +412,7 @@ func TestConsumerThatMayNotSeeAPause(t *testing.T) {
 func TestLostPermissionEndsNoPause(t *testing.T) {
 	t.Parallel()
 	s, g := sharedShift(t, nil), newGate()
-	if s.broker.Version() < "4.3" {
+	if version.Before(s.broker.Version(), 4, 3, 0) {
 		t.Skip("every user may look for an exchange")
 	}
 	config := s.config(passiveUser)

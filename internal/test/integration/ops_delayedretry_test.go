@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"fmt"
 	"strconv"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -20,10 +20,7 @@ import (
 func brokerWithDelayedRetry(t *testing.T) *brokertest.Broker {
 	t.Helper()
 	broker := brokertest.For(t).Broker
-	var major, minor int
-	_, err := fmt.Sscanf(broker.Version(), "%d.%d", &major, &minor)
-	require.NoError(t, err)
-	if major < 4 || major == 4 && minor < 3 {
+	if version.Before(broker.Version(), 4, 3, 0) {
 		t.Skip("delayed retries need RabbitMQ 4.3")
 	}
 	return broker
