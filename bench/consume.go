@@ -27,7 +27,7 @@ func consume(ctx context.Context, l *lab) (_ *section, err error) {
 	if err != nil {
 		return nil, err
 	}
-	publisher, err := ladder.NewPublisher(ours, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{l.url}}})
+	publisher, err := ladder.NewPublisher(ours, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{l.url}})})
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func consume(ctx context.Context, l *lab) (_ *section, err error) {
 	withConsumer := func(concurrency int) func() (time.Duration, error) {
 		return func() (time.Duration, error) {
 			return drain(ctx, ours, ladder.ConsumerConfig{
-				Connection: &ladder.Connection{URLs: []string{l.url}}, Queue: queue, Prefetch: most, Concurrency: concurrency,
+				Connection: onLevels(&ladder.Connection{URLs: []string{l.url}}), Queue: queue, Prefetch: most, Concurrency: concurrency,
 			}, int64(messages))
 		}
 	}

@@ -177,9 +177,9 @@ func TestLaddersOfTheSameName(t *testing.T) {
 func TestInspectionOfABrokerThatGoesAway(t *testing.T) {
 	t.Parallel()
 	l, url := newLadder(t, ladder.Config{Name: "inspected", Levels: 4}), brokertest.VHost(t)
-	newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
+	newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}})})
 	proxy, through := brokertest.Proxied(t, url)
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{through}}})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}})})
 	require.NoError(t, err)
 	t.Cleanup(operator.Close)
 	o := newTelemetry(t, l)

@@ -136,7 +136,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	require.NoError(t, err)
 	o, b := newTelemetry(t, l), newBooks()
 	observer := publisherBooks{o.Observer, b}
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{target}}, ManagementURL: broker.ManagementURL()})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}}), ManagementURL: broker.ManagementURL()})
 	require.NoError(t, err)
 	t.Cleanup(operator.Close)
 
@@ -298,7 +298,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 			require.NoError(t, ch.QueueUnbind(binding.Destination, binding.Key, binding.Source, nil))
 		}
 	}
-	passive, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{target}, Observer: observer}, Passive: true})
+	passive, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: observer}), Passive: true})
 	require.NoError(t, err)
 	for range 5 {
 		require.ErrorIs(t, passive.PublishDelayed(patience.Context(t), "work", long/2, amqp.Publishing{}), ladder.ErrUnroutable)
@@ -379,5 +379,5 @@ func total(s series, metric string) float64 {
 
 // patient returns a connection that survives a pause of the broker.
 func patient(o ladder.Observer, url string) *ladder.Connection {
-	return &ladder.Connection{URLs: []string{url}, Observer: o, Heartbeat: patience.Limit}
+	return brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o, Heartbeat: patience.Limit})
 }

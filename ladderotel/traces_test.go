@@ -62,9 +62,9 @@ func TestTraceAcrossADelay(t *testing.T) {
 	t.Parallel()
 	l, url := newLadder(t, ladder.Config{Name: "traced", Unit: 10 * time.Millisecond, Levels: 8}), brokertest.VHost(t)
 	o := newTelemetry(t, l)
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 	inHandler := make(chan context.Context, 1)
-	run(t, l, ladder.ConsumerConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}, Queue: "mailer", Destinations: []string{"email.delivery"}},
+	run(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o}), Queue: "mailer", Destinations: []string{"email.delivery"}},
 		o.Middleware(func(ctx context.Context, _ *ladder.Delivery) error { inHandler <- ctx; return nil }))
 	member, err := baggage.NewMember("tenant", "42")
 	require.NoError(t, err)
@@ -118,10 +118,10 @@ func TestTraceAcrossRetries(t *testing.T) {
 	t.Parallel()
 	l, url := newLadder(t, ladder.Config{Name: "traced", Unit: 10 * time.Millisecond, Levels: 8}), brokertest.VHost(t)
 	o := newTelemetry(t, l)
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 	var calls atomic.Int32
 	run(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: o}, Queue: "mailer", Destinations: []string{"email.delivery"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o}), Queue: "mailer", Destinations: []string{"email.delivery"},
 		Retry: ladder.FixedSteps{30 * time.Millisecond, 0, 70 * time.Millisecond},
 	}, o.Middleware(func(context.Context, *ladder.Delivery) error {
 		if calls.Add(1) <= 4 {
@@ -144,7 +144,7 @@ func TestTraceAcrossRetries(t *testing.T) {
 		assert.Equal(t, errTest.Error(), attempt.Status.Description)
 	}
 
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}})})
 	require.NoError(t, err)
 	t.Cleanup(operator.Close)
 	o.until(t, func(s series) bool {

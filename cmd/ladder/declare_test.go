@@ -136,7 +136,7 @@ func TestDeclareWarnsOfArgumentsThatHaveNoEffect(t *testing.T) {
 	require.NoError(t, err)
 	l, err := ladder.New(ladder.Config{Levels: 1})
 	require.NoError(t, err)
-	config := ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{address}, SetupTimeout: limit}}
+	config := ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{address}, SetupTimeout: limit})}
 	var logged strings.Builder
 	logTo(&logged)(&config)
 	o, err := ops.New(config)

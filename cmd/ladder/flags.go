@@ -51,6 +51,8 @@ type ladderFlags struct {
 	// configured has the flags from the environment and the file. It is set if the command line
 	// names a ladder of another format.
 	configured *ladderFlags `kong:"-"`
+
+	steer func(*ladder.Connection) *ladder.Connection // nil except in tests
 }
 
 // takeLadder copies the flags that say which ladder it is.
@@ -198,10 +200,14 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ladder.Connection{
+	c := &ladder.Connection{
 		URLs: f.URL, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
 		Logger: slog.New(slog.DiscardHandler), // the command prints the error
-	}, nil
+	}
+	if f.steer != nil {
+		c = f.steer(c)
+	}
+	return c, nil
 }
 
 // place says where the ladder is. The URLs must be valid; operator checks them.

@@ -78,9 +78,9 @@ func lifeOfAQueue(t *testing.T, queue, declaredBy string) {
 	t.Cleanup(func() { _ = broker.DeleteUser(context.WithoutCancel(t.Context()), uri.Vhost) })
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 		Queue: queue, Destinations: []string{"work"}, Retry: ladder.FixedSteps{100 * time.Millisecond},
-		Connection: &ladder.Connection{
+		Connection: brokertest.Steered(&ladder.Connection{
 			URLs: []string{broker.UserURL(uri.Vhost, "password", uri.Vhost)}, SetupTimeout: limit, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		},
+		}),
 	})
 	require.NoError(t, err)
 	var calls atomic.Int64
@@ -109,7 +109,7 @@ func lifeOfAQueue(t *testing.T, queue, declaredBy string) {
 	assert.NotContains(t, report, "There is no queue")
 	assert.Regexp(t, `failed\s+list\s+'?`+queue, report)
 
-	o, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{address}}, ManagementURL: broker.ManagementURL()})
+	o, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{address}}), ManagementURL: broker.ManagementURL()})
 	require.NoError(t, err)
 	defer o.Close()
 	page, err := ladderui.New(ladderui.Config{Operator: o, ReadOnly: true})

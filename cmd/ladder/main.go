@@ -84,7 +84,7 @@ type commandLine struct {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends at once
-	os.Exit(run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
+	os.Exit(new(commandLine).run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
 }
 
 // streams are the standard streams of a command.
@@ -93,13 +93,12 @@ type streams struct {
 	out, err io.Writer
 }
 
-// run runs a command line and returns its exit code.
-func run(ctx context.Context, arguments []string, with streams) (code int) {
+// run parses the arguments into line, runs the command and returns its exit code.
+func (line *commandLine) run(ctx context.Context, arguments []string, with streams) (code int) {
 	with.out, with.err = shield{with.out}, shield{with.err}
-	var line commandLine
 	files := configReader{}
 	parser, err := kong.New(
-		&line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
+		line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
 		kong.Writers(raw(with.out), raw(with.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
 		kong.Exit(func(code int) { panic(exited(code)) }), kong.Bind(with, &line.ladderFlags, files),
 	)

@@ -29,6 +29,12 @@ func TestMain(m *testing.M) {
 	brokertest.Main(m)
 }
 
+// run runs a command line with connections that follow package brokertest.
+func run(ctx context.Context, arguments []string, with streams) int {
+	line := commandLine{ladderFlags: ladderFlags{steer: brokertest.Steered}}
+	return line.run(ctx, arguments, with)
+}
+
 // limit is how long a test waits for a command. On a busy machine, a broker can need more than a
 // minute to declare the 25 levels of a ladder.
 const limit = 5 * patience.Limit

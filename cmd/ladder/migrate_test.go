@@ -114,7 +114,7 @@ func publish(t *testing.T, address, name string, messages int) {
 	t.Helper()
 	l, err := ladder.New(ladder.Config{Name: name, Unit: 100 * time.Millisecond, Levels: 13})
 	require.NoError(t, err)
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{address}}})
+	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{address}})})
 	require.NoError(t, err)
 	batch := make([]ladder.Message, messages)
 	for i := range batch {

@@ -244,12 +244,12 @@ func TestPermissionsOfTheDocuments(t *testing.T) {
 	}
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{urls["shop"]}}, Passive: true})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{urls["shop"]}}), Passive: true})
 	require.NoError(t, err)
 	require.NoError(t, publisher.PublishDelayed(t.Context(), "welcome", time.Second, amqp.Publishing{}))
 	require.NoError(t, publisher.Close(t.Context()))
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{urls["mailer"]}}, Queue: "mailer", Passive: true, Retry: ladder.FixedSteps{time.Second},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{urls["mailer"]}}), Queue: "mailer", Passive: true, Retry: ladder.FixedSteps{time.Second},
 	})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)

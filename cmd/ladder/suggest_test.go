@@ -30,7 +30,7 @@ func TestErrorsNameTheCommandThatHelps(t *testing.T) {
 	l, err := ladder.New(ladder.Config{Levels: 5, Unit: 100 * time.Millisecond})
 	require.NoError(t, err)
 	connection := func(url string) *ladder.Connection {
-		return &ladder.Connection{URLs: []string{url}, SetupTimeout: limit, Logger: slog.New(slog.DiscardHandler)}
+		return brokertest.Steered(&ladder.Connection{URLs: []string{url}, SetupTimeout: limit, Logger: slog.New(slog.DiscardHandler)})
 	}
 	publisher := func(l *ladder.Ladder, url string, passive bool) *ladder.Publisher {
 		p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection(url), Passive: passive})
@@ -81,7 +81,7 @@ func TestLogsNameTheCommandThatHelps(t *testing.T) {
 	require.NoError(t, err)
 	logged := make(brokertest.Log, 1000)
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{address}, SetupTimeout: limit, Logger: slog.New(slog.NewTextHandler(logged, nil))},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{address}, SetupTimeout: limit, Logger: slog.New(slog.NewTextHandler(logged, nil))}),
 		Queue:      "my orders", Passive: true,
 	})
 	require.NoError(t, err)

@@ -203,7 +203,7 @@ func TestTimersThatARelayGivesUpOn(t *testing.T) {
 	l, err := ladder.New(ladder.Config{Levels: 2})
 	require.NoError(t, err)
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{
-		Connection: &ladder.Connection{URLs: []string{brokertest.For(t).Broker.VHost(t)}}, MaxMessageBytes: 10,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{brokertest.For(t).Broker.VHost(t)}}), MaxMessageBytes: 10,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, publisher.Close(context.Background())) })

@@ -16,7 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Config configures a session. All fields except TLS and SASL are required.
+// Config configures a session. All fields except TLS, SASL, Quota and Holds are required.
 type Config struct {
 	// URLs are AMQP URLs of one broker or of the nodes of a cluster.
 	URLs []string
@@ -36,6 +36,8 @@ type Config struct {
 	SetupTimeout time.Duration
 	// Quota is shared by the connections of a program; nil means no quota.
 	Quota *Quota
+	// Holds takes the place of the broker's version in [Session.MayHold]. It is nil except in tests.
+	Holds Holds
 }
 
 // CheckURL returns an error if amqp091-go cannot parse the URL, or if the URL means plain text

@@ -17,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // A Session is one connection to a broker.
@@ -261,10 +262,21 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	}
 }
 
+// Holds decides whether a ladder may try holding queues in a virtual host of a broker.
+type Holds func(brokerVersion, vhost, ladder string) bool
+
+// MayHold reports whether a ladder may try holding queues on this connection.
+func (s *Session) MayHold(ladder string) bool {
+	if s.config.Holds != nil {
+		return s.config.Holds(s.Version(), s.VHost(), ladder)
+	}
+	return version.Holds(s.Version())
+}
+
 // Version returns the broker's version, such as "4.3.6", or "" if it is unknown.
 func (s *Session) Version() string {
-	version, _ := s.conn.Properties["version"].(string)
-	return version
+	text, _ := s.conn.Properties["version"].(string)
+	return text
 }
 
 // VHost returns the name of the virtual host.

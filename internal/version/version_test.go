@@ -27,6 +27,15 @@ func TestCompare(t *testing.T) {
 	}
 }
 
+func TestHolds(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]bool{
+		"4.4.0": true, "4.4.0-rc.1": true, "4.10.2": true, "5.0.0": true, "4.3.6": false, "3.13.7": false, "": false, "unknown": false,
+	} {
+		assert.Equal(t, want, version.Holds(text), text)
+	}
+}
+
 // A regular expression is the slow, obvious way to read a version.
 func FuzzVersion(f *testing.F) {
 	for _, seed := range []string{"4.3.6", "4.4.0-rc.1", "4.3", "4.3.", "4", "", "99999999999999999999.1"} {

@@ -9,13 +9,15 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/holding"
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 const holdingVariable = "LADDER_HOLDING"
 
-// A holdingSite says whether the ladders of a virtual host use holding queues. Only publishers in
-// this process follow it.
+// A holdingSite says whether the ladders of a virtual host use holding queues. Only a Connection
+// from Steered follows it.
 type holdingSite struct {
 	broker   *Broker
 	native   bool // the broker holds messages itself
@@ -30,16 +32,24 @@ var holdingSites = struct {
 }{all: map[string]*holdingSite{}}
 
 // Holds reports whether the broker holds messages itself, as RabbitMQ 4.4 and later do.
-func (b *Broker) Holds() bool { return holding.VersionHolds(b.version) }
+func (b *Broker) Holds() bool { return version.Holds(b.version) }
 
-// UseHolding makes new connections to the virtual host of a URL use holding queues. On a broker
-// that cannot hold messages, a stand-in does.
+// Steered makes a new Connection follow [UseHolding], [UseLevels] and LADDER_HOLDING, and returns
+// it. Any other Connection goes by the broker's version, as a user's does.
+func Steered(c *ladder.Connection) *ladder.Connection {
+	inside.Of(new(ladder.Ladder)).SetHolds(c, brokerHolds)
+	return c
+}
+
+// UseHolding makes new steered connections to the virtual host of a URL use holding queues. On a
+// broker that cannot hold messages, a stand-in does.
 func UseHolding(tb testing.TB, url string) {
 	tb.Helper()
 	withSite(tb, url, func(s *holdingSite) { s.on = true })
 }
 
-// UseLevels makes new connections to the virtual host of a URL use the levels, on any broker.
+// UseLevels makes new steered connections to the virtual host of a URL use the levels, on any
+// broker.
 func UseLevels(tb testing.TB, url string) {
 	tb.Helper()
 	withSite(tb, url, func(s *holdingSite) { s.on = false })
@@ -122,23 +132,23 @@ func (b *Broker) clusterURLs(vhost string) []string {
 	return urls
 }
 
-func holdsByDefault(version string) bool {
-	return os.Getenv(holdingVariable) != "off" && holding.VersionHolds(version)
+func holdsByDefault(brokerVersion string) bool {
+	return os.Getenv(holdingVariable) != "off" && version.Holds(brokerVersion)
 }
 
-// brokerHolds replaces holding.BrokerHolds. It starts the ladder's stand-in if one is needed.
-func brokerHolds(version, vhost, ladder string) bool {
+// brokerHolds decides for a steered Connection. It starts the ladder's stand-in if one is needed.
+func brokerHolds(brokerVersion, vhost, name string) bool {
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
 	s := holdingSites.all[vhost]
 	if s == nil {
-		return holdsByDefault(version)
+		return holdsByDefault(brokerVersion)
 	}
-	if s.on && !s.native && s.standIns[ladder] == nil {
+	if s.on && !s.native && s.standIns[name] == nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
-		running.Go(func() { standIn(ctx, s.broker.clusterURLs(vhost), ladder) })
-		s.standIns[ladder] = func() {
+		running.Go(func() { standIn(ctx, s.broker.clusterURLs(vhost), name) })
+		s.standIns[name] = func() {
 			cancel()
 			running.Wait()
 		}

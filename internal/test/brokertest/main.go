@@ -16,7 +16,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
@@ -56,7 +55,6 @@ var errNoMain = errors.New("brokertest: the package's TestMain must call brokert
 // goroutines are left.
 func Main(m *testing.M, opts ...goleak.Option) {
 	mainRuns = true
-	holding.BrokerHolds = brokerHolds
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // tests that check a log create their own logger
 	code := m.Run()
 	errs := []error{closePackageEnv(), CloseShared(), controlled.close()}

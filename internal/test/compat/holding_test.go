@@ -27,7 +27,7 @@ func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
 
 			l, err := ladder.New(ladder.Config{Levels: 4})
 			require.NoError(t, err)
-			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{s.url}}})
+			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{s.url}})})
 			require.NoError(t, err)
 			defer func() { assert.NoError(t, p.Close(patience.Context(t))) }()
 			awaitHolding := inside.Of(l).AwaitHolding

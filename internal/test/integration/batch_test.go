@@ -123,7 +123,7 @@ func TestBatchWithoutABroker(t *testing.T) {
 func TestCloseWaitsForABatch(t *testing.T) {
 	t.Parallel()
 	o := &outcomes{}
-	p := newPublisher(t, isolated(t), ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{brokertest.VHost(t)}, Observer: o}})
+	p := newPublisher(t, isolated(t), ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{brokertest.VHost(t)}, Observer: o})})
 	ended := make(chan error, 1)
 	go func() { ended <- p.PublishBatch(context.Background(), crowded()) }()
 	require.Eventually(t, func() bool { events, _ := o.seen(); return len(events) > 0 }, patience.Limit, time.Millisecond)

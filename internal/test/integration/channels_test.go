@@ -42,7 +42,7 @@ func TestFewChannels(t *testing.T) {
 // for each message.
 func exchangeMany(t *testing.T, o *outcomes, url string) {
 	t.Helper()
-	l, shared := faultLadder(t), &ladder.Connection{URLs: []string{url}, Observer: o}
+	l, shared := faultLadder(t), brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
 	var done tally
 	handler := func(ctx context.Context, d *ladder.Delivery) error {
 		if d.Attempt == 1 {

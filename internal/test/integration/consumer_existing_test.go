@@ -229,7 +229,7 @@ func TestPassiveConsumerWarns(t *testing.T) {
 	})
 	var log lockedBuffer
 	stop := start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "work", Passive: true,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Passive: true,
 	}, func(context.Context, *ladder.Delivery) error { return nil })
 	require.NoError(t, stop())
 	assert.Contains(t, log.String(), "destination="+l.RetryDestination("work"))
@@ -244,7 +244,7 @@ func TestTwoEnvironmentsShareAQueue(t *testing.T) {
 	var log lockedBuffer
 	got := make(chan *ladder.Delivery, 10)
 	start(t, prod, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "mailer", Destinations: []string{"mail"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "mailer", Destinations: []string{"mail"},
 	}, func(_ context.Context, d *ladder.Delivery) error { got <- d; return nil })
 	p := newPublisher(t, staging, ladder.PublisherConfig{Connection: connectionTo(url)})
 	require.NoError(t, staging.Bind(patience.Context(t), openChannel(t, url), "mailer", "mail"))

@@ -185,11 +185,11 @@ func (b *books) run(t *testing.T, l *ladder.Ladder, direct string, through *ladd
 		Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond, Max: 100 * time.Millisecond, MaxAttempts: faultyAttempts},
 	}, b.handle)
 	stopFailed := start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{direct}, Observer: &b.others}, Queue: "work.failed", QueueArguments: map[string]any{"x-delivery-limit": int64(2147483647)}, Concurrency: 1,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{direct}, Observer: &b.others}), Queue: "work.failed", QueueArguments: map[string]any{"x-delivery-limit": int64(2147483647)}, Concurrency: 1,
 		Retry: ladder.NoRetry{},
 	}, b.fail)
 	ready()
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{direct}, Observer: &b.others}, Timeout: 2 * patience.Limit})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{direct}, Observer: &b.others}), Timeout: 2 * patience.Limit})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -228,7 +228,7 @@ func TestConsumerWithoutFaults(t *testing.T) {
 	const messages = 2000
 	l, url := faultLadder(t), brokertest.VHost(t)
 	b := newBooks()
-	duplicates := b.run(t, l, url, &ladder.Connection{URLs: []string{url}, Observer: b}, messages, func() {}, func() {}, func() bool { return false })
+	duplicates := b.run(t, l, url, brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: b}), messages, func() {}, func() {}, func() bool { return false })
 	require.Zero(t, b.lost)
 	require.Zero(t, b.others.lost.Load())
 	assert.Zero(t, duplicates, "duplicates come from lost sessions alone")

@@ -42,7 +42,7 @@ func TestFaultConsumerInAMemoryAlarm(t *testing.T) {
 	l, url := faultLadder(t), broker.VHost(t)
 	var o handled
 	config := ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: []string{"work"}, Concurrency: 4, Retry: ladder.FixedSteps{10 * time.Millisecond},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Concurrency: 4, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	}
 	fail := func(context.Context, *ladder.Delivery) error { return errTest }
 	require.NoError(t, start(t, l, config, fail)()) // it declares the queue

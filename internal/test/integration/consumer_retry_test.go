@@ -71,7 +71,7 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 	calls := map[string][]call{}
 	steps := ladder.FixedSteps{50 * time.Millisecond, 0, 120 * time.Millisecond}
 	var o handled
-	stop := start(t, l, ladder.ConsumerConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: destinations, Retry: steps},
+	stop := start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: destinations, Retry: steps},
 		func(_ context.Context, d *ladder.Delivery) error {
 			mu.Lock()
 			defer mu.Unlock()
@@ -248,7 +248,7 @@ func TestRetryAfterCountsNoAttempt(t *testing.T) {
 	l, url := small(t), brokertest.VHost(t)
 	var o handled
 	var attempts []int // the calls come one after another
-	stop := start(t, l, ladder.ConsumerConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0, 0}},
+	stop := start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0, 0}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			attempts = append(attempts, d.Attempt)
 			switch {
@@ -279,7 +279,7 @@ func TestPermanentGoesToTheFailedQueue(t *testing.T) {
 	var log lockedBuffer
 	var o handled
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "work", Destinations: []string{"work"}, FailedQueue: "graveyard",
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, FailedQueue: "graveyard",
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		switch string(d.Body) {
 		case "joined":
@@ -320,7 +320,7 @@ func TestRetryPolicyNonsense(t *testing.T) {
 	var o handled
 	delays := []time.Duration{-1, math.MinInt64, math.MaxInt64, l.Horizon() + 1}
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "work", Destinations: []string{"work"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"},
 		Retry: policyFunc(func(attempt int, _ error) (time.Duration, bool) {
 			if attempt <= len(delays) {
 				return delays[attempt-1], true
@@ -533,7 +533,7 @@ func TestHandlerReturnsABrokenError(t *testing.T) {
 	l, url := small(t), brokertest.VHost(t)
 	var log lockedBuffer
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewJSONHandler(&log, nil))}, Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewJSONHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0},
 	}, func(context.Context, *ladder.Delivery) error {
 		var broken *brokenError
 		return broken
@@ -554,7 +554,7 @@ func TestFailureThatCannotBeStored(t *testing.T) {
 	limited := asUser(t, url, ".*", `^(?!amq\.default$)`, ".*")
 	var o handled
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{limited}, Observer: &o}, Queue: "work", Destinations: []string{"work"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{limited}, Observer: &o}), Queue: "work", Destinations: []string{"work"},
 		QueueArguments: map[string]any{"x-delivery-limit": 2},
 	})
 	require.NoError(t, err)
@@ -602,7 +602,7 @@ func TestPassiveConsumerRetries(t *testing.T) {
 	require.NoError(t, err)
 	limited := asUser(t, url, "", `^(`+strings.ReplaceAll(l.String(), ".", `\.`)+`\.(level-|delivery$)|amq\.default$)`, "^work$")
 	var o handled
-	start(t, l, ladder.ConsumerConfig{Connection: &ladder.Connection{URLs: []string{limited}, Observer: &o}, Queue: "work", Passive: true, Retry: ladder.FixedSteps{3 * time.Millisecond}},
+	start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{limited}, Observer: &o}), Queue: "work", Passive: true, Retry: ladder.FixedSteps{3 * time.Millisecond}},
 		func(context.Context, *ladder.Delivery) error { return errTest })
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
@@ -633,7 +633,7 @@ func TestPanicIsLoggedWithItsStack(t *testing.T) {
 	var log lockedBuffer
 	var o handled
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{},
 	}, panicking)
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
@@ -667,7 +667,7 @@ func TestConsumerFailsWhatItReceived(t *testing.T) {
 			t.Parallel()
 			l, url := small(t), brokertest.VHost(t)
 			var o handled
-			start(t, l, ladder.ConsumerConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work"}, func(context.Context, *ladder.Delivery) error {
+			start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work"}, func(context.Context, *ladder.Delivery) error {
 				return ladder.Permanent(errTest)
 			})
 			require.NoError(t, openChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: headers}))
@@ -687,7 +687,7 @@ func TestConsumerWithAPanickingObserver(t *testing.T) {
 	var log lockedBuffer
 	var calls atomic.Int32
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: panickingObserver{}, Logger: slog.New(slog.NewTextHandler(&log, nil))}, Queue: "work", Destinations: []string{"work"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: panickingObserver{}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"},
 	}, func(context.Context, *ladder.Delivery) error { calls.Add(1); return nil })
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	for range 3 {

@@ -42,7 +42,7 @@ func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 		return b.handle(ctx, d)
 	}
 	config := ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: b}, Queue: "work", Destinations: []string{"work"}, Concurrency: 50, Prefetch: 200, ShutdownTimeout: timeout,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: b}), Queue: "work", Destinations: []string{"work"}, Concurrency: 50, Prefetch: 200, ShutdownTimeout: timeout,
 		Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond, Max: 100 * time.Millisecond, MaxAttempts: faultyAttempts},
 	}
 	if !brokertest.For(t).Broker.Holds() {

@@ -281,7 +281,7 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 			defer close(release)
 			var o handled
 			stop := start(t, l, ladder.ConsumerConfig{
-				Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: time.Second,
+				Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: time.Second,
 			}, func(ctx context.Context, _ *ladder.Delivery) error {
 				close(begun)
 				<-ctx.Done()

@@ -38,7 +38,7 @@ func TestFaultConsumerTimeoutOfTheBroker(t *testing.T) {
 	var slow atomic.Int64
 	release := make(chan struct{})
 	stop := start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: []string{"work"},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"},
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		if d.MessageId == "slow" && slow.Add(1) == 1 {
 			<-release // it ignores its context
@@ -75,7 +75,7 @@ func TestFaultSlowHandlersMultiplyNothing(t *testing.T) {
 	var fast atomic.Bool
 	causes := make(chan error, 1000)
 	stop := start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}}, Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0},
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}}), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0},
 	}, func(ctx context.Context, _ *ladder.Delivery) error {
 		if !fast.Load() {
 			<-ctx.Done()
@@ -148,7 +148,7 @@ func TestDeletedQueueEndsItsHandlers(t *testing.T) {
 	var o handled
 	busy, causes := make(chan struct{}, 1), make(chan error, 1)
 	start(t, l, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{url}, Observer: &o}, Queue: "work", Destinations: []string{"work"}, Concurrency: 1,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Concurrency: 1,
 	}, func(ctx context.Context, d *ladder.Delivery) error {
 		if d.MessageId != "busy" {
 			return nil

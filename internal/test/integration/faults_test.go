@@ -137,7 +137,7 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	l, target := mustLadder(t, slow()), broker.VHost(t)
 	o := &outcomes{}
 	open := func() *ladder.Publisher {
-		return newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{target}, Observer: o}})
+		return newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: o})})
 	}
 	p, other := open(), open()
 	ctx, cancel := context.WithCancel(t.Context())

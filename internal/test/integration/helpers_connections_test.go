@@ -15,19 +15,21 @@ import (
 )
 
 // connectionTo returns a new Connection, not shared with other publishers or consumers.
-func connectionTo(urls ...string) *ladder.Connection { return &ladder.Connection{URLs: urls} }
+func connectionTo(urls ...string) *ladder.Connection {
+	return brokertest.Steered(&ladder.Connection{URLs: urls})
+}
 
 // patient returns a connection for operations that don't try again. A busy broker can take longer
 // than the default timeouts.
 func patient(url string) *ladder.Connection {
-	return &ladder.Connection{URLs: []string{url}, DialTimeout: patience.Limit / 2, WriteTimeout: patience.Limit / 2, SetupTimeout: patience.Limit / 2}
+	return brokertest.Steered(&ladder.Connection{URLs: []string{url}, DialTimeout: patience.Limit / 2, WriteTimeout: patience.Limit / 2, SetupTimeout: patience.Limit / 2})
 }
 
 // impatient returns a connection with short timeouts.
 func impatient(o ladder.Observer, urls ...string) *ladder.Connection {
-	return &ladder.Connection{
+	return brokertest.Steered(&ladder.Connection{
 		URLs: urls, Observer: o, Heartbeat: time.Second, DialTimeout: 2 * time.Second, WriteTimeout: time.Second, SetupTimeout: 10 * time.Second,
-	}
+	})
 }
 
 // openConnection opens a connection that is closed with the test.

@@ -214,7 +214,7 @@ func TestInteropUnboundDestinationIsAnError(t *testing.T) {
 	t.Parallel()
 	l, url := ladder.NServiceBusV2(), brokertest.VHost(t)
 	var log lockedBuffer
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))})})
 	require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}), ladder.ErrUnroutable)
 	require.Never(t, func() bool { return strings.Contains(log.String(), "declared again") }, time.Second, 50*time.Millisecond)
 	// A missing level is one. A publisher encodes what is left of the delay, so without the extra

@@ -423,7 +423,7 @@ func TestFailedOperationsSpareAQueueInUse(t *testing.T) {
 	// One message is waiting for its next attempt when the consumer stops.
 	var seen handled
 	stop := start(t, s.ladder, ladder.ConsumerConfig{
-		Connection: &ladder.Connection{URLs: []string{s.url}, Observer: &seen}, Queue: boundQueue, FailedQueue: failed,
+		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{s.url}, Observer: &seen}), Queue: boundQueue, FailedQueue: failed,
 		Retry: ladder.FixedSteps(slices.Repeat([]time.Duration{time.Second}, 1000)),
 	}, func(context.Context, *ladder.Delivery) error { return errors.New("again") })
 	publish(0, nil)

@@ -28,7 +28,7 @@ func TestObserverIsToldOutcomes(t *testing.T) {
 	t.Parallel()
 	l, url := mustLadder(t, ladder.Config{Name: "observed", Levels: 5}), brokertest.VHost(t)
 	o := &outcomes{}
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 11*time.Second, amqp.Publishing{}))
 	require.Error(t, p.PublishDelayed(patience.Context(t), "work", time.Hour, amqp.Publishing{}))
@@ -278,7 +278,7 @@ func TestFaultMessageLargerThanTheBrokerTakes(t *testing.T) {
 	declareBound(t, ch, l, "work", "work")
 	got := collect(t, ch, l, "work")
 	o := &outcomes{}
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 
 	const messages, large = 200, 3
 	errs := make([]error, messages)

@@ -57,10 +57,10 @@ func (b *badge) expire() {
 }
 
 func (b *badge) connection(o ladder.Observer) *ladder.Connection {
-	return &ladder.Connection{URLs: []string{b.url}, Observer: o, SASL: func(context.Context) ([]amqp.Authentication, error) {
+	return brokertest.Steered(&ladder.Connection{URLs: []string{b.url}, Observer: o, SASL: func(context.Context) ([]amqp.Authentication, error) {
 		b.fetched.Add(1)
 		return []amqp.Authentication{&amqp.PlainAuth{Username: b.user(b.users.Load()), Password: "secret"}}, nil
-	}}
+	}})
 }
 
 // TestPublisherLogsInAgainWhenItsPermissionsEnd also has many publishes at that moment.

@@ -115,7 +115,7 @@ func TestRunStartsWithoutAConsumerThatIsNeverReady(t *testing.T) {
 	proxy, through := brokertest.Proxied(t, address)
 	proxy.Refuse()
 	var logged lockedBuffer
-	down := &ladder.Connection{URLs: []string{through}, SetupTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&logged, nil))}
+	down := brokertest.Steered(&ladder.Connection{URLs: []string{through}, SetupTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	publisher := newPublisher(t, l, ladder.PublisherConfig{Connection: patient(address)})
 	got := make(chan string, 1)
 	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error { got <- d.Queue; return nil }

@@ -25,7 +25,7 @@ func TestSharedConnection(t *testing.T) {
 	l, direct := faultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	var o handled
-	shared := &ladder.Connection{URLs: []string{through}, Observer: &o}
+	shared := brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: &o})
 	for i := range consumers {
 		var err error
 		consumers[i], err = ladder.NewConsumer(l, ladder.ConsumerConfig{
@@ -69,7 +69,7 @@ func TestLostChannel(t *testing.T) {
 	l, url := small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, url)
 	o := &outcomes{}
-	shared := &ladder.Connection{URLs: []string{through}, Observer: o}
+	shared := brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: o})
 	ends := make(chan error, 1)
 	begun := make(chan struct{})
 	release := make(chan struct{})
@@ -118,7 +118,7 @@ func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 	t.Parallel()
 	l, url := small(t), brokertest.VHost(t)
 	o := &outcomes{}
-	shared := &ladder.Connection{URLs: []string{url}, Observer: o}
+	shared := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
 	p := newPublisher(t, l, ladder.PublisherConfig{Connection: connectionTo(url)})
 	begun := make(chan context.Context, 1000)
 	start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
@@ -157,7 +157,7 @@ func TestClosingAChannelHarmsNoNeighbour(t *testing.T) {
 	const messages, timeout = 100, 50 * time.Millisecond
 	l, url := small(t), brokertest.VHost(t)
 	o := &outcomes{}
-	shared := &ladder.Connection{URLs: []string{url}, Observer: o}
+	shared := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
 	start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour"}, func(context.Context, *ladder.Delivery) error { return nil })
 	ch := openChannel(t, url)
 	for range 20 {

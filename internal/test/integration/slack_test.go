@@ -25,7 +25,7 @@ func TestPublishWithSlack(t *testing.T) {
 	publisher := func(slack float64) (*ladder.Publisher, *outcomes) {
 		o := &outcomes{}
 		l := mustLadder(t, ladder.Config{Name: "slack", Unit: time.Minute, Levels: 12, Slack: slack})
-		return newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}}), o
+		return newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})}), o
 	}
 	exact, exactOutcomes := publisher(0)
 	loose, looseOutcomes := publisher(0.01)
@@ -91,7 +91,7 @@ func TestSlackThroughTheBroker(t *testing.T) {
 	declareBound(t, ch, l, "work", "work")
 	got := collect(t, ch, l, "work")
 	o := &outcomes{}
-	p := newPublisher(t, l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}, Observer: o}})
+	p := newPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 
 	batch := make([]ladder.Message, messages)
 	for i := range batch {

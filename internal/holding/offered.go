@@ -1,0 +1,16 @@
+package holding
+
+import (
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// A Ladder is what Offered needs of a *ladder.Ladder.
+type Ladder interface {
+	String() string
+	HoldingQueues() []string
+}
+
+// Offered reports whether a ladder and the broker's version allow holding queues.
+func Offered(l Ladder, s *session.Session) bool {
+	return len(l.HoldingQueues()) > 0 && s.MayHold(l.String())
+}
