@@ -107,14 +107,15 @@ func (l *Ladder) checkRoute(d time.Duration, destination string) (slack time.Dur
 func (l *Ladder) route(units uint64, destination string) Route {
 	var buf [maxShortString]byte
 	return Route{
-		Exchange: l.entry(units),
+		Exchange: l.firstExchange(units),
 		Key:      string(l.AppendKey(buf[:0], units, destination)),
 		Units:    units,
 	}
 }
 
-// entry returns the exchange of the highest 1 bit, so that a message skips the levels above.
-func (l *Ladder) entry(units uint64) string {
+// firstExchange returns the exchange of the highest 1 bit, so that a message skips the levels
+// above.
+func (l *Ladder) firstExchange(units uint64) string {
 	if units == 0 {
 		return l.delivery
 	}

@@ -19,9 +19,9 @@ type harm struct {
 	name string
 	// callers is the number of other callers. Each publishes a message per pause, and they
 	// alternate between the delays.
-	callers int
-	pause   time.Duration
-	delays  []time.Duration
+	callers  int
+	interval time.Duration
+	delays   []time.Duration
 	// do causes the fault until end is called.
 	do func(ctx context.Context, on *ground) (end func() error, err error)
 }
@@ -39,7 +39,7 @@ const limitedUser = "limited"
 
 var harms = []harm{
 	{
-		name: "2 refused publishes a second", callers: 50, pause: 55 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour},
+		name: "2 refused publishes a second", callers: 50, interval: 55 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour},
 		do: func(ctx context.Context, on *ground) (func() error, error) {
 			stop := crowd.Repeat(time.Second/2, func() {
 				_ = on.publisher.PublishDelayed(ctx, "forbidden", time.Hour, amqp.Publishing{}) // fails, as it should
@@ -48,7 +48,7 @@ var harms = []harm{
 		},
 	},
 	{
-		name: "a deleted level exchange", callers: 300, pause: 10 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour, 4 * time.Hour},
+		name: "a deleted level exchange", callers: 300, interval: 10 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour, 4 * time.Hour},
 		do: func(_ context.Context, on *ground) (func() error, error) {
 			return func() error { return nil }, with(on.url, func(ch *amqp.Channel) error {
 				return ch.ExchangeDelete(on.ladder.Level(1), false, false)
@@ -56,7 +56,7 @@ var harms = []harm{
 		},
 	},
 	{
-		name: "50 publishes a second to a dead level", callers: 50, pause: 55 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour},
+		name: "50 publishes a second to a dead level", callers: 50, interval: 55 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour},
 		do: func(ctx context.Context, on *ground) (func() error, error) {
 			if err := on.publisher.PublishDelayed(ctx, destination, 4*time.Hour, amqp.Publishing{}); err != nil {
 				return nil, err
@@ -134,7 +134,7 @@ func (h harm) measure(ctx context.Context, broker *brokertest.Broker, vhost stri
 	}
 	defer func() { err = errors.Join(err, on.publisher.Close(context.WithoutCancel(ctx))) }()
 
-	others := crowd.Gather(h.callers, h.pause, func(i int) error {
+	others := crowd.Gather(h.callers, h.interval, func(i int) error {
 		return on.publisher.PublishDelayed(ctx, destination, h.delays[i%len(h.delays)], stamped(time.Time{}, 0))
 	})
 	defer others.End()

@@ -79,7 +79,7 @@ func (r *Relay) publish(ctx context.Context, c claim, do func(context.Context, *
 }
 
 // follow publishes messages at the moment they fall due. It asks untilNext for that moment, and
-// asks again after the longest pause.
+// asks again after the longest wait.
 func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest time.Duration) {
 	r.publish(ctx, c, func(ctx context.Context, l *lane) (time.Duration, error) {
 		wait, err := untilNext(ctx)
@@ -90,7 +90,7 @@ func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest tim
 		if claimed > 0 {
 			return 0, err
 		}
-		return min(max(lockedPause, 4*took), longest) + rand.N(lockedPause), err // skipping many rows is slow
+		return min(max(lockedWait, 4*took), longest) + rand.N(lockedWait), err // skipping many rows is slow
 	})
 }
 
@@ -99,8 +99,8 @@ func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest tim
 func (r *Relay) sweep(ctx context.Context, c claim) {
 	r.publish(ctx, c, func(ctx context.Context, l *lane) (time.Duration, error) {
 		_, took, err := l.publishDue(ctx)
-		// A claim can be slow while a transaction stays open. Pause longer then, to spare the database.
-		return min(max(sweepPause, 10*took), slowSweepPause), err
+		// A claim can be slow while a transaction stays open. Wait longer then, to spare the database.
+		return min(max(sweepWait, 10*took), slowSweepWait), err
 	})
 }
 

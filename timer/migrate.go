@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// migratePause is the time between two attempts to lock the tables. Other programs work meanwhile.
-const migratePause = time.Second
+// migrateWait is the time between two attempts to lock the tables. Other programs work meanwhile.
+const migrateWait = time.Second
 
 // Migration returns SQL statements for a migration tool. They create the tables, or upgrade them
 // from any version. Running them again changes nothing. Unlike [Timers.Migrate], they always lock
@@ -55,7 +55,7 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("ladder: open transactions block the migration of schema %q: %w", t.config.Schema, ctx.Err())
-		case <-time.After(migratePause):
+		case <-time.After(migrateWait):
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// measurePause is the time between two reports to the Observer.
-const measurePause = 15 * time.Second
+// measureWait is the time between two reports to the Observer.
+const measureWait = 15 * time.Second
 
 // pendingSQL returns an estimate of how many timers wait.
 const pendingSQL = `
@@ -37,7 +37,7 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	if counts {
 		stopped.TimersStopped(m.status.Unsendable, m.status.Paused)
 	}
-	return measurePause, err
+	return measureWait, err
 }
 
 func (m *monitor) measure(ctx context.Context) error {

@@ -68,20 +68,20 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 	d.from, d.until = append(d.from, r.from), append(d.until, r.until)
 }
 
-// untilNextRun returns the time until the next run is due, or sweepPause if there is none.
+// untilNextRun returns the time until the next run is due, or sweepWait if there is none.
 func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	if !s.usable {
 		access, err := s.timers.scheduleAccess(ctx, s.pool)
 		if s.usable = access.usable; !s.usable {
-			return sweepPause, err // the monitor reports a missing permission
+			return sweepWait, err // the monitor reports a missing permission
 		}
 	}
 	var micros *int64
 	err = s.pool.QueryRow(ctx, s.timers.sql(nextRunSQL), s.unreadable).Scan(&micros)
 	if s.usable = err == nil; micros == nil {
-		return sweepPause, err
+		return sweepWait, err
 	}
 	return time.Duration(*micros) * time.Microsecond, err
 }

@@ -59,14 +59,14 @@ const (
 
 	// gather is how long outcomes are collected, to record them with one statement.
 	gather = 50 * time.Millisecond
-	// idle is the longest pause: timers scheduled in the meantime may be due before the others.
+	// idle is the longest wait: timers scheduled in the meantime may be due before the others.
 	idle = 250 * time.Millisecond
-	// lockedPause is the pause while all timers that are due are locked by other transactions.
-	lockedPause = 50 * time.Millisecond
-	// sweepPause is the pause between two sweeps.
-	sweepPause     = time.Second
-	slowSweepPause = 5 * time.Second
-	cleanPause     = time.Hour
+	// lockedWait is the wait while all timers that are due are locked by other transactions.
+	lockedWait = 50 * time.Millisecond
+	// sweepWait is the wait between two sweeps.
+	sweepWait     = time.Second
+	slowSweepWait = 5 * time.Second
+	cleanWait     = time.Hour
 )
 
 // Statements that claim timers. A claim commits before its messages are published, so that they
@@ -104,7 +104,7 @@ FROM ladder.timers WHERE due > now() - interval '10 s'`
 	writableSQL = `(SELECT NULL::bigint FROM ladder.timers LIMIT 0 FOR UPDATE)`
 )
 
-// advanceSQL ends pauses that are longer than any claim or failure makes them. They come from a
+// advanceSQL ends waits that are longer than any claim or failure makes them. They come from a
 // database clock that was set back.
 const advanceSQL = `
 UPDATE ladder.outbox SET retry_at = now() WHERE retry_at > now() + interval '30 s'
@@ -162,7 +162,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	}
 	s := &scheduler{Relay: r, unreadable: []string{}}
 	loops.Go(func() { r.follow(running, r.claimBy(claimSQL), r.untilNext, idle) })
-	loops.Go(func() { r.follow(running, s.claim, s.untilNextRun, sweepPause) })
+	loops.Go(func() { r.follow(running, s.claim, s.untilNextRun, sweepWait) })
 	loops.Go(func() { r.loop(running, r.advance) })
 	loops.Go(func() { r.sweep(running, r.claimBy(claimOldSQL)) })
 	loops.Go(func() { r.sweep(running, r.claimBy(retrySQL)) })
@@ -195,15 +195,15 @@ func isPermanent(err error) bool {
 	return class == "28" || class == "3D" || class == "42"
 }
 
-// A step is one round of a loop. It returns the pause before the next round.
-type step func(ctx context.Context) (pause time.Duration, err error)
+// A step is one round of a loop. It returns the wait before the next round.
+type step func(ctx context.Context) (wait time.Duration, err error)
 
 // loop repeats a step until ctx ends. An outage makes all loops fail, but only the first failure
 // and the first success after it are logged.
 func (r *Relay) loop(ctx context.Context, do step) {
 	failing := false
 	for ctx.Err() == nil {
-		pause, err := do(ctx)
+		wait, err := do(ctx)
 		switch {
 		case err == nil && failing:
 			if r.failure.Swap("") != "" {
@@ -214,12 +214,12 @@ func (r *Relay) loop(ctx context.Context, do step) {
 			if text := r.timers.explained(err).Error(); !failing && r.failure.Swap(text) != text {
 				r.logger.WarnContext(ctx, "timer relay: failed, retrying", "error", text)
 			}
-			pause = time.Second
+			wait = time.Second
 		}
 		failing = err != nil
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
+		case <-time.After(wait):
 		}
 	}
 }
@@ -236,12 +236,12 @@ func (r *Relay) untilNext(ctx context.Context) (time.Duration, error) {
 	return time.Duration(*micros) * time.Microsecond, nil
 }
 
-// advance ends pauses that are too long; see advanceSQL.
+// advance ends waits that are too long; see advanceSQL.
 func (r *Relay) advance(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	_, err := r.pool.Exec(ctx, r.timers.sql(advanceSQL))
-	return slowSweepPause, err
+	return slowSweepWait, err
 }
 
 // clean deletes the records of messages that were handled more than 30 days ago.
@@ -250,7 +250,7 @@ func (r *Relay) clean(ctx context.Context) (time.Duration, error) {
 	defer cancel()
 	tag, err := r.pool.Exec(ctx, r.timers.sql(cleanSQL))
 	if tag.RowsAffected() > 0 {
-		return sweepPause, err
+		return sweepWait, err
 	}
-	return cleanPause, err
+	return cleanWait, err
 }

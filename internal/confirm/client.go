@@ -48,7 +48,7 @@ func (c *Client) ready(ctx context.Context, setup Setup) (*connection, error) {
 			return c.on(s), nil
 		case session.Refused(err):
 			return nil, err
-		case !pause(ctx, 7):
+		case !backOff(ctx, 7):
 			return nil, fmt.Errorf("%w: %w", cmp.Or(c.on(s).blocked(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
 		}
 	}
@@ -75,7 +75,7 @@ func (c *Client) on(s *session.Session) *connection {
 // Send implements Sender.
 func (c *Client) Send(ctx context.Context, m *Message) error {
 	var last error // why the previous attempt failed
-	for try := 0; pause(ctx, try); try++ {
+	for try := 0; backOff(ctx, try); try++ {
 		connection, err := c.ready(ctx, m.Setup)
 		switch {
 		case err != nil && last != nil:
@@ -123,8 +123,8 @@ func (c *Client) try(ctx context.Context, s *session.Session, m *Message) (again
 	return errors.Is(failed, session.ErrNotConnected), err
 }
 
-// pause waits before a retry, for up to a second. It returns false if ctx has ended.
-func pause(ctx context.Context, try int) bool {
+// backOff waits before a retry, for up to a second. It returns false if ctx has ended.
+func backOff(ctx context.Context, try int) bool {
 	if try == 0 {
 		return ctx.Err() == nil
 	}

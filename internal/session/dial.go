@@ -100,7 +100,7 @@ func dial(ctx context.Context, config Config, failed string) (dialed, error) {
 	var errs []error
 	for _, url := range urls {
 		conn, socket, err := dialURL(ctx, config, url)
-		for try := 1; try < maxUnexplained && errors.Is(err, errUnexplained) && Pause(ctx, try); try++ {
+		for try := 1; try < maxUnexplained && errors.Is(err, errUnexplained) && BackOff(ctx, try); try++ {
 			conn, socket, err = dialURL(ctx, config, url)
 		}
 		if errors.Is(err, errUnexplained) && ctx.Err() == nil {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/await"
 )
 
 const (
@@ -16,7 +18,7 @@ const (
 	backoffMax  = 5 * time.Second
 
 	// lasting is how long a session must be up to reset the count of failures. If it ends sooner,
-	// the pause grows, but only up to that of failure number soon, because the broker is reachable.
+	// the wait grows, but only up to that of failure number soon, because the broker is reachable.
 	lasting = 5 * time.Second
 	soon    = 4
 )
@@ -135,14 +137,14 @@ func (k *Keeper) run() {
 				return
 			}
 			failures++
-			pause := backoff(failures)
+			wait := randomWait(failures)
 			level, refused := slog.LevelWarn, Refused(err)
 			if refused {
 				level = slog.LevelError
 			}
-			k.logger.Log(k.ctx, level, "ladder: connecting failed, retrying", "connection", k.config.Name, "error", err, "failures", failures, "pause", pause.Round(time.Millisecond).String())
+			k.logger.Log(k.ctx, level, "ladder: connecting failed, retrying", "connection", k.config.Name, "error", err, "failures", failures, "pause", wait.Round(time.Millisecond).String())
 			k.set(nil, err, refused)
-			if !sleep(k.ctx, pause) {
+			if !sleep(k.ctx, wait) {
 				return
 			}
 			continue
@@ -170,7 +172,7 @@ func (k *Keeper) run() {
 			k.events.Lost(generation, session.Err())
 		}
 		generation++
-		if !Pause(k.ctx, min(failures, soon)) {
+		if !BackOff(k.ctx, min(failures, soon)) {
 			return
 		}
 	}
@@ -210,9 +212,9 @@ func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, er
 	return nil, err
 }
 
-// backoff returns a random pause up to a limit that doubles with each failure, so that clients of
+// randomWait returns a random time up to a limit that doubles with each failure, so that clients of
 // the same broker do not reconnect all at once.
-func backoff(failures int) time.Duration {
+func randomWait(failures int) time.Duration {
 	limit := backoffMax
 	if shift := failures - 1; shift < 7 {
 		limit = min(limit, backoffBase<<shift)
@@ -220,16 +222,11 @@ func backoff(failures int) time.Duration {
 	return rand.N(limit)
 }
 
-// Pause waits after the given number of consecutive failures. It returns false if ctx has ended.
-func Pause(ctx context.Context, failures int) bool { return sleep(ctx, backoff(failures)) }
+// BackOff waits after the given number of consecutive failures. It returns false if ctx has ended.
+func BackOff(ctx context.Context, failures int) bool { return sleep(ctx, randomWait(failures)) }
 
 func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+	return await.Sleep(ctx, d) == nil && ctx.Err() == nil
 }
 
 // Close ends the session in an orderly way, or drops it when ctx ends. It returns when the Keeper's

@@ -8,7 +8,7 @@ type throttle struct {
 	lifted    chan struct{}
 }
 
-// trickle is the pause before a throttled read. Both sides would give up a connection that stands
+// trickle is the wait before a throttled read. Both sides would give up a connection that stands
 // still.
 const trickle = 50 * time.Millisecond
 

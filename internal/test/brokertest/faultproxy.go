@@ -300,7 +300,7 @@ func (p *FaultProxy) pass(l *link, d Direction, from io.Reader, to *net.TCPConn)
 // stream must not overtake its bytes.
 func (p *FaultProxy) forward(l *link, d Direction, to *net.TCPConn, data []byte) bool {
 	for {
-		passed, dropped, pause, ok := p.allow(l, d, len(data))
+		passed, dropped, wait, ok := p.allow(l, d, len(data))
 		if !ok {
 			return false
 		}
@@ -310,9 +310,9 @@ func (p *FaultProxy) forward(l *link, d Direction, to *net.TCPConn, data []byte)
 			}
 		}
 		data = data[passed+dropped:]
-		if pause > 0 {
+		if wait > 0 {
 			select {
-			case <-time.After(pause):
+			case <-time.After(wait):
 			case <-l.gone:
 				return false
 			}
@@ -326,7 +326,7 @@ func (p *FaultProxy) forward(l *link, d Direction, to *net.TCPConn, data []byte)
 // allow waits while the direction is stalled. Of the next n bytes, it returns how many to pass and
 // how many to drop after these, and how long to pause then. ok is false if the connection was
 // reset.
-func (p *FaultProxy) allow(l *link, d Direction, n int) (passed, dropped int, pause time.Duration, ok bool) {
+func (p *FaultProxy) allow(l *link, d Direction, n int) (passed, dropped int, wait time.Duration, ok bool) {
 	for {
 		p.mu.Lock()
 		if !p.ways[d].stalled {
@@ -350,10 +350,10 @@ func (p *FaultProxy) allow(l *link, d Direction, n int) (passed, dropped int, pa
 	if w.rate > 0 && passed > 0 {
 		passed = min(passed, max(1, w.rate/slowSteps))
 		dropped = 0 // the caller calls allow again for the rest
-		pause = time.Duration(passed) * time.Second / time.Duration(w.rate)
+		wait = time.Duration(passed) * time.Second / time.Duration(w.rate)
 	}
 	if w.discardAfter >= 0 {
 		w.discardAfter -= passed
 	}
-	return passed, dropped, pause, true
+	return passed, dropped, wait, true
 }

@@ -22,10 +22,10 @@ type Crowd struct {
 	failed  []error
 }
 
-// Gather starts a crowd. Each caller calls publish once per pause, or less often if a call takes
+// Gather starts a crowd. Each caller calls publish once per interval, or less often if a call takes
 // longer. The argument i increases with each call of a caller, from a different start for each
 // caller.
-func Gather(callers int, pause time.Duration, publish func(i int) error) *Crowd {
+func Gather(callers int, interval time.Duration, publish func(i int) error) *Crowd {
 	c := &Crowd{publish: publish, ended: make(chan struct{}), returned: make([]atomic.Int64, callers)}
 	c.end = sync.OnceFunc(func() {
 		close(c.ended)
@@ -33,7 +33,7 @@ func Gather(callers int, pause time.Duration, publish func(i int) error) *Crowd 
 	})
 	for caller := range callers {
 		c.calling.Go(func() {
-			next := time.NewTicker(pause)
+			next := time.NewTicker(interval)
 			defer next.Stop()
 			for i := caller; ; i++ {
 				c.call(i)
@@ -97,13 +97,13 @@ func (c *Crowd) End() (slowest time.Duration, failed []error) {
 	return c.slowest, c.failed
 }
 
-// Repeat calls a function once per pause, even if earlier calls still run. The returned function
+// Repeat calls a function once per interval, even if earlier calls still run. The returned function
 // stops that and waits for all calls.
-func Repeat(pause time.Duration, call func()) (stop func()) {
+func Repeat(interval time.Duration, call func()) (stop func()) {
 	var calling sync.WaitGroup
 	ended := make(chan struct{})
 	calling.Go(func() {
-		next := time.NewTicker(pause)
+		next := time.NewTicker(interval)
 		defer next.Stop()
 		for {
 			calling.Go(call)
