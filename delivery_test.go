@@ -1,6 +1,8 @@
 package ladder_test
 
 import (
+	"fmt"
+	"maps"
 	"testing"
 	"time"
 
@@ -36,4 +38,119 @@ func TestDeliveryPublishing(t *testing.T) {
 	bare := &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "ladder-no-id.X"}}
 	assert.Empty(t, bare.Publishing().MessageId, "a consumer made it up")
 	assert.NotNil(t, bare.Publishing().Headers)
+}
+
+func TestParseDelivery(t *testing.T) {
+	t.Parallel()
+	l := mustLadder(t, ladder.Config{Levels: 3})
+	due := time.UnixMilli(time.Now().UnixMilli() - 1500)
+	consumers := amqp.Table{
+		ladder.HeaderDestination: "mail.due", ladder.HeaderAttempt: int64(4),
+		ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: "it failed",
+	}
+	failure := &ladder.Failure{Queue: "mailer", Reason: "it failed"}
+	with := func(headers amqp.Table, key string, value any) amqp.Table {
+		headers = maps.Clone(headers)
+		headers[key] = value
+		return headers
+	}
+	for name, c := range map[string]struct {
+		d    amqp.Delivery
+		want ladder.Delivery
+	}{
+		"through the delivery exchange": {
+			amqp.Delivery{
+				Exchange: l.DeliveryExchange(), RoutingKey: "0.0.0.mail.due",
+				Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "x-death": []any{}, "own": 1},
+			},
+			ladder.Delivery{Destination: "mail.due", NotBefore: due, Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "own": 1}}},
+		},
+		"for another attempt": {
+			amqp.Delivery{Exchange: l.Level(0), RoutingKey: "0.1.0." + l.RetryDestination("mailer"), Headers: consumers},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+		},
+		"in the failed queue": {
+			amqp.Delivery{RoutingKey: "mailer.failed", Headers: consumers},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+		},
+		"in the failed queue, by a delivery limit": {
+			amqp.Delivery{RoutingKey: "mailer.failed", Headers: with(consumers, "x-death", []any{
+				amqp.Table{"exchange": l.DeliveryExchange(), "routing-keys": []any{"0.0.0." + l.RetryDestination("mailer")}, "queue": "mailer"},
+			})},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+		},
+		"with a consumer's headers, forged by its publisher": {
+			amqp.Delivery{Exchange: l.DeliveryExchange(), RoutingKey: "0.0.0.mail", Headers: consumers},
+			ladder.Delivery{Destination: "mail", Attempt: 1},
+		},
+		"with forged headers from elsewhere": {
+			amqp.Delivery{Exchange: "orders", RoutingKey: "placed", Headers: consumers},
+			ladder.Delivery{Destination: "placed", Attempt: 1},
+		},
+		"with forged headers, and dead-lettered": {
+			amqp.Delivery{RoutingKey: "mailer.failed", Headers: with(consumers, "x-death", []any{
+				amqp.Table{"exchange": "orders", "routing-keys": []any{"placed"}, "queue": "mailer"},
+			})},
+			ladder.Delivery{Destination: "mailer.failed", Attempt: 1},
+		},
+		"with a malformed key and a forged past": {
+			amqp.Delivery{Exchange: l.DeliveryExchange(), RoutingKey: "a.b.c.mail", Headers: amqp.Table{"x-death": []any{
+				amqp.Table{"exchange": l.DeliveryExchange(), "routing-keys": []any{"0.0.0.refund"}, "queue": "mailer"},
+			}}},
+			ladder.Delivery{Destination: "a.b.c.mail", Attempt: 1},
+		},
+		"through a level": {
+			amqp.Delivery{Exchange: l.Level(1), RoutingKey: "1.0.0.mail"},
+			ladder.Delivery{Destination: "mail", Attempt: 1},
+		},
+		"dead-lettered by the queue that it had come to": {
+			amqp.Delivery{RoutingKey: "mailer.failed", Headers: amqp.Table{"x-death": []any{
+				amqp.Table{"exchange": "orders", "routing-keys": []any{"an.order"}, "queue": "between"},
+				amqp.Table{"exchange": l.DeliveryExchange(), "routing-keys": []any{"0.1.0.mail.due"}, "queue": "mailer"},
+				"not of the broker",
+			}}},
+			ladder.Delivery{Destination: "mail.due", Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{}}},
+		},
+		"dead-lettered, and never in a ladder": {
+			amqp.Delivery{RoutingKey: "orders.failed", Headers: amqp.Table{"x-death": []any{
+				amqp.Table{"exchange": "orders", "routing-keys": []any{"0.1.0.mail.due"}, "queue": "orders"},
+			}}},
+			ladder.Delivery{Destination: "orders.failed", Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{}}},
+		},
+		"from elsewhere, with a key like the ladder's": {
+			amqp.Delivery{Exchange: "orders", RoutingKey: "1.0.0.mail"},
+			ladder.Delivery{Destination: "1.0.0.mail", Attempt: 1},
+		},
+		"with a key that is not the ladder's": {
+			amqp.Delivery{Exchange: l.DeliveryExchange(), RoutingKey: "a.b.c.mail"},
+			ladder.Delivery{Destination: "a.b.c.mail", Attempt: 1},
+		},
+		"with headers of other types": {
+			amqp.Delivery{RoutingKey: "q", Headers: amqp.Table{ladder.HeaderNotBefore: "soon", ladder.HeaderAttempt: int32(2)}},
+			ladder.Delivery{Destination: "q", Attempt: 2, Delivery: amqp.Delivery{Headers: amqp.Table{ladder.HeaderNotBefore: "soon", ladder.HeaderAttempt: int32(2)}}},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			before := fmt.Sprint(c.d.Headers)
+			earliest := time.Since(due)
+			got := l.ParseDelivery(c.d)
+			latest := time.Since(due)
+			assert.Equal(t, c.want.Destination, got.Destination)
+			assert.True(t, c.want.NotBefore.Equal(got.NotBefore))
+			assert.Equal(t, c.want.Attempt, got.Attempt)
+			assert.Equal(t, c.want.Failure, got.Failure)
+			assert.Len(t, got.Headers, len(c.want.Headers))
+			for key, value := range c.want.Headers {
+				assert.Equal(t, value, got.Headers[key])
+			}
+			assert.Equal(t, before, fmt.Sprint(c.d.Headers), "the raw message is as it was")
+			if c.want.NotBefore.IsZero() {
+				assert.Zero(t, got.Lateness)
+			} else {
+				assert.GreaterOrEqual(t, got.Lateness, earliest)
+				assert.LessOrEqual(t, got.Lateness, latest)
+			}
+		})
+	}
 }

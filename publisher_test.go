@@ -2,8 +2,6 @@ package ladder_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"testing"
@@ -59,26 +57,6 @@ func TestPanickingLogger(t *testing.T) {
 	defer cancel()
 	require.ErrorIs(t, p.Ping(ctx), ladder.ErrNotConnected)
 	require.NoError(t, p.Close(t.Context()))
-}
-
-func TestSafeToRetry(t *testing.T) {
-	t.Parallel()
-	unsent := &ladder.PublishError{Err: ladder.ErrNotConnected}
-	unknown := &ladder.PublishError{Err: ladder.ErrOutcomeUnknown, MaybeSent: true}
-	batch := func(errs ...error) error {
-		b := &ladder.BatchError{}
-		for i, err := range errs {
-			b.Failed = append(b.Failed, ladder.FailedPublish{Index: i, Err: err})
-		}
-		return b
-	}
-	assert.True(t, ladder.SafeToRetry(unsent))
-	assert.True(t, ladder.SafeToRetry(fmt.Errorf("wrapped: %w", unsent)))
-	assert.False(t, ladder.SafeToRetry(unknown))
-	assert.True(t, ladder.SafeToRetry(batch(unsent, unsent)))
-	assert.False(t, ladder.SafeToRetry(batch(unsent, unknown)))
-	assert.False(t, ladder.SafeToRetry(nil))
-	assert.False(t, ladder.SafeToRetry(errors.New("another")))
 }
 
 // TestNothingListens checks that a refused TCP connection is not taken for a refusal by the broker.

@@ -1,9 +1,7 @@
 package ladder_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"math"
 	"testing"
 	"time"
@@ -137,43 +135,19 @@ func TestPermanentAndRetryAfter(t *testing.T) {
 	assert.ErrorContains(t, ladder.RetryAfter(time.Minute), "1m0s")
 }
 
-func TestRetryDestination(t *testing.T) {
-	t.Parallel()
-	l := mustLadder(t, ladder.Config{})
-	seen := map[string]string{}
-	for _, queue := range append(queueNames(), "ladder-retry.mailer", "sha256.mailer") {
-		destination := l.RetryDestination(queue)
-		_, err := l.Route(time.Second, destination)
-		require.NoError(t, err, queue)
-		require.Equal(t, destination, l.RetryDestination(queue))
-		require.Empty(t, seen[destination], "%q shares its address with %q", queue, seen[destination])
-		seen[destination] = queue
-	}
-	assert.Equal(t, "ladder-retry.mailer", l.RetryDestination("mailer"))
-}
-
-func TestFailedQueueName(t *testing.T) {
-	t.Parallel()
-	assert.Equal(t, "mailer.failed", ladder.FailedQueue("mailer"))
-}
-
-func TestRecover(t *testing.T) {
-	t.Parallel()
-	call := func(handler ladder.Handler) error { return ladder.Recover(handler)(t.Context(), &ladder.Delivery{}) }
-	for _, value := range []any{"a string", errTest, 42} {
-		err := call(func(context.Context, *ladder.Delivery) error { panic(value) })
-		var panicked *ladder.PanicError
-		require.ErrorAs(t, err, &panicked)
-		assert.Equal(t, value, panicked.Value)
-		assert.Contains(t, string(panicked.Stack), "TestRecover")
-		assert.Equal(t, fmt.Sprintf("ladder: handler panicked: %v", value), err.Error())
-	}
-	require.NoError(t, call(func(context.Context, *ladder.Delivery) error { return nil }))
-	require.ErrorIs(t, call(func(context.Context, *ladder.Delivery) error { return errTest }), errTest)
-}
-
 func TestOutcomeRequeuedKeepsItsLabel(t *testing.T) {
 	t.Parallel()
 	assert.EqualValues(t, "returned", ladder.OutcomeRequeued)
 	assert.Equal(t, ladder.OutcomeRequeued, ladder.OutcomeReturned)
+}
+
+func TestAsRetryAfter(t *testing.T) {
+	t.Parallel()
+	delay, ok := ladder.AsRetryAfter(ladder.RetryAfter(time.Minute))
+	assert.True(t, ok)
+	assert.Equal(t, time.Minute, delay)
+	for _, err := range []error{nil, errTest, ladder.Permanent(ladder.RetryAfter(time.Minute))} {
+		_, ok := ladder.AsRetryAfter(err)
+		assert.False(t, ok, err)
+	}
 }

@@ -16,35 +16,6 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-func TestLongValuesAreCutInErrors(t *testing.T) {
-	t.Parallel()
-	long := strings.Repeat("é", 1<<20)
-	l, err := ladder.New(ladder.Config{})
-	require.NoError(t, err)
-	var errs []error
-	for _, config := range []ladder.Config{
-		{Name: long},
-		{Name: "amq." + long},
-		{Name: long + "\n"},
-		{Format: ladder.Format(long)},
-		{QueueType: ladder.QueueType(long)},
-		{Format: ladder.FormatNServiceBusV2, Name: long},
-	} {
-		_, err := ladder.New(config)
-		errs = append(errs, err)
-	}
-	for _, config := range []ladder.ConsumerConfig{
-		{Queue: long}, {Queue: "q", FailedQueue: long}, {Queue: "q", Destinations: []string{long}}, {Queue: "q", QueueArguments: map[string]any{long: 1}},
-	} {
-		_, err := ladder.NewConsumer(l, config)
-		errs = append(errs, err)
-	}
-	for i, err := range errs {
-		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
-		assert.Less(t, len(err.Error()), 500, i)
-	}
-}
-
 // Names are part of the wire contract.
 func TestFailedQueueOfALongName(t *testing.T) {
 	t.Parallel()
@@ -72,4 +43,24 @@ func TestFailedQueueOfALongName(t *testing.T) {
 			assert.Len(t, b.Failed(queue), 1)
 		}
 	})
+}
+
+func TestRetryDestination(t *testing.T) {
+	t.Parallel()
+	l := mustLadder(t, ladder.Config{})
+	seen := map[string]string{}
+	for _, queue := range append(queueNames(), "ladder-retry.mailer", "sha256.mailer") {
+		destination := l.RetryDestination(queue)
+		_, err := l.Route(time.Second, destination)
+		require.NoError(t, err, queue)
+		require.Equal(t, destination, l.RetryDestination(queue))
+		require.Empty(t, seen[destination], "%q shares its address with %q", queue, seen[destination])
+		seen[destination] = queue
+	}
+	assert.Equal(t, "ladder-retry.mailer", l.RetryDestination("mailer"))
+}
+
+func TestFailedQueueName(t *testing.T) {
+	t.Parallel()
+	assert.Equal(t, "mailer.failed", ladder.FailedQueue("mailer"))
 }

@@ -89,3 +89,18 @@ func ExampleDecode() {
 	// <nil>
 	// ladder: decode the body as int: strconv.Atoi: parsing "a lot": invalid syntax
 }
+
+func TestRecover(t *testing.T) {
+	t.Parallel()
+	call := func(handler ladder.Handler) error { return ladder.Recover(handler)(t.Context(), &ladder.Delivery{}) }
+	for _, value := range []any{"a string", errTest, 42} {
+		err := call(func(context.Context, *ladder.Delivery) error { panic(value) })
+		var panicked *ladder.PanicError
+		require.ErrorAs(t, err, &panicked)
+		assert.Equal(t, value, panicked.Value)
+		assert.Contains(t, string(panicked.Stack), "TestRecover")
+		assert.Equal(t, fmt.Sprintf("ladder: handler panicked: %v", value), err.Error())
+	}
+	require.NoError(t, call(func(context.Context, *ladder.Delivery) error { return nil }))
+	require.ErrorIs(t, call(func(context.Context, *ladder.Delivery) error { return errTest }), errTest)
+}

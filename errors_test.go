@@ -1,0 +1,62 @@
+package ladder_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func TestLongValuesAreCutInErrors(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("é", 1<<20)
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	var errs []error
+	for _, config := range []ladder.Config{
+		{Name: long},
+		{Name: "amq." + long},
+		{Name: long + "\n"},
+		{Format: ladder.Format(long)},
+		{QueueType: ladder.QueueType(long)},
+		{Format: ladder.FormatNServiceBusV2, Name: long},
+	} {
+		_, err := ladder.New(config)
+		errs = append(errs, err)
+	}
+	for _, config := range []ladder.ConsumerConfig{
+		{Queue: long}, {Queue: "q", FailedQueue: long}, {Queue: "q", Destinations: []string{long}}, {Queue: "q", QueueArguments: map[string]any{long: 1}},
+	} {
+		_, err := ladder.NewConsumer(l, config)
+		errs = append(errs, err)
+	}
+	for i, err := range errs {
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		assert.Less(t, len(err.Error()), 500, i)
+	}
+}
+
+func TestSafeToRetry(t *testing.T) {
+	t.Parallel()
+	unsent := &ladder.PublishError{Err: ladder.ErrNotConnected}
+	unknown := &ladder.PublishError{Err: ladder.ErrOutcomeUnknown, MaybeSent: true}
+	batch := func(errs ...error) error {
+		b := &ladder.BatchError{}
+		for i, err := range errs {
+			b.Failed = append(b.Failed, ladder.FailedPublish{Index: i, Err: err})
+		}
+		return b
+	}
+	assert.True(t, ladder.SafeToRetry(unsent))
+	assert.True(t, ladder.SafeToRetry(fmt.Errorf("wrapped: %w", unsent)))
+	assert.False(t, ladder.SafeToRetry(unknown))
+	assert.True(t, ladder.SafeToRetry(batch(unsent, unsent)))
+	assert.False(t, ladder.SafeToRetry(batch(unsent, unknown)))
+	assert.False(t, ladder.SafeToRetry(nil))
+	assert.False(t, ladder.SafeToRetry(errors.New("another")))
+}
