@@ -3,6 +3,7 @@ package survey
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -15,6 +16,59 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
+// Ladders describes the ladders in the virtual host.
+type Ladders struct {
+	Others   []string // the names of all but ours, such as "ladder.25x1s"
+	Siblings []Sibling
+	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
+	Shared    map[string][]string
+	InEntries map[string]int64 // the messages in all entries, by ladder
+	// listed are the levels, parking and holding queues of all ladders, if listedSeen is true.
+	listed     []management.Queue
+	listedSeen bool
+}
+
+// listLadders lists the queues of all ladders of this library's format.
+func listLadders(ctx context.Context, o *site.Site, s *Snapshot) (err error) {
+	if s.Ladders.listed, err = listQueues(ctx, o, s, site.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
+		return err
+	}
+	s.Ladders.listedSeen = true
+	s.sortOutEntries(o.Ladder)
+	s.Holding.Queues = slices.DeleteFunc(o.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	return nil
+}
+
+func (s *Snapshot) isListed(queue string) bool {
+	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
+}
+
+// lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
+// both.
+func lookAtOtherLadders(ctx context.Context, o *site.Site, s *Snapshot) error {
+	s.Ladders.Siblings = siblingsIn(o, s)
+	ours := s.Ways(o.Ladder)
+	s.Ladders.Shared = map[string][]string{}
+	for _, q := range s.Ladders.listed {
+		other, parking := strings.CutSuffix(q.Name, ".parking")
+		if !parking || q.Name == o.Ladder.ParkingQueue() {
+			continue
+		}
+		s.Ladders.Others = append(s.Ladders.Others, other)
+		theirs, err := o.Management.BindingsFrom(ctx, o.VHost, other+".delivery")
+		if err != nil && !errors.Is(err, management.ErrNotFound) {
+			return err
+		}
+		bound := boundQueues(other, theirs)
+		for _, b := range ours {
+			if b.DestinationType == "queue" && bound(b.Destination) && !slices.Contains(s.Ladders.Shared[b.Destination], other) {
+				s.Ladders.Shared[b.Destination] = append(s.Ladders.Shared[b.Destination], other)
+			}
+		}
+	}
+	return nil
+}
+
 // A Sibling is a ladder with the same name, but another unit or number of levels.
 type Sibling struct {
 	Ladder          *ladder.Ladder
@@ -26,7 +80,7 @@ type Sibling struct {
 // siblingsIn finds the siblings by their parking queues, or by holding queues that still have
 // messages. The snapshot must have the policies.
 func siblingsIn(o *site.Site, s *Snapshot) (siblings []Sibling) {
-	for _, q := range s.listed {
+	for _, q := range s.Ladders.listed {
 		l, ok := siblingWith(o, q)
 		switch {
 		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
@@ -66,7 +120,7 @@ func countSibling(ctx context.Context, o *site.Site, with *session.Session, s *S
 		return
 	}
 	sibling.Parked = new(int64(parking.Messages))
-	waiting := s.HeldBy(sibling.Ladder) + s.InEntries[sibling.Ladder.String()]
+	waiting := s.HeldBy(sibling.Ladder) + s.Ladders.InEntries[sibling.Ladder.String()]
 	for k := range sibling.Ladder.Config().Levels {
 		level, err := count(ctx, o, with, s, sibling.Ladder.Level(k))
 		if err != nil {
@@ -92,8 +146,8 @@ func lookForEarlyDefault(ctx context.Context, o *site.Site, with *session.Sessio
 	if err != nil {
 		return
 	}
-	if ready, err := DepthOf(ctx, with, l.ParkingQueue()); err == nil {
-		s.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
-		countSibling(ctx, o, with, s, &s.Siblings[0])
+	if ready, err := site.DepthOf(ctx, with, l.ParkingQueue()); err == nil {
+		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
+		countSibling(ctx, o, with, s, &s.Ladders.Siblings[0])
 	}
 }

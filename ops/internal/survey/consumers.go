@@ -12,6 +12,13 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
+// Consumers describes the users' queues.
+type Consumers struct {
+	Queues []management.Queue // those that are bound or paused; nil without the management API
+	// Paused has the paused queues. One that does not exist has no Name.
+	Paused map[entry.Names]management.Queue
+}
+
 // lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
 // most, however many there are.
 func lookAtConsumerQueues(ctx context.Context, o *site.Site, s *Snapshot) error {
@@ -29,21 +36,21 @@ func lookAtConsumerQueues(ctx context.Context, o *site.Site, s *Snapshot) error 
 	if err != nil {
 		return err
 	}
-	s.ConsumerQueues, s.Paused = []management.Queue{}, map[entry.Names]management.Queue{}
+	s.Consumers.Queues, s.Consumers.Paused = []management.Queue{}, map[entry.Names]management.Queue{}
 	for names, name := range wanted {
 		q, exists := found[names]
 		isPaused := slices.Contains(paused, names)
 		if isPaused {
-			s.Paused[names] = q
+			s.Consumers.Paused[names] = q
 		}
 		if !exists {
 			q.Name = name
 		}
 		if exists || isPaused && name != "" {
-			s.ConsumerQueues = append(s.ConsumerQueues, q)
+			s.Consumers.Queues = append(s.Consumers.Queues, q)
 		}
 	}
-	slices.SortFunc(s.ConsumerQueues, func(a, b management.Queue) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(s.Consumers.Queues, func(a, b management.Queue) int { return strings.Compare(a.Name, b.Name) })
 	return nil
 }
 
@@ -67,7 +74,7 @@ func namesOfBound(o *site.Site, s *Snapshot) map[entry.Names]string {
 		switch {
 		case entered && bound[names] == "":
 			bound[names] = names.Target()
-		case b.DestinationType == string(ladder.ToQueue) && !OwnsQueue(o, b.Destination):
+		case b.DestinationType == string(ladder.ToQueue) && !o.OwnsQueue(b.Destination):
 			bound[entry.Of(o.Ladder.String(), b.Destination)] = b.Destination
 		}
 	}
@@ -100,12 +107,4 @@ func findQueues(ctx context.Context, o *site.Site, s *Snapshot, wanted map[entry
 		found[entry.Of(o.Ladder.String(), q.Name)] = q
 	}
 	return found, err
-}
-
-// OwnsQueue tells whether a queue is part of the ladder.
-func OwnsQueue(o *site.Site, queue string) bool {
-	if strings.HasPrefix(queue, o.Ladder.String()+".") {
-		return true
-	}
-	return !o.Format.Prefixed && (queue == o.Ladder.ParkingQueue() || slices.Contains(LevelsOf(o.Ladder), queue))
 }

@@ -16,8 +16,8 @@ import (
 
 // Occupied returns the entries that have messages, the fullest first.
 func (s *Snapshot) Occupied() []entry.Names {
-	held := func(names entry.Names) int64 { return s.Entries[names].Held() }
-	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries)), func(names entry.Names) bool { return held(names) == 0 })
+	held := func(names entry.Names) int64 { return s.Entries.Queues[names].Held() }
+	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries.Queues)), func(names entry.Names) bool { return held(names) == 0 })
 	slices.SortFunc(all, func(a, b entry.Names) int {
 		return cmp.Or(cmp.Compare(held(b), held(a)), cmp.Compare(a.Queue(), b.Queue()))
 	})
@@ -37,7 +37,7 @@ func lookAtBacklogs(ctx context.Context, o *site.Site, s *Snapshot, entries []en
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			s.BacklogAge[names] = age
+			s.Entries.BacklogAge[names] = age
 			return err
 		})
 	}
@@ -76,8 +76,8 @@ const workerRetry = 3 * time.Minute
 // IsStuck tells whether the messages of an occupied entry do not leave. A busy entry always has a
 // few, so without a visible cause only time tells.
 func (s *Snapshot) IsStuck(names entry.Names) bool {
-	age, q, target := s.BacklogAge[names], s.Entries[names], s.Queue[s.Behind(names)]
-	return s.WhyRefusing(target) != "" || slices.Contains(s.Crashed, q.Leader) || s.Stuck[q.Name] > 0 ||
+	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.Behind(names)]
+	return s.WhyRefusing(target) != "" || slices.Contains(s.DeadLetters.Crashed, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
 		age > workerRetry || age >= time.Minute && q.Held() >= Blocking || age >= MediumStay && s.CanBeFull(target)
 }
 
@@ -85,5 +85,5 @@ func (s *Snapshot) IsStuck(names entry.Names) bool {
 // that passes on only a part starts the age anew.
 func (s *Snapshot) MayBeStuck(names entry.Names) bool {
 	const passing = 8
-	return s.BacklogAge[names] >= ShortStay || s.Entries[names].Held() > passing && s.CanBeFull(s.Queue[s.Behind(names)])
+	return s.Entries.BacklogAge[names] >= ShortStay || s.Entries.Queues[names].Held() > passing && s.CanBeFull(s.Queue[s.Behind(names)])
 }

@@ -1,0 +1,100 @@
+package survey
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+func lookAtObjects(ctx context.Context, o *site.Site, s *Snapshot) error {
+	t := site.WithParking(o.Ladder)
+	if len(s.Holding.Queues) > 0 {
+		t = site.Joined(t, holdingPart(o.Ladder))
+	}
+	var mu sync.Mutex
+	var calls []func() error
+	for _, e := range t.Exchanges {
+		calls = append(calls, func() error {
+			found, err := o.Management.Exchange(ctx, o.VHost, e.Name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			bindings, err := o.Management.BindingsFrom(ctx, o.VHost, e.Name)
+			if err != nil && !errors.Is(err, management.ErrNotFound) {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Exchange[e.Name], s.Bindings[e.Name] = found, bindings
+			return nil
+		})
+	}
+	return site.Concurrently(append(calls, QueueCalls(ctx, o, s, &mu, site.QueueNames(t))...))
+}
+
+// QueueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
+func QueueCalls(ctx context.Context, o *site.Site, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
+	calls := make([]func() error, len(names))
+	for i, name := range names {
+		calls[i] = func() error {
+			found, err := o.Management.Queue(ctx, o.VHost, name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Queue[name] = s.counted(found)
+			return nil
+		}
+	}
+	return calls
+}
+
+// LookAtBindings reads where exchanges lead. It skips those that are missing.
+func LookAtBindings(ctx context.Context, o *site.Site, s *Snapshot, exchanges []string) error {
+	var mu sync.Mutex
+	var calls []func() error
+	for _, name := range exchanges {
+		calls = append(calls, func() error {
+			onward, err := o.Management.BindingsFrom(ctx, o.VHost, name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Bindings[name] = onward
+			return err
+		})
+	}
+	return site.Concurrently(calls)
+}
+
+// BindingOf converts a binding of the management API.
+func BindingOf(b management.Binding) ladder.Binding {
+	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
+}
+
+// legacyQueues returns the queues of a ladder that have the arguments of early versions, and not
+// today's.
+func legacyQueues(l *ladder.Ladder, s *Snapshot) (names []string) {
+	matches := func(want ladder.Queue) bool {
+		return len(site.CompareArguments(site.WithoutType(want.Arguments), site.WithoutType(s.Queue[want.Name].Arguments))) == 0
+	}
+	current := site.WithParking(l).Queues
+	for i, legacy := range site.WithParking(site.Internals.LegacyChain(l)).Queues {
+		if matches(legacy) && !matches(current[i]) {
+			names = append(names, legacy.Name)
+		}
+	}
+	return names
+}
