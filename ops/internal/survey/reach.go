@@ -1,8 +1,7 @@
-package ops
+package survey
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -10,98 +9,103 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// A reach tells which destinations of a ladder lead to a queue.
-type reach struct {
+// A Reach tells which destinations of a ladder lead to a queue.
+type Reach struct {
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
 	// queues has the names of bound queues by the address of their entry, which may be a hash.
 	queues map[string]string
 }
 
-// boundDestinations returns the ladder's reach. Without the management API, all destinations count
-// as bound.
-func (o *Operator) boundDestinations(ctx context.Context) (*reach, error) {
-	r := &reach{ladder: o.site.Ladder, queues: map[string]string{}}
-	if o.site.Management == nil {
+// ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
+func ReachOf(ctx context.Context, o *site.Site) (*Reach, error) {
+	r := &Reach{ladder: o.Ladder, queues: map[string]string{}}
+	if o.Management == nil {
 		return r, nil
 	}
-	bindings, err := o.liveBindings(ctx)
+	bindings, err := liveBindings(ctx, o)
 	if err != nil {
 		if !site.CanContinueWithoutAPI(ctx, err) {
 			return nil, err
 		}
 		return r, nil // continue with AMQP alone
 	}
-	r.routes = topic.RoutesOf(o.site.Ladder, bindings)
+	r.routes = topic.RoutesOf(o.Ladder, bindings)
 	for _, b := range bindings {
-		r.queues[entry.Of(o.site.Ladder.String(), b.Destination).Address()] = b.Destination
+		r.queues[entry.Of(o.Ladder.String(), b.Destination).Address()] = b.Destination
 	}
 	return r, nil
 }
 
 // liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
 // no queue.
-func (o *Operator) liveBindings(ctx context.Context) ([]management.Binding, error) {
+func liveBindings(ctx context.Context, o *site.Site) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
-	if _, err := o.site.Management.Exchange(ctx, o.site.VHost, o.site.Ladder.DeliveryExchange()); err != nil {
+	if _, err := o.Management.Exchange(ctx, o.VHost, o.Ladder.DeliveryExchange()); err != nil {
 		return nil, err
 	}
-	bindings, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, o.site.Ladder.DeliveryExchange())
+	bindings, err := o.Management.BindingsFrom(ctx, o.VHost, o.Ladder.DeliveryExchange())
 	if err != nil {
 		return nil, err
 	}
-	s, exchanges := survey.NewSnapshot(), map[string]bool{}
+	s, exchanges := NewSnapshot(), map[string]bool{}
 	for _, b := range bindings {
-		if names, ok := survey.EntryIn(o.site.Ladder.String(), b); ok {
+		if names, ok := EntryIn(o.Ladder.String(), b); ok {
 			exchanges[names.Queue()] = true
 		}
 	}
-	if err := survey.LookAtBindings(ctx, &o.site, s, slices.Collect(maps.Keys(exchanges))); err != nil {
+	if err := LookAtBindings(ctx, o, s, slices.Collect(maps.Keys(exchanges))); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
-		names, ok := survey.EntryIn(o.site.Ladder.String(), b)
+		names, ok := EntryIn(o.Ladder.String(), b)
 		return ok && s.Behind(names) == ""
 	}), nil
 }
 
-// learnQueues takes the names of queues from another ladder, if this one's are unknown.
-func (r *reach) learnQueues(ctx context.Context, from *Operator) error {
+// LearnQueues takes the names of queues from another ladder, if this one's are unknown.
+func (r *Reach) LearnQueues(ctx context.Context, from *site.Site) error {
 	if r.routes != nil {
 		return nil
 	}
-	other, err := from.boundDestinations(ctx)
+	other, err := ReachOf(ctx, from)
 	if err == nil {
 		maps.Copy(r.queues, other.queues)
 	}
 	return err
 }
 
-// resolve returns the destination to publish a message to, or [ErrUnbound]. The address of an entry
-// becomes its queue's RetryDestination, unless the ladder is known to have that entry.
-func (r *reach) resolve(destination string, d *ladder.Delivery) (string, error) {
+// Resolve returns the destination to publish a message to, and false if no queue is bound to that.
+// The address of an entry becomes its queue's RetryDestination, unless the ladder is known to have
+// that entry.
+func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
-		return destination, nil
+		return destination, true
 	}
 	destination = r.withoutEntry(destination, d)
 	if _, err := r.ladder.BindingKey(destination); err != nil {
-		return destination, nil //nolint:nilerr // publishing reports an invalid destination
+		return destination, true // publishing reports an invalid destination
 	}
 	_, isAddress := entry.ParseAddress(r.ladder.String(), destination)
 	if r.routes != nil && len(r.routes.To(destination)) == 0 || isAddress && !site.HasEntries(r.ladder) {
-		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)
+		return destination, false
 	}
-	return destination, nil
+	return destination, true
+}
+
+// WithoutEntry replaces the address of an entry by its queue's RetryDestination, as far as that is
+// possible without reading bindings.
+func WithoutEntry(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
+	return (&Reach{ladder: l}).withoutEntry(destination, d)
 }
 
 // withoutEntry replaces the address of an entry by its queue's RetryDestination. An address with a
 // hash stays if neither a binding nor the message names the queue.
-func (r *reach) withoutEntry(destination string, d *ladder.Delivery) string {
+func (r *Reach) withoutEntry(destination string, d *ladder.Delivery) string {
 	names, ok := entry.ParseAddress(r.ladder.String(), destination)
 	if !ok {
 		return destination

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 	"github.com/rabbitladder/ladder/ops/internal/survey"
@@ -85,82 +83,4 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []survey.
 		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+site.Some(doubled)+" come twice: directly and through its entry queue. An earlier version, Ladder.Bind or a consumer that stalled during a switch has bound it.",
 			"If that program stays, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
 	}
-}
-
-// checkFailedMessages finds messages in failed queues, and failed queues that do not run.
-func (d *diagnosis) checkFailedMessages() {
-	consumedQueue := d.snapshot.ConsumedQueues(d.ladder)
-	for _, q := range d.snapshot.Failed.Queues {
-		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
-		if !d.looked[q.Queue] {
-			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
-		}
-		problem, repair := " that ran out of attempts or failed for good.", "Repair the cause"
-		if d.snapshot.Failed.Abandoned[q.Queue] {
-			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
-			repair = "Messages go back only to the queue that they failed in, so start a consumer of that queue"
-		}
-		name := consumed
-		if name == "" || isFailedQueue(name) { // the commands would take it for the failed queue
-			name = q.Queue
-		}
-		if n := q.Ready + q.Unacknowledged; n > 0 {
-			d.add(Warning, FailedNotEmpty, object, messages(n)+problem,
-				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
-					". To delete them, run "+commandline.For("failed drop --note WHY", name)+".")
-		}
-	}
-}
-
-// checkPaused reports each paused queue, so that no pause is forgotten.
-func (d *diagnosis) checkPaused() {
-	for names, q := range d.snapshot.Consumers.Paused {
-		name := cmp.Or(q.Name, names.Target())
-		if name == "" {
-			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
-				"It pauses a queue that does not exist. A new queue with that name would be paused, too.",
-				"Run `ladder resume` with the queue's name, or delete this exchange and "+string(names.PauseHint())+".")
-			continue
-		}
-		problem := "It is paused, but does not exist. A new queue with this name would be paused, too."
-		if q.Name != "" {
-			problem = "It is paused. " + pausedState(q) + d.pauseRisks(q)
-		}
-		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
-	}
-}
-
-func pausedState(q management.Queue) string {
-	waiting := "Its number of messages is unknown"
-	if q.Ready != nil {
-		waiting = messages(*q.Ready + survey.OrZero(q.Unacknowledged))
-	}
-	const why = " A consumer needs up to 20 seconds and the time to finish its messages. Earlier versions and other libraries ignore a pause."
-	switch {
-	case q.Consumers == nil:
-		return waiting + "."
-	case *q.Consumers == 0:
-		return waiting + ", and no consumer is subscribed."
-	case *q.Consumers == 1:
-		return waiting + ", and 1 consumer is still subscribed." + why
-	}
-	return fmt.Sprintf("%s, and %d consumers are still subscribed.%s", waiting, *q.Consumers, why)
-}
-
-// pauseRisks says how a queue can lose the messages that wait in it.
-func (d *diagnosis) pauseRisks(q management.Queue) string {
-	s := d.snapshot
-	var risks strings.Builder
-	if ttl, ok := s.TTL(q); ok {
-		fmt.Fprintf(&risks, " Its messages expire after %s, also during a pause.", ttl)
-	}
-	for _, key := range []string{"max-length", "max-length-bytes"} {
-		if limit := s.Setting(q, key); limit != nil && !s.Rejects(q) {
-			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, site.Plain(limit))
-		}
-	}
-	if expires := s.Setting(q, "expires"); expires != nil {
-		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", site.Plain(expires))
-	}
-	return risks.String()
 }

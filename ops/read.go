@@ -105,35 +105,6 @@ func (o *Operator) drop(
 	return result, err
 }
 
-// settle acknowledges a message that was republished, or keeps it if that failed.
-func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
-	if failure != nil {
-		r.Keep(raw)
-		result.fail(failure)
-		return nil
-	}
-	result.Done++
-	return raw.Ack(false)
-}
-
-// settleAll settles republished messages, each by its error. If strict is true, it returns an error
-// that is not about one message alone, because the next batch would fail too.
-func settleAll(r *reader.Reader, sent []republished, errs []error, result *Result, strict bool) (failure error) {
-	for i, err := range errs {
-		if err != nil && strict && !isOfMessage(err) {
-			failure = err
-			continue
-		}
-		if err != nil {
-			err = fmt.Errorf("message %s: %w", sent[i].delivery.MessageId, err)
-		}
-		if err := settle(r, sent[i].delivery.Delivery, err, result); err != nil {
-			return err
-		}
-	}
-	return failure
-}
-
 // ErrDelayedRetry means that a queue was not read, because it has a delayed retry (RabbitMQ 4.3).
 // It would hide each message that is put back. All operations that list, replay, drop or move
 // messages check this, but only if they can reach the management API.

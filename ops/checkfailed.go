@@ -1,0 +1,30 @@
+package ops
+
+import (
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+)
+
+// checkFailedMessages finds messages in failed queues, and failed queues that do not run.
+func (d *diagnosis) checkFailedMessages() {
+	consumedQueue := d.snapshot.ConsumedQueues(d.ladder)
+	for _, q := range d.snapshot.Failed.Queues {
+		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
+		if !d.looked[q.Queue] {
+			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
+		}
+		problem, repair := " that ran out of attempts or failed for good.", "Repair the cause"
+		if d.snapshot.Failed.Abandoned[q.Queue] {
+			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
+			repair = "Messages go back only to the queue that they failed in, so start a consumer of that queue"
+		}
+		name := consumed
+		if name == "" || isFailedQueue(name) { // the commands would take it for the failed queue
+			name = q.Queue
+		}
+		if n := q.Ready + q.Unacknowledged; n > 0 {
+			d.add(Warning, FailedNotEmpty, object, messages(n)+problem,
+				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
+					". To delete them, run "+commandline.For("failed drop --note WHY", name)+".")
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package ops
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+)
+
+// checkHolding finds holding queues whose messages do not reach their destinations on time.
+func (d *diagnosis) checkHolding() {
+	for _, name := range d.snapshot.Holding.Queues {
+		object := "queue " + name
+		if slices.Contains(d.snapshot.Holding.Blocked, name) {
+			d.add(Error, HoldingBlocked, object,
+				messages(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
+				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A publish that stalled on its way has the same effect.")
+		}
+		if d.snapshot.Holding.Consumed[name] {
+			d.add(Error, HoldingConsumed, object, "It has a consumer, which takes messages when they are due. They do not reach their destinations.",
+				"Stop the consumer, unless it is a running command of ladder. The management UI shows its connection.")
+		}
+	}
+}
+
+// holdingNotes returns a note if only some of the holding queues can be used.
+func holdingNotes(l *ladder.Ladder, s *survey.Snapshot) []string {
+	missing := len(l.HoldingQueues()) - len(s.PresentHolding(l).Bindings)
+	if !s.Managed || len(s.Holding.Queues) == 0 || missing == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("Publishers cannot reach %d of the holding queues: a queue, an exchange or a binding is missing. "+
+		"New messages wait in the levels until it is declared again.", missing)}
+}
+
+// isOrphaned tells whether the ladder is missing, except for holding queues that may have messages.
+func (d *diagnosis) isOrphaned() bool {
+	return d.isMissing() && slices.ContainsFunc(d.snapshot.Holding.Queues, func(name string) bool {
+		n := d.snapshot.Queue[name].Messages
+		return n == nil || *n > 0
+	})
+}
+
+// checkOrphans reports this ladder and its siblings if only their holding queues are left. The
+// commands in its remedies already have the flags of the ladder to repair.
+func (d *diagnosis) checkOrphans() {
+	add := func(l *ladder.Ladder) {
+		content := "It may hold messages"
+		if n := d.snapshot.HeldBy(l); n > 0 {
+			content = messages(n)
+		}
+		d.add(Error, HoldingOrphaned, "ladder "+l.String(),
+			"It was removed except for its holding queues, probably by an older version of ladder. "+content+" that cannot be delivered.",
+			commandline.Complete("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
+	}
+	if d.isOrphaned() {
+		add(d.ladder)
+	}
+	for _, sibling := range d.snapshot.Ladders.Siblings {
+		if sibling.Orphan {
+			add(sibling.Ladder)
+		}
+	}
+}

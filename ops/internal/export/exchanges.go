@@ -1,0 +1,63 @@
+package export
+
+import (
+	"regexp"
+	"slices"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// An Exchange is an internal fanout exchange of a ladder. RabbitMQ does not export these.
+type Exchange struct {
+	Reference
+	Arguments map[string]any // can be nil
+}
+
+// Lacking returns the objects that the file uses but does not define: the internal exchanges of
+// ladders, and the other objects that have bindings.
+func (f *File) Lacking() (internal []Exchange, others []Reference) {
+	known, bound := f.defined(), f.bound()
+	for i, r := range slices.Concat(bound, f.inArguments()) {
+		if known[r] || r.isBuiltIn() {
+			continue
+		}
+		known[r] = true
+		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
+			internal = append(internal, Exchange{r, arguments})
+		} else if i < len(bound) {
+			others = append(others, r)
+		}
+	}
+	return internal, others
+}
+
+var (
+	// ownObject matches the name of a ladder of this library's format, and a dot.
+	ownObject = regexp.MustCompile(site.AnyGeometry)
+	// foreignUnroutable matches the exchange of a parking policy.
+	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
+	// foreignPause matches the marks of a pause in a ladder of another format.
+	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
+)
+
+// internalArguments returns the arguments of a ladder's internal exchange, or false if no ladder has
+// one with that name. All of them are fanout exchanges.
+func internalArguments(name string) (arguments map[string]any, ours bool) {
+	for _, at := range ownObject.FindAllStringIndex(name, -1) {
+		l := name[:at[1]-1]
+		unroutable := l + ".unroutable"
+		names, ok := entry.Owner(l, name)
+		switch {
+		case ok && name == names.Queue():
+			return map[string]any{topic.AlternateExchange: unroutable}, true
+		case ok && name == names.Bypass():
+			return map[string]any{topic.AlternateExchange: string(names.Switching())}, true
+		case ok || name == unroutable || name == string(entry.AllIsolated(l)):
+			return nil, true
+		}
+	}
+	return nil, foreignUnroutable.MatchString(name) || foreignPause.MatchString(name)
+}

@@ -1,0 +1,145 @@
+package ops
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/text/jsontime"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// report diagnoses a snapshot, and makes its report.
+func (o *Operator) report(s *survey.Snapshot) *Report {
+	r := o.reportWith(s, diagnose(o.site.Ladder, s, o.config.Destinations, o.config.Allowance))
+	r.Notes = append(legacyNotes(s), holdingNotes(o.site.Ladder, s)...)
+	return r
+}
+
+// reportWith makes the report of a snapshot and a verdict on it.
+func (o *Operator) reportWith(s *survey.Snapshot, v verdict) *Report {
+	r := &Report{
+		Ladder: o.site.Ladder.String(), VHost: o.site.VHost, Taken: s.At,
+		Broker:       Broker{Version: s.Broker.Version, Cluster: s.Broker.Cluster, FeatureFlags: s.Broker.Flags},
+		Parking:      Parking{Queue: o.site.Ladder.ParkingQueue()},
+		Siblings:     each(s.Ladders.Siblings, reportSibling),
+		FailedQueues: each(s.Failed.Queues, func(q survey.FailedQueue) FailedQueue { return FailedQueue(q) }),
+		Queues:       o.reportQueues(s),
+		Findings:     v.findings,
+		Unseen:       slices.Concat(s.Unseen, v.unseen),
+		Uncounted:    s.Depths.Uncounted,
+	}
+	r.Parking.Ready, r.Parking.Exists = s.Depth(r.Parking.Queue)
+	r.Parking.Unacknowledged = s.Unacknowledged(r.Parking.Queue)
+	parking, seen := s.Queue[r.Parking.Queue]
+	r.Parking.Limited = s.ReadingHarms(parking) || !seen && o.site.Ladder.Config().QueueType == ladder.Quorum
+	for k := range o.site.Ladder.Config().Levels {
+		level := o.reportLevel(s, v, k)
+		r.Levels = append(r.Levels, level)
+		r.Waiting += survey.OrZero(level.Ready) + level.Unacknowledged + survey.OrZero(level.DeadLettering)
+		r.Stuck += level.Stuck
+	}
+	for _, name := range s.Holding.Queues {
+		r.Holding = append(r.Holding, reportHolding(s, v, name))
+		r.Stuck += v.stuck[name]
+	}
+	held, _ := r.Held()
+	r.Waiting += held + s.Ladders.InEntries[r.Ladder]
+	r.Entries, r.IsolatesNew = reportEntries(s), s.Entries.IsolatesNew
+	for _, e := range r.Entries {
+		if e.Stuck {
+			r.Stuck += e.Messages
+		}
+	}
+	r.Destinations = o.reportDestinations(s)
+	return r
+}
+
+func (o *Operator) reportLevel(s *survey.Snapshot, v verdict, k int) Level {
+	name := o.site.Ladder.Level(k)
+	q := s.Queue[name]
+	level := Level{
+		K: k, Queue: name, Wait: o.site.Ladder.Config().Unit << k, Unacknowledged: s.Unacknowledged(name),
+		DeadLettering: q.DeadLettering, Stuck: v.stuck[name], Leader: cmp.Or(q.Leader, q.Node), Members: q.Members, Online: q.Online,
+	}
+	level.Ready, level.Exists = s.Depth(name)
+	if ttl, ok := s.TTL(q); ok {
+		level.TTL = &ttl
+	}
+	if oldest, ok := q.Oldest(); ok {
+		level.Oldest = jsontime.OrNil(oldest)
+	}
+	return level
+}
+
+func reportHolding(s *survey.Snapshot, v verdict, name string) HoldingQueue {
+	q := s.Queue[name]
+	h := HoldingQueue{
+		Queue: name, Messages: q.Messages, Delayed: q.Delayed,
+		DeadLettering: q.DeadLettering, Stuck: v.stuck[name], Leader: q.Leader, Members: q.Members, Online: q.Online,
+	}
+	h.Ready, _ = s.Depth(name)
+	if q.LastDelayed != nil {
+		h.LastDue = jsontime.OrNil(time.UnixMilli(*q.LastDelayed))
+	}
+	return h
+}
+
+func reportEntries(s *survey.Snapshot) (all []Entry) {
+	for _, names := range s.Occupied() {
+		e := Entry{Queue: names.Queue(), Target: s.OwnerOf(names), Messages: s.Entries.Queues[names].Held(), Stuck: s.IsStuck(names)}
+		if age := s.Entries.BacklogAge[names]; e.Stuck && age > 0 {
+			e.Since = new(s.At.Add(-age))
+		}
+		all = append(all, e)
+	}
+	return all
+}
+
+func (o *Operator) reportDestinations(s *survey.Snapshot) []Destination {
+	if !s.Managed {
+		return nil
+	}
+	all := []Destination{}
+	for _, b := range s.Ways(o.site.Ladder) {
+		d := Destination{Key: b.Key, Target: b.Destination, ToExchange: b.DestinationType == "exchange", Isolated: b.Isolated}
+		if rest, ok := topic.DestinationIn(o.site.Ladder, topic.WordsOf(b.Key)); ok {
+			d.Destination = strings.Join(rest, ".")
+		}
+		if q, ok := s.Queue[b.Destination]; ok && !d.ToExchange {
+			d.Ready, d.Consumers = q.Ready, q.Consumers
+		}
+		all = append(all, d)
+	}
+	slices.SortFunc(all, func(a, b Destination) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(a.Target, b.Target)) })
+	return all
+}
+
+func (o *Operator) reportQueues(s *survey.Snapshot) []ConsumerQueue {
+	return each(s.Consumers.Queues, func(q management.Queue) ConsumerQueue {
+		_, paused := s.Consumers.Paused[entry.Of(o.site.Ladder.String(), q.Name)]
+		return ConsumerQueue{Queue: q.Name, Ready: q.Ready, Unacknowledged: q.Unacknowledged, Consumers: q.Consumers, Paused: paused}
+	})
+}
+
+func reportSibling(s survey.Sibling) Sibling {
+	parking := Parking{Queue: s.Ladder.ParkingQueue(), Exists: !s.Orphan, Ready: s.Parked, Limited: s.Limited}
+	return Sibling{Name: s.Ladder.String(), Ladder: s.Ladder, Parking: parking, Waiting: s.Waiting}
+}
+
+// each converts a slice. It keeps nil and empty apart, as JSON does.
+func each[A, B any](from []A, convert func(A) B) []B {
+	if from == nil {
+		return nil
+	}
+	to := make([]B, len(from))
+	for i, a := range from {
+		to[i] = convert(a)
+	}
+	return to
+}

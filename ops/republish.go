@@ -1,0 +1,99 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/ops/internal/reader"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+)
+
+// publisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
+// where other publishers keep trying. It uses only the levels, where messages can be moved again.
+func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
+	p, err := ladder.NewPublisher(site.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx)})
+	if err != nil {
+		return nil, err
+	}
+	connecting, cancel := context.WithTimeout(ctx, time.Duration(len(o.site.Session.URLs))*o.site.Session.DialTimeout)
+	defer cancel()
+	if err := p.Ping(connecting); err != nil {
+		_ = p.Close(connecting)
+		return nil, site.CutOff(ctx, err)
+	}
+	return p, nil
+}
+
+// A republished message was received, and is published again.
+type republished struct {
+	delivery    *ladder.Delivery
+	destination string
+	notBefore   time.Time // zero means now
+}
+
+// A sendEach is site.Internals.Republish or site.Internals.Park.
+type sendEach = func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error
+
+// republish sends messages into the ladder. It returns an error, or nil, for each.
+func republish(ctx context.Context, send sendEach, p *ladder.Publisher, all []republished) []error {
+	deliveries, destinations, notBefore := make([]*ladder.Delivery, len(all)), make([]string, len(all)), make([]time.Time, len(all))
+	for i, r := range all {
+		deliveries[i], destinations[i], notBefore[i] = r.delivery, r.destination, r.notBefore
+	}
+	return send(ctx, p, deliveries, destinations, notBefore)
+}
+
+// settle acknowledges a message that was republished, or keeps it if that failed.
+func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
+	if failure != nil {
+		r.Keep(raw)
+		result.fail(failure)
+		return nil
+	}
+	result.Done++
+	return raw.Ack(false)
+}
+
+// settleAll settles republished messages, each by its error. If strict is true, it returns an error
+// that is not about one message alone, because the next batch would fail too.
+func settleAll(r *reader.Reader, sent []republished, errs []error, result *Result, strict bool) (failure error) {
+	for i, err := range errs {
+		if err != nil && strict && !isOfMessage(err) {
+			failure = err
+			continue
+		}
+		if err != nil {
+			err = fmt.Errorf("message %s: %w", sent[i].delivery.MessageId, err)
+		}
+		if err := settle(r, sent[i].delivery.Delivery, err, result); err != nil {
+			return err
+		}
+	}
+	return failure
+}
+
+// isOfMessage tells whether a publish failed because of the message itself.
+func isOfMessage(err error) bool {
+	return errors.Is(err, ladder.ErrInvalidMessage) || errors.Is(err, ladder.ErrMessageTooLarge) ||
+		errors.Is(err, ladder.ErrDelayTooLong) || errors.Is(err, ladder.ErrInvalidDestination)
+}
+
+// ErrUnbound is wrapped by the error of a message that was not replayed or moved because no queue
+// is bound to its destination. It would be parked.
+var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
+
+// resolve returns the destination to publish a message to, or [ErrUnbound].
+func resolve(bound *survey.Reach, destination string, d *ladder.Delivery) (string, error) {
+	destination, ok := bound.Resolve(destination, d)
+	if !ok {
+		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)
+	}
+	return destination, nil
+}

@@ -1,0 +1,182 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/change"
+	"github.com/rabbitladder/ladder/ops/internal/reader"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+)
+
+// A rescheduling republishes waiting messages, each with the rest of its delay.
+type rescheduling struct {
+	from, to  *Operator
+	bound     *survey.Reach // of the other ladder; nil within one ladder
+	progress  func(Result)
+	publisher *ladder.Publisher
+	holding   []string // the holding queues that exist
+	result    Result
+}
+
+func (r *rescheduling) run(ctx context.Context, f func(*session.Session) error) (err error) {
+	if r.holding, err = change.ExistingHolding(ctx, &r.from.site, r.from.site.Ladder.HoldingQueues()); err != nil {
+		return err
+	}
+	if r.publisher, err = r.to.publisher(ctx); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.publisher.Close(context.WithoutCancel(ctx))) }() // also if progress panics
+	return r.from.site.Connected(ctx, func(s *session.Session) error {
+		// Make sure that the broker receives all acknowledgements.
+		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
+		return f(s)
+	})
+}
+
+// republishAll goes through the levels from the highest to the lowest, because messages only move
+// down. Then it goes through the holding queues.
+func (r *rescheduling) republishAll(ctx context.Context, s *session.Session) error {
+	r.result.Kept, r.result.Errors = 0, nil
+	read := func(name string, level int) error {
+		return r.from.readQueueOn(ctx, s, name, func(queue *reader.Reader) error {
+			return queue.Batches(ctx, func(batch []amqp.Delivery) error { return r.republishBatch(ctx, queue, level, batch) })
+		})
+	}
+	for k := r.from.site.Ladder.Config().Levels - 1; k >= 0; k-- {
+		if err := read(r.from.site.Ladder.Level(k), k); err != nil {
+			return err
+		}
+	}
+	for _, name := range r.holding {
+		if err := read(name, noLevel); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noLevel is the level of a message in a holding queue.
+const noLevel = -1
+
+// republishBatch republishes messages of a level, and acknowledges those that were confirmed.
+func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader, level int, batch []amqp.Delivery) error {
+	var going []republished
+	for _, raw := range batch {
+		next, err := r.prepare(level, raw)
+		if errors.Is(err, errLeaving) {
+			queue.Keep(raw)
+			r.result.Kept++
+			continue
+		}
+		if err != nil {
+			queue.Keep(raw)
+			r.result.fail(fmt.Errorf("message %s: %w", raw.MessageId, err))
+			continue
+		}
+		going = append(going, next)
+	}
+	failure := settleAll(queue, going, republish(ctx, site.Internals.Republish, r.publisher, going), &r.result, true)
+	if r.progress != nil {
+		r.progress(r.result)
+	}
+	return failure
+}
+
+// prepare computes when a message of a level is due. An error says why it must stay.
+func (r *rescheduling) prepare(level int, raw amqp.Delivery) (republished, error) {
+	l := r.from.site.Ladder
+	units, destination, err := l.ParseKey(raw.RoutingKey)
+	if err != nil {
+		return republished{}, err
+	}
+	d := l.ParseDelivery(raw)
+	if r.bound != nil {
+		if destination, err = resolve(r.bound, destination, d); err != nil {
+			return republished{}, err
+		}
+	}
+	now, unit := time.Now(), l.Config().Unit
+	if level == noLevel {
+		due, err := dueOfReady(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
+		return republished{d, destination, due}, err
+	}
+	// The waits above its level are over, and an unknown part of this level's.
+	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
+	// The header can be missing, or wrong if a program sets it itself.
+	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
+	switch {
+	case isWrong && r.from == r.to:
+		return republished{}, errNoInstant
+	case isWrong:
+		d.NotBefore = latest
+	case !r.from.site.Format.Dated:
+		// Headers of other formats can be left over from an earlier wait.
+		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
+			d.NotBefore = least
+		}
+	}
+	return republished{d, destination, d.NotBefore}, nil
+}
+
+var errNoInstant = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
+
+// errLeaving marks a message that has just become ready, as each does before it expires.
+var errLeaving = errors.New("it is about to leave its holding queue")
+
+// dueOfReady returns when a ready message of a holding queue is due. An error says why it must
+// stay.
+//
+// The broker hands out no expired message, and does not say when one arrived. Only the whole
+// expiration from now on is therefore certain not to be early.
+func dueOfReady(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
+	ms, err := strconv.ParseInt(expiration, 10, 64)
+	expires, delay, overdue := err == nil, time.Duration(ms)*time.Millisecond, now.Sub(notBefore)
+	isWrong := notBefore.Before(now.AddDate(-1, 0, 0)) || expires && -overdue > delay+time.Minute
+	switch {
+	case isWrong && !expires:
+		return time.Time{}, errNoInstant
+	case isWrong:
+		return now.Add(delay), nil
+	case !expires || overdue < -clockTolerance: // the broker has not held it
+		return notBefore, nil
+	case overdue < 2*clockTolerance:
+		return time.Time{}, errLeaving
+	case delay-overdue > allowance:
+		return time.Time{}, fmt.Errorf("it blocks its holding queue until it expires: its publisher's clock may be behind, "+
+			"so a copy would have to wait all of %s again", delay.Round(time.Second))
+	}
+	return now.Add(delay), nil
+}
+
+// requireSameClock returns an error if this machine's clock and the broker's differ by two seconds
+// or more. Messages would be early or late by the difference.
+func (o *Operator) requireSameClock(ctx context.Context) error {
+	ahead, err := o.site.Management.ClockDifference(ctx)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if ahead.Abs() < clockTolerance {
+		return nil
+	}
+	direction := "ahead of"
+	if ahead < 0 {
+		direction = "behind"
+	}
+	return fmt.Errorf("ladder: this machine's clock is about %s %s the broker's, which would make messages early or late: correct it, or use another machine",
+		ahead.Abs().Round(time.Second), direction)
+}
+
+// clockTolerance is one second, and half a second for the precision of the broker's time.
+const clockTolerance = 1500 * time.Millisecond
