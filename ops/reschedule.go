@@ -146,9 +146,9 @@ func dueOfReady(now, notBefore time.Time, expiration string, allowance time.Dura
 		return time.Time{}, errNoInstant
 	case isWrong:
 		return now.Add(delay), nil
-	case !expires || overdue < -clockTolerance: // the broker has not held it
+	case !expires || overdue < -maxClockDifference: // the broker has not held it
 		return notBefore, nil
-	case overdue < 2*clockTolerance:
+	case overdue < 2*maxClockDifference:
 		return time.Time{}, errLeaving
 	case delay-overdue > allowance:
 		return time.Time{}, fmt.Errorf("it blocks its holding queue until it expires: its publisher's clock may be behind, "+
@@ -167,7 +167,7 @@ func (o *Operator) requireSameClock(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if ahead.Abs() < clockTolerance {
+	if ahead.Abs() < maxClockDifference {
 		return nil
 	}
 	direction := "ahead of"
@@ -178,5 +178,6 @@ func (o *Operator) requireSameClock(ctx context.Context) error {
 		ahead.Abs().Round(time.Second), direction)
 }
 
-// clockTolerance is one second, and half a second for the precision of the broker's time.
-const clockTolerance = 1500 * time.Millisecond
+// maxClockDifference is how far this machine's clock may be from the broker's: one second, and half
+// a second for the precision of the broker's time.
+const maxClockDifference = 1500 * time.Millisecond

@@ -46,9 +46,9 @@ func LevelsOf(l *ladder.Ladder) []string {
 }
 
 // OwnsQueue tells whether a queue is part of the ladder.
-func (o *Site) OwnsQueue(queue string) bool {
-	if strings.HasPrefix(queue, o.Ladder.String()+".") {
+func (at *Site) OwnsQueue(queue string) bool {
+	if strings.HasPrefix(queue, at.Ladder.String()+".") {
 		return true
 	}
-	return !o.Format.Prefixed && (queue == o.Ladder.ParkingQueue() || slices.Contains(LevelsOf(o.Ladder), queue))
+	return !at.Format.Prefixed && (queue == at.Ladder.ParkingQueue() || slices.Contains(LevelsOf(at.Ladder), queue))
 }

@@ -31,17 +31,17 @@ type Broker struct {
 func (b *Broker) Nodes() int { return len(b.Up) + len(b.Down) }
 
 // LookAtOverview reads the broker's version and name, and whether it has statistics.
-func LookAtOverview(ctx context.Context, o *site.Site, s *Snapshot) error {
-	overview, err := o.Management.Overview(ctx)
-	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = o.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
+func LookAtOverview(ctx context.Context, at *site.Site, s *Snapshot) error {
+	overview, err := at.Management.Overview(ctx)
+	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = at.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
 	if s.Broker.statisticsOff {
-		lookAtTotals(ctx, o, s)
+		lookAtTotals(ctx, at, s)
 	}
 	return err
 }
 
-func lookAtFlags(ctx context.Context, o *site.Site, s *Snapshot) error {
-	flags, err := o.Management.FeatureFlags(ctx)
+func lookAtFlags(ctx context.Context, at *site.Site, s *Snapshot) error {
+	flags, err := at.Management.FeatureFlags(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func lookAtFlags(ctx context.Context, o *site.Site, s *Snapshot) error {
 	return nil
 }
 
-func lookAtAlarms(ctx context.Context, o *site.Site, s *Snapshot) (err error) {
-	s.Broker.Alarms, err = o.Management.Alarms(ctx)
+func lookAtAlarms(ctx context.Context, at *site.Site, s *Snapshot) (err error) {
+	s.Broker.Alarms, err = at.Management.Alarms(ctx)
 	return err
 }
 
 // LookAtNodes reads which nodes run, and since when.
-func LookAtNodes(ctx context.Context, o *site.Site, s *Snapshot) error {
-	nodes, err := o.Management.Nodes(ctx)
+func LookAtNodes(ctx context.Context, at *site.Site, s *Snapshot) error {
+	nodes, err := at.Management.Nodes(ctx)
 	if err != nil {
 		return err
 	}

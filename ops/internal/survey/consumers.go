@@ -21,18 +21,18 @@ type Consumers struct {
 
 // lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
 // most, however many there are.
-func lookAtConsumerQueues(ctx context.Context, o *site.Site, s *Snapshot) error {
-	paused, err := listPaused(ctx, o)
+func lookAtConsumerQueues(ctx context.Context, at *site.Site, s *Snapshot) error {
+	paused, err := listPaused(ctx, at)
 	if err != nil {
 		return err
 	}
-	wanted := namesOfBound(o, s)
+	wanted := namesOfBound(at, s)
 	for _, names := range paused {
 		if wanted[names] == "" {
 			wanted[names] = names.Target()
 		}
 	}
-	found, err := findQueues(ctx, o, s, wanted)
+	found, err := findQueues(ctx, at, s, wanted)
 	if err != nil {
 		return err
 	}
@@ -54,11 +54,11 @@ func lookAtConsumerQueues(ctx context.Context, o *site.Site, s *Snapshot) error 
 	return nil
 }
 
-func listPaused(ctx context.Context, o *site.Site) (paused []entry.Names, err error) {
-	prefix := regexp.QuoteMeta(string(entry.Names{Ladder: o.Ladder.String()}.Paused()))
-	marks, err := o.Management.Names(ctx, "exchanges", o.VHost, regexp.MustCompile("^"+prefix))
+func listPaused(ctx context.Context, at *site.Site) (paused []entry.Names, err error) {
+	prefix := regexp.QuoteMeta(string(entry.Names{Ladder: at.Ladder.String()}.Paused()))
+	marks, err := at.Management.Names(ctx, "exchanges", at.VHost, regexp.MustCompile("^"+prefix))
 	for _, mark := range marks {
-		if names, ok := entry.ParsePaused(o.Ladder.String(), mark); ok {
+		if names, ok := entry.ParsePaused(at.Ladder.String(), mark); ok {
 			paused = append(paused, names)
 		}
 	}
@@ -67,15 +67,15 @@ func listPaused(ctx context.Context, o *site.Site) (paused []entry.Names, err er
 
 // namesOfBound returns the users' queues that the delivery exchange leads to. A name is "" if only
 // its hash is known.
-func namesOfBound(o *site.Site, s *Snapshot) map[entry.Names]string {
+func namesOfBound(at *site.Site, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
-	for _, b := range s.Bindings[o.Ladder.DeliveryExchange()] {
-		names, entered := EntryIn(o.Ladder.String(), b)
+	for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
+		names, entered := entryIn(at.Ladder.String(), b)
 		switch {
 		case entered && bound[names] == "":
 			bound[names] = names.Target()
-		case b.DestinationType == string(ladder.ToQueue) && !o.OwnsQueue(b.Destination):
-			bound[entry.Of(o.Ladder.String(), b.Destination)] = b.Destination
+		case b.DestinationType == string(ladder.ToQueue) && !at.OwnsQueue(b.Destination):
+			bound[entry.Of(at.Ladder.String(), b.Destination)] = b.Destination
 		}
 	}
 	return bound
@@ -83,7 +83,7 @@ func namesOfBound(o *site.Site, s *Snapshot) map[entry.Names]string {
 
 // findQueues returns the wanted queues that exist, and maybe others. It lists those that the
 // snapshot lacks.
-func findQueues(ctx context.Context, o *site.Site, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
+func findQueues(ctx context.Context, at *site.Site, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
 	found := map[entry.Names]management.Queue{}
 	var lacking []string
 	for names, name := range wanted {
@@ -102,9 +102,9 @@ func findQueues(ctx context.Context, o *site.Site, s *Snapshot, wanted map[entry
 	if len(pattern) > longestPattern {
 		pattern = "."
 	}
-	listed, err := listQueues(ctx, o, s, pattern)
+	listed, err := listQueues(ctx, at, s, pattern)
 	for _, q := range listed {
-		found[entry.Of(o.Ladder.String(), q.Name)] = q
+		found[entry.Of(at.Ladder.String(), q.Name)] = q
 	}
 	return found, err
 }

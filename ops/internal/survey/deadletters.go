@@ -43,15 +43,15 @@ func (s *Snapshot) withDeadLetters(l *ladder.Ladder) []string {
 }
 
 // lookAtDeadLetters reads the history of the levels that have other than ready messages.
-func lookAtDeadLetters(ctx context.Context, o *site.Site, s *Snapshot) error {
+func lookAtDeadLetters(ctx context.Context, at *site.Site, s *Snapshot) error {
 	var mu sync.Mutex
 	var calls []func() error
-	for _, name := range site.LevelsOf(o.Ladder) {
+	for _, name := range site.LevelsOf(at.Ladder) {
 		if s.Broker.statisticsOff || s.Queue[name].Held() == 0 || s.IsStopped(name) {
 			continue
 		}
 		calls = append(calls, func() error {
-			q, past, err := pastOf(ctx, o, name, func(past []management.Sample) bool { return newHistory(past).isOpen() })
+			q, past, err := pastOf(ctx, at, name, func(past []management.Sample) bool { return newHistory(past).isOpen() })
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -68,19 +68,19 @@ func lookAtDeadLetters(ctx context.Context, o *site.Site, s *Snapshot) error {
 
 // lookForCrashes finds the nodes that have dead letters, but no workers for them. Without an answer,
 // the dead letters are reported later and without their cause.
-func lookForCrashes(ctx context.Context, o *site.Site, s *Snapshot) error {
+func lookForCrashes(ctx context.Context, at *site.Site, s *Snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}
-	for _, name := range s.withDeadLetters(o.Ladder) {
+	for _, name := range s.withDeadLetters(at.Ladder) {
 		// The question is expensive, so skip levels whose messages visibly leave.
 		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.Down, node) && s.DeadLetters.History[name].Last(2*HistoryStep).peaks == 0 {
 			nodes[node] = true
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, o.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
 	defer cancel()
 	for node := range nodes {
-		if crashed, _ := o.Management.LacksDeadLetterWorkers(limited, node); crashed {
+		if crashed, _ := at.Management.LacksDeadLetterWorkers(limited, node); crashed {
 			s.DeadLetters.Crashed = append(s.DeadLetters.Crashed, node)
 		}
 	}
@@ -110,27 +110,27 @@ func (s *Snapshot) needsSamples(q management.Queue, suspected bool) bool {
 const (
 	// RabbitMQ refreshes the statistics of quorum queues every five seconds, and caches them for
 	// five.
-	samplePause = 6 * time.Second
-	samples     = 3
+	sampleInterval = 6 * time.Second
+	samples        = 3
 )
 
 // sampleDeadLetters watches the queues that need it. The snapshot keeps the last sample.
-func sampleDeadLetters(ctx context.Context, o *site.Site, s *Snapshot) error {
-	suspects, _ := s.Suspects(o.Ladder)
+func sampleDeadLetters(ctx context.Context, at *site.Site, s *Snapshot) error {
+	suspects, _ := s.Suspects(at.Ladder)
 	seen, before := map[string][]backlog{}, maps.Clone(s.Queue)
-	for _, name := range s.withDeadLetters(o.Ladder) {
+	for _, name := range s.withDeadLetters(at.Ladder) {
 		if q := s.Queue[name]; s.needsSamples(q, len(suspects) > 0) {
 			seen[name] = []backlog{backlogOf(q)}
 		}
 	}
 	for i := 1; i < samples && len(seen) > 0; i++ {
-		if err := await.Sleep(ctx, samplePause); err != nil {
+		if err := await.Sleep(ctx, sampleInterval); err != nil {
 			return err
 		}
 		if s.Broker.statisticsOff {
-			lookAtTotals(ctx, o, s)
+			lookAtTotals(ctx, at, s)
 		}
-		if err := site.Concurrently(QueueCalls(ctx, o, s, new(sync.Mutex), slices.Collect(maps.Keys(seen)))); err != nil {
+		if err := site.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), slices.Collect(maps.Keys(seen)))); err != nil {
 			return err
 		}
 		for name, earlier := range seen {

@@ -23,10 +23,10 @@ type Depths struct {
 
 // LookAtDepths reads the number of ready messages of the ladder's queues, of failed queues and of
 // the siblings.
-func LookAtDepths(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot) error {
+func LookAtDepths(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot) error {
 	unknown, fullest := s.failedToCount()
-	for _, name := range append(site.QueueNames(site.WithParking(o.Ladder)), unknown...) {
-		state, err := count(ctx, o, with, s, name)
+	for _, name := range append(site.QueueNames(site.WithParking(at.Ladder)), unknown...) {
+		state, err := count(ctx, at, with, s, name)
 		refused, ok := site.Refusal(err)
 		switch {
 		case err == nil:
@@ -45,14 +45,14 @@ func LookAtDepths(ctx context.Context, o *site.Site, with *session.Session, s *S
 			}
 		}
 	}
-	if err := recount(ctx, o, with, s, fullest); err != nil {
+	if err := recount(ctx, at, with, s, fullest); err != nil {
 		return err
 	}
 	s.countFailed()
 	for i := range s.Ladders.Siblings {
-		countSibling(ctx, o, with, s, &s.Ladders.Siblings[i])
+		countSibling(ctx, at, with, s, &s.Ladders.Siblings[i])
 	}
-	err := lookAtHolding(ctx, o, with, s)
+	err := lookAtHolding(ctx, at, with, s)
 	if len(s.Depths.Uncounted) > 0 {
 		slices.Sort(s.Depths.Uncounted)
 		s.Unseen = append(s.Unseen, "the depth of "+site.Some(s.Depths.Uncounted)+": no leader, or no answer")
@@ -62,9 +62,9 @@ func LookAtDepths(ctx context.Context, o *site.Site, with *session.Session, s *S
 
 // recount replaces the statistics of queues with current numbers. It stops if the user lacks a
 // permission, because the broker logs each refusal.
-func recount(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot, names []string) error {
+func recount(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
-		state, err := count(ctx, o, with, s, name)
+		state, err := count(ctx, at, with, s, name)
 		switch refused, ok := site.Refusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
@@ -80,8 +80,8 @@ func recount(ctx context.Context, o *site.Site, with *session.Session, s *Snapsh
 
 // count returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
 // does not answer, so count accepts only a plausible 0.
-func count(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	state, err := ask(ctx, o, with, s, queue)
+func count(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+	state, err := ask(ctx, at, with, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
 		err = site.ErrUncounted
 	}
@@ -92,13 +92,13 @@ func count(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot
 }
 
 // ask returns the numbers of a queue if they arrive in time.
-func ask(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+func ask(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, site.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. The
 	// management API may have used up a whole DialTimeout for the same reason.
-	limited, cancel := context.WithTimeout(ctx, o.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
 	defer cancel()
 	for range site.CountTries {
 		state, late, err := site.DeclarePassively(limited, with, queue)

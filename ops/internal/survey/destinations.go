@@ -15,20 +15,20 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-func lookAtDestinations(ctx context.Context, o *site.Site, s *Snapshot) error {
-	if err := lookAtEntries(ctx, o, s); err != nil {
+func lookAtDestinations(ctx context.Context, at *site.Site, s *Snapshot) error {
+	if err := lookAtEntries(ctx, at, s); err != nil {
 		return err
 	}
 	var bindings []management.Binding
-	for _, w := range s.Ways(o.Ladder) {
+	for _, w := range s.Ways(at.Ladder) {
 		bindings = append(bindings, w.Binding)
 	}
-	if o.Format.ViaExchanges {
-		for _, b := range s.Bindings[o.Ladder.DeliveryExchange()] {
+	if at.Format.ViaExchanges {
+		for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
 			if _, seen := s.Bindings[b.Destination]; seen || b.DestinationType != "exchange" {
 				continue
 			}
-			found, onward, err := exchangeBehind(ctx, o, b.Destination)
+			found, onward, err := exchangeBehind(ctx, at, b.Destination)
 			if err != nil {
 				return err
 			}
@@ -42,14 +42,14 @@ func lookAtDestinations(ctx context.Context, o *site.Site, s *Snapshot) error {
 			names[b.Destination] = true
 		}
 	}
-	return site.Concurrently(QueueCalls(ctx, o, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
+	return site.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
 }
 
 // exchangeBehind reads an exchange that is bound to the delivery exchange. It ignores an exchange
 // that was just deleted.
-func exchangeBehind(ctx context.Context, o *site.Site, name string) (e management.Exchange, onward []management.Binding, err error) {
-	if e, err = o.Management.Exchange(ctx, o.VHost, name); err == nil {
-		onward, err = o.Management.BindingsFrom(ctx, o.VHost, name)
+func exchangeBehind(ctx context.Context, at *site.Site, name string) (e management.Exchange, onward []management.Binding, err error) {
+	if e, err = at.Management.Exchange(ctx, at.VHost, name); err == nil {
+		onward, err = at.Management.BindingsFrom(ctx, at.VHost, name)
 	}
 	if errors.Is(err, management.ErrNotFound) {
 		err = nil
@@ -76,7 +76,7 @@ type Way struct {
 // addresses of entries, and entries that lead to no queue.
 func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
-		names, ok := EntryIn(l.String(), b)
+		names, ok := entryIn(l.String(), b)
 		if !ok {
 			all = append(all, Way{Binding: b})
 			continue

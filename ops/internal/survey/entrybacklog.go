@@ -26,12 +26,12 @@ func (s *Snapshot) Occupied() []entry.Names {
 
 // lookAtBacklogs finds out for how long entries have had their messages. It reads the broker's
 // history, so it need not wait for samples.
-func lookAtBacklogs(ctx context.Context, o *site.Site, s *Snapshot, entries []entry.Names) error {
+func lookAtBacklogs(ctx context.Context, at *site.Site, s *Snapshot, entries []entry.Names) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, names := range entries {
 		calls = append(calls, func() error {
-			age, err := backlogAge(ctx, o, names.Queue())
+			age, err := backlogAge(ctx, at, names.Queue())
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -45,8 +45,8 @@ func lookAtBacklogs(ctx context.Context, o *site.Site, s *Snapshot, entries []en
 }
 
 // backlogAge returns a lower bound of the age of an entry's backlog, up to an hour.
-func backlogAge(ctx context.Context, o *site.Site, queue string) (time.Duration, error) {
-	_, lengths, err := pastOf(ctx, o, queue, func(past []management.Sample) bool {
+func backlogAge(ctx context.Context, at *site.Site, queue string) (time.Duration, error) {
+	_, lengths, err := pastOf(ctx, at, queue, func(past []management.Sample) bool {
 		return Standstill(past).Milliseconds() == past[0].At-past[len(past)-1].At
 	})
 	return max(0, Standstill(lengths)-2*HistoryStep), err // both ends are rounded

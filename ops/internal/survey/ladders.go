@@ -29,13 +29,13 @@ type Ladders struct {
 }
 
 // listLadders lists the queues of all ladders of this library's format.
-func listLadders(ctx context.Context, o *site.Site, s *Snapshot) (err error) {
-	if s.Ladders.listed, err = listQueues(ctx, o, s, site.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
+func listLadders(ctx context.Context, at *site.Site, s *Snapshot) (err error) {
+	if s.Ladders.listed, err = listQueues(ctx, at, s, site.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
 	}
 	s.Ladders.listedSeen = true
-	s.sortOutEntries(o.Ladder)
-	s.Holding.Queues = slices.DeleteFunc(o.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	s.sortOutEntries(at.Ladder)
+	s.Holding.Queues = slices.DeleteFunc(at.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
 	return nil
 }
 
@@ -45,17 +45,17 @@ func (s *Snapshot) isListed(queue string) bool {
 
 // lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
-func lookAtOtherLadders(ctx context.Context, o *site.Site, s *Snapshot) error {
-	s.Ladders.Siblings = siblingsIn(o, s)
-	ours := s.Ways(o.Ladder)
+func lookAtOtherLadders(ctx context.Context, at *site.Site, s *Snapshot) error {
+	s.Ladders.Siblings = siblingsIn(at, s)
+	ours := s.Ways(at.Ladder)
 	s.Ladders.Shared = map[string][]string{}
 	for _, q := range s.Ladders.listed {
 		other, parking := strings.CutSuffix(q.Name, ".parking")
-		if !parking || q.Name == o.Ladder.ParkingQueue() {
+		if !parking || q.Name == at.Ladder.ParkingQueue() {
 			continue
 		}
 		s.Ladders.Others = append(s.Ladders.Others, other)
-		theirs, err := o.Management.BindingsFrom(ctx, o.VHost, other+".delivery")
+		theirs, err := at.Management.BindingsFrom(ctx, at.VHost, other+".delivery")
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
@@ -79,9 +79,9 @@ type Sibling struct {
 
 // siblingsIn finds the siblings by their parking queues, or by holding queues that still have
 // messages. The snapshot must have the policies.
-func siblingsIn(o *site.Site, s *Snapshot) (siblings []Sibling) {
+func siblingsIn(at *site.Site, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
-		l, ok := siblingWith(o, q)
+		l, ok := siblingWith(at, q)
 		switch {
 		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
@@ -94,12 +94,12 @@ func siblingsIn(o *site.Site, s *Snapshot) (siblings []Sibling) {
 }
 
 // siblingWith returns the sibling that has a parking or holding queue.
-func siblingWith(o *site.Site, q management.Queue) (*ladder.Ladder, bool) {
+func siblingWith(at *site.Site, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
-	if !o.Format.Sized || name == o.Ladder.String() {
+	if !at.Format.Sized || name == at.Ladder.String() {
 		return nil, false
 	}
-	config := o.Ladder.Config()
+	config := at.Ladder.Config()
 	config.QueueType = cmp.Or(ladder.QueueType(q.Type), config.QueueType)
 	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
 	// The comparison of names below catches parse errors.
@@ -111,18 +111,18 @@ func siblingWith(o *site.Site, q management.Queue) (*ladder.Ladder, bool) {
 
 // countSibling counts the messages by AMQP, whose numbers are current. It just stops at an error,
 // because the user may have permissions for one ladder only.
-func countSibling(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot, sibling *Sibling) {
+func countSibling(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot, sibling *Sibling) {
 	if sibling.Orphan {
 		return
 	}
-	parking, err := count(ctx, o, with, s, sibling.Ladder.ParkingQueue())
+	parking, err := count(ctx, at, with, s, sibling.Ladder.ParkingQueue())
 	if err != nil {
 		return
 	}
 	sibling.Parked = new(int64(parking.Messages))
 	waiting := s.HeldBy(sibling.Ladder) + s.Ladders.InEntries[sibling.Ladder.String()]
 	for k := range sibling.Ladder.Config().Levels {
-		level, err := count(ctx, o, with, s, sibling.Ladder.Level(k))
+		level, err := count(ctx, at, with, s, sibling.Ladder.Level(k))
 		if err != nil {
 			return
 		}
@@ -136,8 +136,8 @@ const earlyLevels = 20
 
 // lookForEarlyDefault looks for the only sibling that can be guessed without the management API:
 // the ladder that the same configuration had in early versions.
-func lookForEarlyDefault(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot) {
-	config := o.Ladder.Config()
+func lookForEarlyDefault(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot) {
+	config := at.Ladder.Config()
 	if config.Levels != ladder.DefaultLevels {
 		return
 	}
@@ -148,6 +148,6 @@ func lookForEarlyDefault(ctx context.Context, o *site.Site, with *session.Sessio
 	}
 	if ready, err := site.DepthOf(ctx, with, l.ParkingQueue()); err == nil {
 		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
-		countSibling(ctx, o, with, s, &s.Ladders.Siblings[0])
+		countSibling(ctx, at, with, s, &s.Ladders.Siblings[0])
 	}
 }

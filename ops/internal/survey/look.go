@@ -16,11 +16,11 @@ import (
 const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
 
 // Look takes a snapshot.
-func Look(ctx context.Context, o *site.Site) (*Snapshot, error) {
+func Look(ctx context.Context, at *site.Site) (*Snapshot, error) {
 	s := NewSnapshot()
-	if o.Management == nil {
+	if at.Management == nil {
 		s.Unseen = append(s.Unseen, onlyManaged+"this needs the management API, and no URL of it is configured")
-	} else if err := lookManaged(ctx, o, s); err != nil {
+	} else if err := lookManaged(ctx, at, s); err != nil {
 		if !site.CanContinueWithoutAPI(ctx, err) || errors.Is(err, ladder.ErrNotConnected) {
 			return nil, err
 		}
@@ -28,17 +28,17 @@ func Look(ctx context.Context, o *site.Site) (*Snapshot, error) {
 		s.Unseen = append(s.Unseen, onlyManaged+err.Error())
 	}
 	s.applyLeaders()
-	return s, o.Connected(ctx, func(session *session.Session) error {
+	return s, at.Connected(ctx, func(with *session.Session) error {
 		if s.Broker.Version == "" {
-			s.Broker.Version = session.Version()
+			s.Broker.Version = with.Version()
 		}
-		return lookAMQP(ctx, o, session, s)
+		return lookAMQP(ctx, at, with, s)
 	})
 }
 
 // lookManaged reads everything that the management API shows.
-func lookManaged(ctx context.Context, o *site.Site, s *Snapshot) error {
-	err := s.Take(ctx, o,
+func lookManaged(ctx context.Context, at *site.Site, s *Snapshot) error {
+	err := s.Take(ctx, at,
 		LookAtOverview, listLadders, lookAtObjects, lookAtDestinations,
 		Optional("feature flags", lookAtFlags),
 		Optional("memory and disk alarms", lookAtAlarms),
@@ -48,58 +48,58 @@ func lookManaged(ctx context.Context, o *site.Site, s *Snapshot) error {
 		Optional("quorum queues without a leader", lookAtLeaders),
 		lookAtDeadLetters, lookForCrashes, sampleDeadLetters,
 	)
-	s.Managed, s.Legacy = err == nil, legacyQueues(o.Ladder, s)
+	s.Managed, s.Legacy = err == nil, legacyQueues(at.Ladder, s)
 	s.nameMissingStatistics()
 	return err
 }
 
 // lookAMQP reads the depths of the queues. Without the management API, it also checks all objects.
-func lookAMQP(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot) error {
-	if err := LookAtDepths(ctx, o, with, s); err != nil {
+func lookAMQP(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot) error {
+	if err := LookAtDepths(ctx, at, with, s); err != nil {
 		return err
 	}
-	if err := lookForBlocked(ctx, o, with, s); err != nil || s.Managed || s.Depths.GaveUp {
+	if err := lookForBlocked(ctx, at, with, s); err != nil || s.Managed || s.Depths.GaveUp {
 		return err
 	}
-	if err := verifyObjects(ctx, o, with, s); err != nil {
+	if err := verifyObjects(ctx, at, with, s); err != nil {
 		return err
 	}
-	lookForEarlyDefault(ctx, o, with, s)
+	lookForEarlyDefault(ctx, at, with, s)
 	return nil
 }
 
 // GlanceManaged reads the part of the management API that a glance needs. It returns the
 // dead letters that are stuck without a known cause, by queue.
-func GlanceManaged(ctx context.Context, o *site.Site, s *Snapshot) (stuck map[string]int64, err error) {
-	if err := LookAtOverview(ctx, o, s); err != nil {
+func GlanceManaged(ctx context.Context, at *site.Site, s *Snapshot) (stuck map[string]int64, err error) {
+	if err := LookAtOverview(ctx, at, s); err != nil {
 		return nil, err
 	}
-	delivery, parking := o.Ladder.DeliveryExchange(), o.Ladder.ParkingQueue()
-	if s.Bindings[delivery], err = o.Management.BindingsFrom(ctx, o.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
+	delivery, parking := at.Ladder.DeliveryExchange(), at.Ladder.ParkingQueue()
+	if s.Bindings[delivery], err = at.Management.BindingsFrom(ctx, at.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
-	if s.Queue[parking], err = o.Management.Queue(ctx, o.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
+	if s.Queue[parking], err = at.Management.Queue(ctx, at.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
 	s.Queue[parking] = s.counted(s.Queue[parking])
-	if err := LookAtPolicies(ctx, o, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
+	if err := LookAtPolicies(ctx, at, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
 		return nil, err
 	}
-	if err := listLadders(ctx, o, s); err != nil {
+	if err := listLadders(ctx, at, s); err != nil {
 		return nil, err
 	}
 	for _, q := range s.Ladders.listed {
-		if q.Held()+OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, o.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
+		if q.Held()+OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, at.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
 			s.Queue[q.Name] = q
 		}
 	}
 	if len(s.Ladders.listed) > 0 {
 		s.nameMissingStatistics()
 	}
-	s.Ladders.Siblings = siblingsIn(o, s)
-	glanceAtLeaders(ctx, o, s)
-	err = s.Take(ctx, o, lookAtDeadLetters, glanceAtEntries, lookAtFailed, lookAtConsumerQueues)
-	stuck, unseen := s.JudgeDeadLetters(o.Ladder, NoCause)
+	s.Ladders.Siblings = siblingsIn(at, s)
+	glanceAtLeaders(ctx, at, s)
+	err = s.Take(ctx, at, lookAtDeadLetters, glanceAtEntries, lookAtFailed, lookAtConsumerQueues)
+	stuck, unseen := s.JudgeDeadLetters(at.Ladder, NoCause)
 	s.Unseen = append(s.Unseen, unseen...)
 	return stuck, err
 }
@@ -108,9 +108,9 @@ func GlanceManaged(ctx context.Context, o *site.Site, s *Snapshot) (stuck map[st
 type Step = func(context.Context, *site.Site, *Snapshot) error
 
 // Take runs steps that fill the snapshot, up to the first error.
-func (s *Snapshot) Take(ctx context.Context, o *site.Site, steps ...Step) error {
+func (s *Snapshot) Take(ctx context.Context, at *site.Site, steps ...Step) error {
 	for _, look := range steps {
-		if err := look(ctx, o, s); err != nil {
+		if err := look(ctx, at, s); err != nil {
 			return err
 		}
 	}
@@ -120,10 +120,10 @@ func (s *Snapshot) Take(ctx context.Context, o *site.Site, steps ...Step) error 
 // Optional returns a step whose subject stays unseen if the API refuses it or takes long. Health
 // checks wait for frozen nodes.
 func Optional(subject string, look Step) Step {
-	return func(ctx context.Context, o *site.Site, s *Snapshot) error {
-		limited, cancel := deadline.Within(ctx, o.Session.DialTimeout/2)
+	return func(ctx context.Context, at *site.Site, s *Snapshot) error {
+		limited, cancel := deadline.Within(ctx, at.Session.DialTimeout/2)
 		defer cancel()
-		err := look(limited, o, s)
+		err := look(limited, at, s)
 		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
 			s.Unseen = append(s.Unseen, subject+": "+err.Error())
 			return nil

@@ -10,23 +10,23 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
-func lookAtObjects(ctx context.Context, o *site.Site, s *Snapshot) error {
-	t := site.WithParking(o.Ladder)
+func lookAtObjects(ctx context.Context, at *site.Site, s *Snapshot) error {
+	t := site.WithParking(at.Ladder)
 	if len(s.Holding.Queues) > 0 {
-		t = site.Joined(t, holdingPart(o.Ladder))
+		t = site.Joined(t, holdingPart(at.Ladder))
 	}
 	var mu sync.Mutex
 	var calls []func() error
 	for _, e := range t.Exchanges {
 		calls = append(calls, func() error {
-			found, err := o.Management.Exchange(ctx, o.VHost, e.Name)
+			found, err := at.Management.Exchange(ctx, at.VHost, e.Name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			bindings, err := o.Management.BindingsFrom(ctx, o.VHost, e.Name)
+			bindings, err := at.Management.BindingsFrom(ctx, at.VHost, e.Name)
 			if err != nil && !errors.Is(err, management.ErrNotFound) {
 				return err
 			}
@@ -36,15 +36,15 @@ func lookAtObjects(ctx context.Context, o *site.Site, s *Snapshot) error {
 			return nil
 		})
 	}
-	return site.Concurrently(append(calls, QueueCalls(ctx, o, s, &mu, site.QueueNames(t))...))
+	return site.Concurrently(append(calls, QueueCalls(ctx, at, s, &mu, site.QueueNames(t))...))
 }
 
 // QueueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
-func QueueCalls(ctx context.Context, o *site.Site, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
+func QueueCalls(ctx context.Context, at *site.Site, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
 	calls := make([]func() error, len(names))
 	for i, name := range names {
 		calls[i] = func() error {
-			found, err := o.Management.Queue(ctx, o.VHost, name)
+			found, err := at.Management.Queue(ctx, at.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -60,13 +60,13 @@ func QueueCalls(ctx context.Context, o *site.Site, s *Snapshot, mu *sync.Mutex, 
 	return calls
 }
 
-// LookAtBindings reads where exchanges lead. It skips those that are missing.
-func LookAtBindings(ctx context.Context, o *site.Site, s *Snapshot, exchanges []string) error {
+// lookAtBindings reads where exchanges lead. It skips those that are missing.
+func lookAtBindings(ctx context.Context, at *site.Site, s *Snapshot, exchanges []string) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range exchanges {
 		calls = append(calls, func() error {
-			onward, err := o.Management.BindingsFrom(ctx, o.VHost, name)
+			onward, err := at.Management.BindingsFrom(ctx, at.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}

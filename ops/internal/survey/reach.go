@@ -21,48 +21,48 @@ type Reach struct {
 }
 
 // ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
-func ReachOf(ctx context.Context, o *site.Site) (*Reach, error) {
-	r := &Reach{ladder: o.Ladder, queues: map[string]string{}}
-	if o.Management == nil {
+func ReachOf(ctx context.Context, at *site.Site) (*Reach, error) {
+	r := &Reach{ladder: at.Ladder, queues: map[string]string{}}
+	if at.Management == nil {
 		return r, nil
 	}
-	bindings, err := liveBindings(ctx, o)
+	bindings, err := liveBindings(ctx, at)
 	if err != nil {
 		if !site.CanContinueWithoutAPI(ctx, err) {
 			return nil, err
 		}
 		return r, nil // continue with AMQP alone
 	}
-	r.routes = topic.RoutesOf(o.Ladder, bindings)
+	r.routes = topic.RoutesOf(at.Ladder, bindings)
 	for _, b := range bindings {
-		r.queues[entry.Of(o.Ladder.String(), b.Destination).Address()] = b.Destination
+		r.queues[entry.Of(at.Ladder.String(), b.Destination).Address()] = b.Destination
 	}
 	return r, nil
 }
 
 // liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
 // no queue.
-func liveBindings(ctx context.Context, o *site.Site) ([]management.Binding, error) {
+func liveBindings(ctx context.Context, at *site.Site) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
-	if _, err := o.Management.Exchange(ctx, o.VHost, o.Ladder.DeliveryExchange()); err != nil {
+	if _, err := at.Management.Exchange(ctx, at.VHost, at.Ladder.DeliveryExchange()); err != nil {
 		return nil, err
 	}
-	bindings, err := o.Management.BindingsFrom(ctx, o.VHost, o.Ladder.DeliveryExchange())
+	bindings, err := at.Management.BindingsFrom(ctx, at.VHost, at.Ladder.DeliveryExchange())
 	if err != nil {
 		return nil, err
 	}
 	s, exchanges := NewSnapshot(), map[string]bool{}
 	for _, b := range bindings {
-		if names, ok := EntryIn(o.Ladder.String(), b); ok {
+		if names, ok := entryIn(at.Ladder.String(), b); ok {
 			exchanges[names.Queue()] = true
 		}
 	}
-	if err := LookAtBindings(ctx, o, s, slices.Collect(maps.Keys(exchanges))); err != nil {
+	if err := lookAtBindings(ctx, at, s, slices.Collect(maps.Keys(exchanges))); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
-		names, ok := EntryIn(o.Ladder.String(), b)
+		names, ok := entryIn(at.Ladder.String(), b)
 		return ok && s.Behind(names) == ""
 	}), nil
 }

@@ -9,11 +9,11 @@ import (
 )
 
 // lookAtTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
-func lookAtTotals(ctx context.Context, o *site.Site, s *Snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, o.Session.DialTimeout/2)
+func lookAtTotals(ctx context.Context, at *site.Site, s *Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
 	defer cancel()
 	var err error
-	if s.Broker.totals, err = o.Management.Totals(ctx, o.VHost); err != nil {
+	if s.Broker.totals, err = at.Management.Totals(ctx, at.VHost); err != nil {
 		s.Unseen = append(s.Unseen, "messages that are stuck, being read or in holding queues: "+err.Error())
 	}
 }
@@ -33,8 +33,8 @@ func (s *Snapshot) counted(q management.Queue) management.Queue {
 }
 
 // listQueues lists the queues whose names match a pattern, with their numbers.
-func listQueues(ctx context.Context, o *site.Site, s *Snapshot, pattern string) ([]management.Queue, error) {
-	queues, err := o.Management.Queues(ctx, o.VHost, pattern)
+func listQueues(ctx context.Context, at *site.Site, s *Snapshot, pattern string) ([]management.Queue, error) {
+	queues, err := at.Management.Queues(ctx, at.VHost, pattern)
 	for i, q := range queues {
 		queues[i] = s.counted(q)
 	}

@@ -21,9 +21,9 @@ type Verification struct {
 }
 
 // verifyObjects checks each object of the ladder by AMQP.
-func verifyObjects(ctx context.Context, o *site.Site, with *session.Session, s *Snapshot) error {
+func verifyObjects(ctx context.Context, at *site.Site, with *session.Session, s *Snapshot) error {
 	var errs map[string]error
-	errs, s.Legacy = site.Internals.VerifyEach(ctx, o.Ladder, with)
+	errs, s.Legacy = site.Internals.VerifyEach(ctx, at.Ladder, with)
 	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
 		_, refused := site.Refusal(err)
