@@ -11,13 +11,18 @@ import (
 // Topology leaves these out if the ladder does not park messages by itself.
 func WithParking(l *ladder.Ladder) ladder.Topology {
 	t := l.Topology()
-	if FormatOf(l).Parks {
+	if hasParking(l, t) {
 		return t
 	}
 	return Joined(t, l.Parking())
 }
 
-// Joined returns the objects of two topologies.
+// hasParking tells whether a topology includes the ladder's parking queue.
+func hasParking(l *ladder.Ladder, t ladder.Topology) bool {
+	return slices.ContainsFunc(t.Queues, func(q ladder.Queue) bool { return q.Name == l.ParkingQueue() })
+}
+
+// Joined returns the objects of two topologies. It can reuse the memory of the first.
 func Joined(a, b ladder.Topology) ladder.Topology {
 	return ladder.Topology{
 		Exchanges: append(a.Exchanges, b.Exchanges...), Queues: append(a.Queues, b.Queues...), Bindings: append(a.Bindings, b.Bindings...),
