@@ -47,14 +47,14 @@ func lookAtBacklogs(ctx context.Context, at *site.Site, s *Snapshot, entries []e
 // backlogAge returns a lower bound of the age of an entry's backlog, up to an hour.
 func backlogAge(ctx context.Context, at *site.Site, queue string) (time.Duration, error) {
 	_, lengths, err := pastOf(ctx, at, queue, func(past []management.Sample) bool {
-		return Standstill(past).Milliseconds() == past[0].At-past[len(past)-1].At
+		return standstill(past).Milliseconds() == past[0].At-past[len(past)-1].At
 	})
-	return max(0, Standstill(lengths)-2*HistoryStep), err // both ends are rounded
+	return max(0, standstill(lengths)-2*HistoryStep), err // both ends are rounded
 }
 
-// Standstill returns for how long an entry was neither empty nor became shorter. It ignores the
+// standstill returns for how long an entry was neither empty nor became shorter. It ignores the
 // rare falls of a full worker, whose retries pass on only as many messages as the queue takes.
-func Standstill(lengths []management.Sample) (age time.Duration) {
+func standstill(lengths []management.Sample) (age time.Duration) {
 	var nextFall time.Duration
 	for i, l := range lengths {
 		ago := time.Duration(lengths[0].At-l.At) * time.Millisecond
