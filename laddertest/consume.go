@@ -1,0 +1,118 @@
+package laddertest
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+)
+
+type consumer struct {
+	config ladder.ConsumerConfig
+	handle func(context.Context, amqp.Delivery)
+	tags   uint64
+}
+
+// Consume declares a queue and its failed queue, binds it to config.Destinations, and calls the
+// handler for its messages, as [ladder.Consumer.Run] does. Retry, FailedQueue, HandlerTimeout, and
+// the Logger and Observer of Connection apply. The fields about connections and concurrency are
+// ignored, and URLs are not needed. Queues are declared for a Passive consumer too, with the
+// binding for its retries; bind its destinations with [Broker.Bind].
+//
+// A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
+// consumer of one queue.
+func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
+	b.t.Helper()
+	if handler == nil {
+		b.t.Fatalf("laddertest: Consume(%q): the handler is nil", config.Queue)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.arrive()
+	q := b.queue(config.Queue)
+	if q.consumer != nil {
+		b.t.Fatalf("laddertest: Consume(%q): the queue has a consumer already", config.Queue)
+	}
+	publisher := b.publisher(ladder.PublisherConfig{MaxMessageBytes: math.MaxInt}, q)
+	handle, config, err := inside.Of(b.ladder).NewWorker(b.ladder, config, b.undoing(handler), publisher)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	q.consumer = &consumer{config: config, handle: handle}
+	b.queue(config.FailedQueue)
+	b.bind(q, b.ladder.RetryDestination(config.Queue))
+	for _, destination := range config.Destinations {
+		b.bind(q, destination)
+	}
+}
+
+// deliver hands a message to its queue's consumer.
+func (b *Broker) deliver(q *queue, e *entry) {
+	c := q.consumer
+	b.mu.Lock()
+	q.entries = q.entries[1:]
+	c.tags++
+	raw := e.raw
+	b.mu.Unlock()
+	raw.ConsumerTag = "ladder-1-1"
+	raw.DeliveryTag = c.tags
+	raw.Acknowledger = &delivered{b, q, e}
+	raw.Redelivered = e.delivered > 0
+	raw.Headers, raw.Body = arrived(raw.Headers), append([]byte{}, raw.Body...)
+	if e.delivered > 0 && c.config.QueueArguments["x-queue-type"] == string(ladder.Quorum) {
+		raw.Headers["x-delivery-count"] = int64(e.delivered)
+	}
+	e.delivered++
+	end := b.begin(e)
+	defer end()
+	c.handle(b.t.Context(), raw)
+}
+
+// LoseAcks drops the next n acknowledgements, as if the connection were lost after the handler
+// returned. The message is delivered again at once, with Delivery.Redelivered set. If the consumer
+// had already sent it for a retry or to the failed queue, it exists twice, as with RabbitMQ. The
+// observer is told [ladder.OutcomeLost].
+func (b *Broker) LoseAcks(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.loseAcks = n
+}
+
+var errAckLost = errors.New("laddertest: acknowledgement lost by Broker.LoseAcks")
+
+// delivered is the Acknowledger of a message: the consumer settles it.
+type delivered struct {
+	broker *Broker
+	queue  *queue
+	*entry
+}
+
+// Ack drops the message. If Broker.LoseAcks applies, it puts the message back and returns an error.
+func (d *delivered) Ack(uint64, bool) error {
+	d.broker.mu.Lock()
+	defer d.broker.mu.Unlock()
+	if d.broker.loseAcks == 0 {
+		return nil
+	}
+	d.broker.loseAcks--
+	d.putBack()
+	return errAckLost
+}
+
+// Nack puts the message back.
+func (d *delivered) Nack(uint64, bool, bool) error {
+	d.broker.mu.Lock()
+	defer d.broker.mu.Unlock()
+	d.putBack()
+	return nil
+}
+
+// Reject is Nack.
+func (d *delivered) Reject(tag uint64, requeue bool) error { return d.Nack(tag, false, requeue) }
+
+func (d *delivered) putBack() { d.queue.entries = slices.Insert(d.queue.entries, 0, d.entry) }

@@ -1,0 +1,188 @@
+package laddertest
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/relay"
+)
+
+// maxDeliveries limits the deliveries of one call of Drain or Advance. A message that is retried
+// every second for a day stays below it. A test lowers it.
+var maxDeliveries = 100_000
+
+// runsPerDelivery makes the limit for runs of schedules higher: a year has 527,040 minutes.
+const runsPerDelivery = 10
+
+// Drain delivers messages until none is waiting, and moves the virtual clock to the end of the last
+// delivery. Messages in a queue without a consumer stay there. Before each delivery, Drain lets the
+// other goroutines of the test run until they block.
+//
+// Drain also waits for the timers of package timertest, but not for its schedules, which never end.
+// It delivers the runs that fall due meanwhile. It does not wait for their retries, nor for the
+// messages and timers that their handlers publish, schedule or move. The next call of Drain does.
+//
+// Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
+// handler retries or publishes without end. A handler cannot call Drain.
+func (b *Broker) Drain() {
+	b.t.Helper()
+	b.drive("Drain", time.Time{})
+}
+
+// Advance moves the virtual clock forward by d and delivers all messages that fall due until then.
+// The clock ends up later if a handler sleeps longer. A negative d counts as zero. The limit of
+// deliveries is that of [Broker.Drain], but runs of schedules have no limit.
+func (b *Broker) Advance(d time.Duration) {
+	b.t.Helper()
+	b.drive("Advance", time.Now().Add(max(d, 0)))
+}
+
+// drive delivers messages until the given time, or until none is waiting if that is zero.
+func (b *Broker) drive(name string, until time.Time) {
+	b.t.Helper()
+	drain, ok := b.enter(until.IsZero())
+	if !ok {
+		b.t.Fatalf("laddertest: %s: already delivering messages; a handler cannot call it", name)
+	}
+	defer b.leave()
+	if drain != 0 {
+		until = time.Now() // moves on while there is something to wait for
+	}
+	count := counter{t: b.t, ladder: b.ladder, name: name, draining: drain != 0}
+	b.sendTimers(0) // Drain waits for the runs that are due already
+	for {
+		synctest.Wait()
+		b.sendTimers(drain)
+		q, e, due := b.next(until)
+		switch {
+		case e != nil:
+			count.add(q, e)
+			b.deliver(q, e)
+			if drain != 0 && e.origin.Drain != drain {
+				until = time.Now()
+			}
+		case drain != 0 && b.awaits(drain):
+			b.sleep(earlier(due, b.nextTimer()))
+			until = time.Now()
+		case time.Now().Before(until):
+			b.sleep(earlier(until, earlier(due, b.nextTimer())))
+		default:
+			return
+		}
+	}
+}
+
+// A counter fails the test if one call of Drain or Advance delivers too many messages.
+type counter struct {
+	t        *testing.T
+	ladder   *ladder.Ladder
+	name     string
+	draining bool
+
+	deliveries, runs int
+	last             *entry // without runs
+}
+
+func (c *counter) add(q *queue, e *entry) {
+	c.t.Helper()
+	switch {
+	case e.origin.Run && c.draining && c.runs == runsPerDelivery*maxDeliveries:
+		c.t.Fatalf("laddertest: %s: stopped after %d runs of schedules: does a handler retry, publish or schedule without end?", c.name, c.runs)
+	case e.origin.Run:
+		c.runs++
+	case c.deliveries == maxDeliveries:
+		last := c.ladder.ParseDelivery(c.last.raw)
+		c.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?",
+			c.name, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt)
+	default:
+		c.deliveries++
+		c.last = e
+	}
+}
+
+// earlier returns the earlier of two times. The zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// enter begins a call of Drain or Advance, unless one is running. It returns 0 for Advance.
+func (b *Broker) enter(draining bool) (drain relay.Drain, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.driving {
+		return 0, false
+	}
+	b.driving = true
+	if draining {
+		b.drains++
+		b.drain = b.drains
+		if len(b.waiting) > 0 {
+			b.awaited = b.waiting[len(b.waiting)-1].due
+		}
+	}
+	return b.drain, true
+}
+
+func (b *Broker) leave() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.driving, b.drain = false, 0
+}
+
+// sleep moves the clock to the given time, or until a message is published or a timer changes.
+func (b *Broker) sleep(until time.Time) {
+	timer := time.NewTimer(time.Until(until))
+	defer timer.Stop()
+	select {
+	case <-b.more:
+	case <-timer.C:
+	}
+}
+
+// next returns the message to deliver now, of those that were due at until. Otherwise it returns
+// when the next message is due, or the zero time.
+func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.arrive()
+	var from *queue
+	for _, q := range b.order {
+		if q.consumer == nil || len(q.entries) == 0 {
+			continue
+		}
+		if from == nil || byDue(q.entries[0].message, from.entries[0].message) < 0 {
+			from = q
+		}
+	}
+	switch {
+	case from != nil && !from.entries[0].due.After(until):
+		return from, from.entries[0], time.Time{}
+	case from != nil:
+		return nil, nil, from.entries[0].due
+	case len(b.waiting) > 0:
+		return nil, nil, b.waiting[0].due
+	}
+	return nil, nil, time.Time{}
+}
+
+// awaits reports whether a call of Drain has a message or a timer to wait for.
+func (b *Broker) awaits(drain relay.Drain) bool {
+	if slices.ContainsFunc(b.attached(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.awaited.After(time.Now()) {
+		return true
+	}
+	b.arrive()
+	return slices.ContainsFunc(b.order, func(q *queue) bool {
+		return q.consumer != nil && slices.ContainsFunc(q.entries, func(e *entry) bool { return e.origin.Drain != drain })
+	})
+}

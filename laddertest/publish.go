@@ -1,0 +1,148 @@
+package laddertest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/relay"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// Publisher returns a new publisher to this broker, with the default configuration. It need not be
+// closed.
+func (b *Broker) Publisher() *ladder.Publisher {
+	b.t.Helper()
+	return b.PublisherWith(ladder.PublisherConfig{})
+}
+
+// PublisherWith returns a new publisher to this broker with the given configuration, for example to
+// set MaxMessageBytes. Of its Connection only Logger and Observer are used. A configuration that
+// [ladder.NewPublisher] would refuse fails the test.
+func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher {
+	b.t.Helper()
+	return b.publisher(config, nil)
+}
+
+// publisher returns a new publisher. from is the queue of the consumer that uses it, or nil.
+func (b *Broker) publisher(config ladder.PublisherConfig, from *queue) *ladder.Publisher {
+	b.t.Helper()
+	p, err := inside.Of(b.ladder).NewPublisher(b.ladder, config, sender{b, from})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return p
+}
+
+// A sender sends messages to a Broker. from is as in Broker.publisher.
+type sender struct {
+	broker *Broker
+	from   *queue
+}
+
+// usualFrame is RabbitMQ's default frame_max in bytes.
+const usualFrame = 128 << 10
+
+func (s sender) Send(ctx context.Context, m *confirm.Message) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := m.Path.Fit(confirm.Peer{FrameSize: usualFrame}); err != nil {
+		return err
+	}
+	var err error
+	if m.Exchange, m.Key, err = m.Path.Route(); err != nil {
+		return err
+	}
+	m.Attempts = 1
+	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.from, s.broker.originOf(ctx))
+}
+
+func (sender) Ready(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
+
+func (sender) Ping(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
+
+func (sender) Obstacle(confirm.Setup) error { return nil }
+
+func (sender) Healthy(confirm.Setup) error { return nil }
+
+// Published is a message that a publisher or a consumer sent.
+type Published struct {
+	// At is when it was sent.
+	At time.Time
+	// Destination is the destination that it was published to. For a message sent by a consumer it
+	// is the original destination.
+	Destination string
+	// Queue is the consumer's queue for a retry, and its failed queue for a failed message. It is
+	// empty for a message published to a destination.
+	Queue string
+	// Retry is true if a consumer sent it for another attempt, or because its handler returned
+	// [ladder.RetryAfter].
+	Retry bool
+	// Delay is the requested delay in whole milliseconds, not rounded up to units of the ladder. It
+	// is zero for a failed message.
+	Delay time.Duration
+	// NotBefore is when the message is due, to the millisecond. For a failed message it is when the
+	// last delivery was due.
+	NotBefore time.Time
+	// Publishing is the message as sent, with the headers and properties that the library adds. Do
+	// not modify its headers or body.
+	Publishing amqp.Publishing
+}
+
+// Published returns all messages sent so far, in order. That includes the retries of consumers, and
+// the messages that they sent to failed queues.
+func (b *Broker) Published() []Published {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.published)
+}
+
+// accept adds a message to the ladder or to a queue. from is as in publisher.
+func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, origin relay.Origin) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	m := &message{due: now, origin: origin, exchange: exchange, key: key, target: key, publishing: msg}
+	record := Published{At: now, Destination: key, Publishing: msg}
+	record.Publishing.Headers = maps.Clone(msg.Headers)
+	wire.RestoreOriginals(record.Publishing.Headers, &record.Publishing.ReplyTo, &record.Publishing.Type)
+	if exchange == "" {
+		if b.queues[key] == nil {
+			return fmt.Errorf("%w: there is no queue %q", ladder.ErrUnroutable, key)
+		}
+		record.Queue = key
+	} else {
+		units, destination, err := b.ladder.ParseKey(key)
+		if err != nil {
+			return err
+		}
+		m.units, m.target = units, destination
+		m.due = now.Add(time.Duration(units) * b.ladder.Config().Unit)
+		record.Destination = destination
+		if from != nil {
+			record.Queue, record.Retry = from.name, true
+		}
+	}
+	if ms, ok := msg.Headers[ladder.HeaderNotBefore].(int64); ok {
+		record.NotBefore = time.UnixMilli(ms)
+	}
+	if exchange != "" {
+		record.Delay = max(record.NotBefore.Sub(now.Truncate(time.Millisecond)), 0)
+	}
+	if from != nil {
+		if destination, ok := msg.Headers[ladder.HeaderDestination].(string); ok {
+			record.Destination = destination
+		}
+	}
+	b.published = append(b.published, record)
+	b.add(m)
+	return nil
+}
