@@ -19,8 +19,10 @@ RACE := $(shell test "$$($(GO) env CGO_ENABLED)" = 1 && command -v "$$($(GO) env
 # The same for tests: with the race detector it shares what they compile.
 WITHRACE = $(GO) run $(RACE) ./internal/test/withbroker --
 
-# The two packages that wait longest begin.
-PACKAGES := ./internal/test/integration ./cmd/ladder/... ./... ./examples/observability/... ./examples/watermill/... ./internal/test/servers/... ./ladderotel/... ./ladderwatermill/...
+INTEGRATION := $(addprefix ./internal/test/integration/,operating publishing consuming)
+
+# The packages that wait longest begin.
+PACKAGES := $(INTEGRATION) ./cmd/ladder/... ./... ./examples/observability/... ./examples/watermill/... ./internal/test/servers/... ./ladderotel/... ./ladderwatermill/...
 
 # The modules that need PostgreSQL or a browser. A few tests of cmd/ladder do, too; without one, make test skips them.
 MODULES := ./bench/... ./timer/... ./examples/timers/... ./ladderui/...
@@ -57,12 +59,12 @@ test: ## run the tests on a real broker that it finds or installs, in three to f
 	@$(if $(RACE),,echo 'make test: without the race detector, since no C compiler was found' >&2)
 	@$(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 16 $(TESTFLAGS)
 
-# Before RabbitMQ 4.4 a stand-in holds the messages.
+# Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages.
 .PHONY: test-holding
-test-holding: PACKAGES = ./internal/test/integration
+test-holding: PACKAGES = $(INTEGRATION) ./internal/test/integration/rig
 test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
 	@scripts/ensure-broker
-	@LADDER_HOLDING=on $(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 16 $(TESTFLAGS)
+	@LADDER_HOLDING=on $(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 6 $(TESTFLAGS)
 
 .PHONY: test-modules
 test-modules: PACKAGES = $(MODULES)
@@ -72,12 +74,13 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 	@scripts/ensure-chromium
 	@$(WITHRACE) $(GOTEST) -parallel 12 $(TESTFLAGS)
 
+# -parallel counts for each package, and each starts its own brokers.
 .PHONY: test-faults
-test-faults: PACKAGES = ./internal/test/integration/ $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
+test-faults: PACKAGES = $(INTEGRATION) $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
 test-faults: ## kill brokers, split clusters and cut networks, for nine minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
-	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -parallel 7 $(TESTFLAGS)
+	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -parallel 4 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.
 .PHONY: test-watermill
@@ -118,7 +121,7 @@ fuzz: ## fuzz each target for FUZZTIME (default 1m)
 .PHONY: soak
 soak: ## publish and consume through cut connections for SOAKTIME (default 5m), and look for what grows
 	@scripts/ensure-broker
-	@$(WITHBROKER) $(GO) test -run '^TestFaultSoak$$' -v -timeout 1h -soak $(SOAKTIME) ./internal/test/integration
+	@$(WITHBROKER) $(GO) test -run '^TestFaultSoak$$' -v -timeout 1h ./internal/test/integration/publishing -soak $(SOAKTIME)
 
 .PHONY: golden
 golden: ## write missing golden files, and docs/explain.html anew

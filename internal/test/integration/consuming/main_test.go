@@ -1,0 +1,14 @@
+// Package consuming has the tests with a broker for consumers, their retries and failed queues, and
+// for Run.
+//
+// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
+// them, and `make test` all others.
+package consuming_test
+
+import (
+	"testing"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+)
+
+func TestMain(m *testing.M) { brokertest.Main(m) }

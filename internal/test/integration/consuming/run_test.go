@@ -1,0 +1,270 @@
+package consuming_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// runParts calls ladder.Run in the background. ended gets its result.
+func runParts(t *testing.T, parts ...ladder.Part) (stop func(), ended <-chan error) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	result, returned := make(chan error, 1), make(chan struct{})
+	go func() {
+		defer close(returned)
+		result <- ladder.Run(ctx, parts...)
+	}()
+	t.Cleanup(func() { <-returned })
+	return stop, result
+}
+
+func consumerOf(t *testing.T, l *ladder.Ladder, rabbit *ladder.Connection, queue string) *ladder.Consumer {
+	t.Helper()
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: queue, Destinations: []string{queue}})
+	require.NoError(t, err)
+	return c
+}
+
+// webServer returns a server for a free port. The channel gets its address once it listens.
+func webServer(handler http.HandlerFunc) (server *http.Server, address <-chan string) {
+	listening := make(chan string, 1)
+	return &http.Server{
+		Addr: "127.0.0.1:0", Handler: handler, ReadHeaderTimeout: patience.Limit,
+		BaseContext: func(l net.Listener) context.Context {
+			listening <- l.Addr().String()
+			return context.Background()
+		},
+	}, listening
+}
+
+// fetch requests a page in the background. The channel gets its text, or that of the error.
+func fetch(t *testing.T, client *http.Client, address string) <-chan string {
+	t.Helper()
+	request, err := http.NewRequestWithContext(patience.Context(t), http.MethodGet, address, http.NoBody)
+	require.NoError(t, err)
+	request.Close = true
+	text := make(chan string, 1)
+	go func() {
+		answer, err := client.Do(request)
+		if err != nil {
+			text <- err.Error()
+			return
+		}
+		page, _ := io.ReadAll(answer.Body)
+		_ = answer.Body.Close()
+		text <- string(page)
+	}()
+	return text
+}
+
+// One consumer has a backlog and the other can't connect yet. A handler or task that did not wait
+// for it would have its message parked.
+func TestRunStartsHandlersAndTasksWhenQueuesAreBound(t *testing.T) {
+	t.Parallel()
+	l, address, _ := rig.Declared(t)
+	proxy, through := brokertest.Proxied(t, address)
+	proxy.Refuse()
+	publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(address)})
+	rig.DeclareBound(t, rig.OpenChannel(t, address), l, "orders", "orders")
+	require.NoError(t, publisher.Publish(patience.Context(t), "orders", amqp.Publishing{}))
+	began, got := make(chan string, 2), make(chan string, 2)
+	mail := func(ctx context.Context, from string) error {
+		began <- from
+		return publisher.Publish(ctx, "mailer", amqp.Publishing{Body: []byte(from)})
+	}
+	far := rig.Patient(through)
+	far.SetupTimeout = 3 * patience.Limit
+	orders, mailer := consumerOf(t, l, rig.Patient(address), "orders"), consumerOf(t, l, far, "mailer")
+	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "alive") })
+	stop, ended := runParts(t, publisher, ladder.Server(server),
+		ladder.Task(func(ctx context.Context) error { return mail(ctx, "task") }),
+		orders.With(func(ctx context.Context, _ *ladder.Delivery) error { return mail(ctx, "handler") }),
+		mailer.With(func(_ context.Context, d *ladder.Delivery) error { got <- string(d.Body); return nil }))
+
+	rig.Receive(t, orders.Ready())
+	rig.WaitForCount(t, address, "orders", 0) // the consumer has the message
+	assert.Equal(t, "alive", rig.Receive(t, fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))), "servers do not wait")
+	assert.Empty(t, began)
+	proxy.Pass()
+	assert.ElementsMatch(t, []string{"task", "handler"}, []string{rig.Receive(t, got), rig.Receive(t, got)})
+	assert.Empty(t, ended, "the end of a task stops no other part")
+	stop()
+	require.NoError(t, rig.Receive(t, ended))
+	assert.Zero(t, rig.MessageCount(t, address, l.ParkingQueue()))
+}
+
+func TestRunStartsWithoutAConsumerThatIsNeverReady(t *testing.T) {
+	t.Parallel()
+	l, address := rig.Small(t), brokertest.VHost(t)
+	proxy, through := brokertest.Proxied(t, address)
+	proxy.Refuse()
+	var logged rig.LockedBuffer
+	down := brokertest.Steered(&ladder.Connection{URLs: []string{through}, SetupTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&logged, nil))})
+	publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(address)})
+	got := make(chan string, 1)
+	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error { got <- d.Queue; return nil }
+	stop, ended := runParts(t, publisher, consumerOf(t, l, down, "down").With(handler), consumerOf(t, l, rig.Patient(address), "up").With(handler),
+		ladder.Task(func(ctx context.Context) error { return publisher.Publish(ctx, "up", amqp.Publishing{}) }))
+	assert.Equal(t, "up", rig.Receive(t, got))
+	assert.Contains(t, logged.String(), `other parts start without it" queue=down`)
+	stop()
+	assert.NoError(t, rig.Receive(t, ended))
+}
+
+// A handler, a request and a task are at work when the service stops. Each publishes after the one
+// before has returned, and each is the last in one case.
+func TestRunClosesPublishersLast(t *testing.T) {
+	t.Parallel()
+	for _, order := range [][]string{{"request", "task", "handler"}, {"task", "handler", "request"}, {"handler", "request", "task"}} {
+		t.Run(order[2], func(t *testing.T) {
+			t.Parallel()
+			l, address, got := rig.Declared(t)
+			rabbit := rig.Patient(address)
+			publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rabbit})
+			began, stopping, published := make(chan bool, 3), make(chan bool), make(chan error, 3)
+			turns := map[string]chan bool{"request": make(chan bool, 1), "task": make(chan bool, 1), "handler": make(chan bool, 1)}
+			work := func(name string) {
+				began <- true
+				select {
+				case <-turns[name]:
+					published <- publisher.Publish(t.Context(), "work", amqp.Publishing{})
+				case <-t.Context().Done():
+				}
+			}
+			server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) {
+				work("request")
+				_, _ = io.WriteString(w, "done")
+			})
+			consumer := consumerOf(t, l, rabbit, "orders")
+			stop, ended := runParts(t, publisher, ladder.Server(server),
+				consumer.With(func(context.Context, *ladder.Delivery) error { work("handler"); return nil }),
+				ladder.Task(func(ctx context.Context) error {
+					context.AfterFunc(ctx, func() { close(stopping) })
+					work("task")
+					return ctx.Err()
+				}))
+			rig.Receive(t, consumer.Ready())
+			require.NoError(t, publisher.Publish(patience.Context(t), "orders", amqp.Publishing{}))
+			page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
+			for range 3 {
+				rig.Receive(t, began)
+			}
+
+			stop()
+			rig.Receive(t, stopping)
+			for _, name := range order {
+				assert.Empty(t, ended, "before the %s has returned", name)
+				turns[name] <- true
+				require.NoError(t, rig.Receive(t, published), name)
+			}
+			require.NoError(t, rig.Receive(t, ended))
+			assert.Equal(t, "done", rig.Receive(t, page))
+			got.WaitFor(t, 3)
+			assert.ErrorIs(t, publisher.Healthy(), ladder.ErrClosed)
+		})
+	}
+}
+
+func TestRunReportsAWrongPassword(t *testing.T) {
+	t.Parallel()
+	wrong, err := url.Parse(brokertest.VHost(t))
+	require.NoError(t, err)
+	wrong.User = url.UserPassword(wrong.User.Username(), "wrong")
+	server, _ := webServer(nil)
+	publisher := rig.Connecting(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.Patient(wrong.String())})
+	err = ladder.Run(patience.Context(t), ladder.Server(server), publisher, ladder.Task(func(context.Context) error {
+		t.Error("the task has started")
+		return nil
+	}))
+	assert.ErrorIs(t, err, ladder.ErrAccessRefused)
+}
+
+func TestRunStopsConsumersWhenAPartFails(t *testing.T) {
+	t.Parallel()
+	l, rabbit := rig.Small(t), rig.Patient(brokertest.VHost(t))
+	consumer := consumerOf(t, l, rabbit, "orders")
+	_, ended := runParts(t, consumer.With(func(context.Context, *ladder.Delivery) error { return nil }),
+		ladder.Task(func(context.Context) error { return errors.Join(consumer.Healthy(), rig.ErrTest) }))
+	require.EqualError(t, rig.Receive(t, ended), rig.ErrTest.Error())
+	assert.ErrorContains(t, consumer.Healthy(), "stopped")
+}
+
+func TestRunServesHTTPS(t *testing.T) {
+	t.Parallel()
+	certified := httptest.NewTLSServer(nil)
+	defer certified.Close()
+	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secret") })
+	server.TLSConfig = certified.TLS.Clone()
+	stop, ended := runParts(t, ladder.Server(server))
+	assert.Equal(t, "secret", rig.Receive(t, fetch(t, certified.Client(), "https://"+rig.Receive(t, listening))))
+	stop()
+	assert.NoError(t, rig.Receive(t, ended))
+}
+
+func TestRunWaitsForAServerThatItsOwnerShutsDown(t *testing.T) {
+	t.Parallel()
+	began, finish, closing := make(chan bool, 1), make(chan bool, 1), make(chan bool, 2)
+	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) {
+		began <- true
+		<-finish
+		_, _ = io.WriteString(w, "done")
+	})
+	server.RegisterOnShutdown(func() { closing <- true })
+	_, ended := runParts(t, ladder.Server(server))
+	page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
+	rig.Receive(t, began)
+	go func() { _ = server.Shutdown(t.Context()) }()
+	rig.Receive(t, closing)
+	rig.Receive(t, closing) // Run waits for the request, too
+	assert.Empty(t, ended)
+	finish <- true
+	assert.Equal(t, "done", rig.Receive(t, page))
+	assert.NoError(t, rig.Receive(t, ended))
+}
+
+func TestFaultRunStopsWithoutErrorWhileTheBrokerIsSilent(t *testing.T) {
+	t.Parallel()
+	l := rig.Small(t)
+	proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
+	stop, ended := runParts(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(through)}),
+		ladder.Task(func(context.Context) error {
+			proxy.StallBoth()
+			return nil
+		}))
+	defer stop()
+	assert.NoError(t, rig.Receive(t, ended))
+}
+
+func TestFaultRunEndsARequestThatHangs(t *testing.T) {
+	t.Parallel()
+	began := make(chan bool, 1)
+	server, listening := webServer(func(_ http.ResponseWriter, r *http.Request) {
+		began <- true
+		<-r.Context().Done()
+	})
+	stop, ended := runParts(t, ladder.Server(server))
+	page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
+	rig.Receive(t, began)
+	stopped := time.Now()
+	stop()
+	require.ErrorIs(t, rig.Receive(t, ended), ladder.ErrShutdownTimeout)
+	assert.GreaterOrEqual(t, time.Since(stopped), 20*time.Second)
+	assert.Contains(t, rig.Receive(t, page), "EOF")
+}

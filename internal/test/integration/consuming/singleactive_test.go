@@ -1,0 +1,149 @@
+package consuming_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// TestSingleActiveConsumersTakeTurns stops the active consumer of a queue while its handler runs.
+// The next one must wait for that.
+func TestSingleActiveConsumersTakeTurns(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		existing amqp.Table
+		passive  bool
+	}{
+		"declared": {},
+		"quorum": {existing: amqp.Table{
+			"x-queue-type": "quorum", "x-single-active-consumer": true, "x-max-length": int64(1000),
+			"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "123", "x-overflow": "reject-publish",
+		}},
+		"classic": {existing: amqp.Table{"x-single-active-consumer": true, "x-message-ttl": int32(3_600_000), "x-max-priority": int64(5)}},
+		"passive": {existing: amqp.Table{"x-single-active-consumer": true}, passive: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, url := rig.Small(t), brokertest.VHost(t)
+			ch := rig.OpenChannel(t, url)
+			config := ladder.ConsumerConfig{Queue: "work", Passive: c.passive, Concurrency: 1}
+			if c.existing == nil {
+				config.QueueArguments = map[string]any{"x-single-active-consumer": true}
+			} else {
+				_, err := ch.QueueDeclare("work", true, false, false, false, c.existing)
+				require.NoError(t, err)
+			}
+			if c.passive {
+				require.NoError(t, l.Declare(patience.Context(t), ch))
+			}
+			begun, end := make(chan struct{}), make(chan struct{})
+			var ended atomic.Bool
+			config.Connection = rig.ConnectionTo(url)
+			stop := rig.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
+				begun <- struct{}{}
+				<-end
+				ended.Store(true)
+				return nil
+			})
+			for range 4 {
+				require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
+			}
+			rig.Receive(t, begun)
+			turns := make(chan bool, 4)
+			config.Connection = rig.ConnectionTo(url)
+			rig.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
+				turns <- ended.Load()
+				return nil
+			})
+			stopped := make(chan error, 1)
+			go func() { stopped <- stop() }()
+			select {
+			case <-turns:
+				assert.Fail(t, "the next consumer began beside a handler")
+			case <-time.After(500 * time.Millisecond):
+			}
+			close(end)
+			require.NoError(t, rig.Receive(t, stopped))
+			for range 3 {
+				assert.True(t, rig.Receive(t, turns))
+			}
+		})
+	}
+}
+
+// TestOtherConsumersNeedNotWait does the same with queues that have no such argument, but others.
+// The messages that no handler has started on go to the next consumer at once.
+func TestOtherConsumersNeedNotWait(t *testing.T) {
+	t.Parallel()
+	for name, arguments := range map[string]amqp.Table{
+		"plain":  nil,
+		"quorum": {"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "123", "x-delivery-limit": int64(7)},
+		"off":    {"x-queue-type": "quorum", "x-single-active-consumer": false, "x-expires": int64(3_600_000)},
+		"classic": {
+			"x-expires": int32(3_600_000), "x-message-ttl": int64(3_600_000), "x-dead-letter-exchange": "amq.fanout", "x-max-length": int64(9),
+			"x-max-length-bytes": int64(1_000_000), "x-max-priority": int8(5), "x-overflow": "reject-publish",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, url := rig.Small(t), brokertest.VHost(t)
+			ch := rig.OpenChannel(t, url)
+			_, err := ch.QueueDeclare("work", true, false, false, false, arguments)
+			require.NoError(t, err)
+			begun, end := make(chan struct{}), make(chan struct{})
+			stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Concurrency: 1, ShutdownTimeout: patience.Limit}, func(context.Context, *ladder.Delivery) error {
+				begun <- struct{}{}
+				<-end
+				return nil
+			})
+			for range 2 {
+				require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
+			}
+			rig.Receive(t, begun)
+			stopped := make(chan error, 1)
+			go func() { stopped <- stop() }()
+			rig.WaitForCount(t, url, "work", 1)
+			close(end)
+			require.NoError(t, rig.Receive(t, stopped))
+		})
+	}
+}
+
+// TestLearningCreatesNothing declares queues as a consumer does that learns their arguments.
+func TestLearningCreatesNothing(t *testing.T) {
+	t.Parallel()
+	url := brokertest.VHost(t)
+	for _, kind := range []string{"classic", "quorum"} {
+		arguments := amqp.Table{"x-queue-type": kind, "x-max-age": true}
+		_, err := rig.OpenChannel(t, url).QueueDeclare(kind, true, false, false, false, arguments)
+		require.Error(t, err)
+		ch := rig.OpenChannel(t, url)
+		_, err = ch.QueueDeclare(kind, true, false, false, false, amqp.Table{"x-queue-type": kind})
+		require.NoError(t, err, "it was created")
+		_, err = ch.QueueDeclare(kind, true, false, false, false, arguments)
+		require.NoError(t, err)
+	}
+}
+
+// TestQueueWithALongUnicodeName has a queue whose arguments RabbitMQ 4.3.6 cannot tell: it closes the
+// connection instead.
+func TestQueueWithALongUnicodeName(t *testing.T) {
+	t.Parallel()
+	l, url, queue := rig.Small(t), brokertest.VHost(t), strings.Repeat("ü", 20)
+	_, err := rig.OpenChannel(t, url).QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-expires": int64(3_600_000), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": strings.Repeat("k", 70),
+	})
+	require.NoError(t, err)
+	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: queue}, func(context.Context, *ladder.Delivery) error { return nil })
+}

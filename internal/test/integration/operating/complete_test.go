@@ -1,0 +1,68 @@
+package operating_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestACompletedExportRestoresAllExchanges(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1})
+	const unusual = "a queue with spaces"
+	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: unusual}, ops.ConsumerObjects{Queue: "deleted"}))
+	names := entry.Of(s.ladder.String(), unusual)
+	for _, mark := range []entry.Mark{names.Isolated(), names.Switching(), names.Paused(), names.PauseHint(), entry.AllIsolated(names.Ladder)} {
+		s.mark(mark)
+	}
+	s.do(func(ch *amqp.Channel) error {
+		for _, config := range foreign {
+			config.Name = map[ladder.QueueType]string{ladder.Classic: "prefix"}[config.QueueType]
+			require.NoError(t, rig.MustLadder(t, config).DeclareParking(rig.Unhurried(t), ch))
+		}
+		require.NoError(t, ch.ExchangeDeclare(names.Bypass(), "fanout", true, false, true, false, amqp.Table{"alternate-exchange": string(names.Switching())}))
+		require.NoError(t, ch.ExchangeBind(names.Bypass(), "*.a", s.ladder.DeliveryExchange(), false, nil))
+		_, err := ch.QueueDelete("deleted", false, false, false)
+		return err
+	})
+	call := func(method, kind, vhost, query string, body []byte) []byte {
+		address := strings.TrimSuffix(s.broker.ManagementURL(), "/") + "/api/" + kind + "/" + url.PathEscape(vhost) + query
+		request, err := http.NewRequestWithContext(rig.Unhurried(t), method, address, bytes.NewReader(body))
+		require.NoError(t, err)
+		request.Header.Set("Content-Type", "application/json")
+		request.Close = true
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		answer, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+		require.Less(t, response.StatusCode, 300, "%s", answer)
+		return answer
+	}
+	exchanges := func(vhost string) (all []any) {
+		require.NoError(t, json.Unmarshal(call(http.MethodGet, "exchanges", vhost, "?columns=name,type,durable,auto_delete,internal,arguments", nil), &all))
+		return all
+	}
+
+	completed, err := ops.CompleteDefinitions(call(http.MethodGet, "definitions", s.vhost, "", nil))
+	require.NoError(t, err)
+	assert.Empty(t, completed.Missing)
+	restored, err := amqp.ParseURI(s.broker.VHost(t))
+	require.NoError(t, err)
+	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
+	assert.ElementsMatch(t, exchanges(s.vhost), exchanges(restored.Vhost))
+}

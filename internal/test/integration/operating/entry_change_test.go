@@ -1,0 +1,229 @@
+package operating_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// hashedQueue is too long to appear in the name of its entry.
+var hashedQueue = strings.Repeat("q", 65)
+
+// declareConsumers declares queues with their entries, and binds them to boundDestination.
+func (s *site) declareConsumers(queues ...string) {
+	s.Helper()
+	s.isolatingNew()
+	for _, queue := range queues {
+		require.NoError(s, s.operator.Declare(rig.Unhurried(s), ops.ConsumerObjects{Queue: queue, Destinations: []string{boundDestination}}))
+	}
+}
+
+// putDue publishes a message that is due by its header, but takes the levels of a delay.
+func (s *site) putDue(id, destination string, delay time.Duration, headers amqp.Table) {
+	s.Helper()
+	route, err := s.ladder.Route(delay, destination)
+	require.NoError(s, err)
+	headers[ladder.HeaderNotBefore] = time.Now().UnixMilli()
+	s.publish(route.Exchange, route.Key, amqp.Publishing{MessageId: id, Headers: headers})
+}
+
+// putRetry publishes a third attempt to the entry of a queue.
+func (s *site) putRetry(queue string, delay time.Duration, headers amqp.Table) {
+	s.Helper()
+	headers[ladder.HeaderAttempt], headers[ladder.HeaderDestination] = int64(3), boundDestination
+	s.putDue("retry", entry.Of(s.ladder.String(), queue).Address(), delay, headers)
+}
+
+// receives checks the attempts, by message ID, that reach a queue from an exchange.
+func (s *site) receives(queue, exchange string, attempts map[string]int) {
+	s.Helper()
+	s.waitForDepth(queue, len(attempts))
+	got := map[string]int{}
+	for _, d := range s.take(queue) {
+		got[d.MessageId] = d.Attempt
+		assert.Equal(s, boundDestination, d.Destination)
+		assert.Equal(s, exchange, d.Exchange)
+	}
+	assert.Equal(s, attempts, got)
+}
+
+func TestParkedByAnEntryReturnsToItsQueueAlone(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		queue         string
+		moved, direct bool
+	}{
+		"plain": {queue: "orders"}, "hashed and moved": {queue: hashedQueue, moved: true}, "without API": {queue: "orders", direct: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1}), rig.Unhurried(t)
+			s.declareConsumers(c.queue)
+			require.NoError(t, s.operator.Bind(ctx, c.queue, "only"))
+			deleteQueue(c.queue)(s)
+			s.putDue("first", boundDestination, 0, amqp.Table{ladder.HeaderAttempt: int64(9)}) // forged
+			s.putRetry(c.queue, 0, amqp.Table{ladder.HeaderFailureQueue: c.queue, ladder.HeaderFailureReason: "busy"})
+			s.waitForDepth(s.ladder.ParkingQueue(), 2)
+
+			seen := map[string]string{}
+			for _, choose := range []func(ops.Parked) string{nil, func(p ops.Parked) string {
+				seen[p.MessageID] = p.Destination
+				return "only"
+			}} {
+				result, err := s.operator.ReplayParked(ctx, choose, nil)
+				require.NoError(t, err)
+				require.Len(t, result.Errors, 2, "the entry leads to no queue")
+				require.ErrorIs(t, result.Errors[0], ops.ErrUnbound)
+				s.waitForDepth(s.ladder.ParkingQueue(), 2)
+			}
+			assert.Equal(t, map[string]string{"first": boundDestination, "retry": s.ladder.RetryDestination(c.queue)}, seen)
+
+			if c.moved {
+				to := s.beside(ladder.Config{Levels: 2})
+				to.declare()
+				_, err := s.operator.MoveParked(ctx, to.operator, nil)
+				require.NoError(t, err)
+				s = to
+			}
+			s.declareConsumers(c.queue)
+			o, exchange := s.operator, s.ladder.EntryQueue(c.queue)
+			if c.direct {
+				o, exchange = s.newOperator(withoutAPI), s.ladder.DeliveryExchange()
+			}
+			result, err := o.ReplayParked(ctx, nil, nil)
+			require.NoError(t, err)
+			require.Equal(t, ops.Result{Done: 2}, result)
+			s.receives(c.queue, exchange, map[string]int{"first": 1, "retry": 3})
+			assert.Equal(t, 1, s.depth(boundQueue), "the other queue already had it")
+		})
+	}
+}
+
+func TestMoveRetriesOfAnEntry(t *testing.T) {
+	t.Parallel()
+	quorum := ladder.Config{Name: "new", Levels: 1, Unit: time.Hour}
+	for name, c := range map[string]struct {
+		config  ladder.Config
+		entries bool
+		change  []func(*ops.Config)
+	}{
+		"entries":           {config: quorum, entries: true},
+		"earlier consumers": {config: quorum},
+		"another format":    {config: foreign["Celery, classic"]},
+		"classic, without API": {
+			config: ladder.Config{Name: "new", Levels: 1, Unit: time.Hour, QueueType: ladder.Classic}, change: []func(*ops.Config){withoutAPI},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour}), rig.Unhurried(t)
+			to, queues := s.beside(c.config, c.change...), []string{"orders", hashedQueue}
+			s.declareConsumers(queues...)
+			require.NoError(t, to.operator.Declare(ctx))
+			for _, queue := range queues {
+				s.putRetry(queue, time.Hour, amqp.Table{})
+				require.NoError(t, to.operator.Bind(ctx, queue, to.ladder.RetryDestination(queue)))
+			}
+			if c.entries {
+				to.declareConsumers(queues...)
+			}
+			result, err := s.operator.Move(ctx, to.operator, nil)
+			require.NoError(t, err)
+			require.Equal(t, ops.Result{Done: 2}, result)
+			for _, queue := range queues {
+				exchange := to.ladder.DeliveryExchange()
+				if c.entries {
+					exchange = to.ladder.EntryQueue(queue)
+				}
+				to.receives(queue, exchange, map[string]int{"retry": 3})
+			}
+		})
+	}
+}
+
+// consumeWithLeastPermissions starts a consumer whose first attempts fail. The returned function
+// sends a message, and checks whether its first attempt passes the entry. Its retry always must.
+func (s *site) consumeWithLeastPermissions(t *testing.T, queue string, passive bool) (check func(isolated bool)) {
+	t.Helper()
+	consumer, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
+		Connection: rig.Patient(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))),
+		Queue:      queue, Destinations: consumerDestinations(passive), Passive: passive, Retry: ladder.FixedSteps{50 * time.Millisecond},
+	})
+	require.NoError(t, err)
+	attempts := make(chan string, 10)
+	rig.StartConsumer(t, consumer, func(_ context.Context, d *ladder.Delivery) error {
+		attempts <- fmt.Sprint(d.Attempt, d.Exchange == s.ladder.EntryQueue(queue))
+		if d.Attempt == 1 {
+			return errors.New("busy")
+		}
+		return nil
+	})
+	return func(isolated bool) {
+		t.Helper()
+		s.putDue("first", "mail", 0, amqp.Table{})
+		for _, want := range []string{fmt.Sprint(1, isolated), "2 true"} {
+			select {
+			case got := <-attempts:
+				require.Equal(t, want, got, "the attempt, and whether it passed the entry")
+			case <-time.After(patience.Limit):
+				require.Fail(t, brokertest.LostOrEarly+"an attempt did not come")
+			}
+		}
+	}
+}
+
+func TestDefinitionsAndPermissionsForEntries(t *testing.T) {
+	t.Parallel()
+	for _, isolated := range []bool{false, true} {
+		t.Run(fmt.Sprint("isolated ", isolated), func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, plus), rig.Unhurried(t)
+			objects := ops.ConsumerObjects{Queue: "mail.er", Destinations: []string{"mail"}}
+			text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{
+				VHost: s.vhost, Entries: !isolated, Isolated: isolated, Consumers: []ops.ConsumerObjects{objects},
+			})
+			require.NoError(t, err)
+			require.NoError(t, s.broker.ImportDefinitions(ctx, text))
+			check := s.consumeWithLeastPermissions(t, objects.Queue, true)
+			check(isolated)
+			require.NoError(t, s.broker.ImportDefinitions(ctx, text), "again")
+			require.NoError(t, s.operator.Declare(ctx, objects), "it finds the mark")
+			check(isolated)
+			// This declares the entry, and fails if that has other arguments.
+			require.NoError(t, isolate(ctx, s.operator, checked, objects.Queue))
+			check(true)
+		})
+	}
+}
+
+func TestPermissionsSufficeToIsolate(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, plus), rig.Unhurried(t)
+	check := s.isolatingNew().consumeWithLeastPermissions(t, "mailer", false)
+	check(true)
+	with := func(p ops.Permissions) *ops.Operator {
+		return s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(s.user(p)) })
+	}
+	p := ops.OperatorPermissions(s.ladder)
+	require.ErrorIs(t, isolate(ctx, with(p), undone, "mailer"), ladder.ErrAccessRefused)
+	check(true)
+	p.Write += "|^mailer$"
+	require.NoError(t, isolate(ctx, with(p), undone, "mailer"))
+	check(false)
+	require.NoError(t, isolate(ctx, with(p), checked, "mailer"))
+	check(true)
+}

@@ -1,0 +1,71 @@
+package operating_test
+
+import (
+	"strings"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// inOrder returns a change that makes several others.
+func inOrder(calls ...func(*site)) func(*site) {
+	return func(s *site) {
+		for _, call := range calls {
+			call(s)
+		}
+	}
+}
+
+func unbind(queue, exchange, key string) func(*site) {
+	return func(s *site) {
+		s.do(func(ch *amqp.Channel) error {
+			return ch.QueueUnbind(prefixed(s, queue), key, prefixed(s, exchange), nil)
+		})
+	}
+}
+
+func deleteExchange(name string) func(*site) {
+	return func(s *site) {
+		s.do(func(ch *amqp.Channel) error { return ch.ExchangeDelete(prefixed(s, name), false, false) })
+	}
+}
+
+func deleteQueue(name string) func(*site) {
+	return func(s *site) {
+		s.do(func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete(prefixed(s, name), false, false, false)
+			return err
+		})
+	}
+}
+
+func queueLike(name string, arguments amqp.Table) func(*site) {
+	return func(s *site) {
+		s.do(func(ch *amqp.Channel) error {
+			_, err := ch.QueueDeclare(prefixed(s, name), true, false, false, false, arguments)
+			return err
+		})
+	}
+}
+
+func setPolicy(applyTo, pattern string, operator bool, definition map[string]any) func(*site) {
+	return func(s *site) {
+		require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, "harm", brokertest.Policy{
+			Pattern: pattern, ApplyTo: applyTo, Operator: operator, Definition: definition,
+		}))
+	}
+}
+
+func deletePolicy(operator bool) func(*site) {
+	return func(s *site) {
+		require.NoError(s, s.broker.DeletePolicy(patience.Context(s), s.vhost, "harm", operator))
+	}
+}
+
+// prefixed returns the name with the ladder's name in place of PREFIX.
+func prefixed(s *site, name string) string {
+	return strings.ReplaceAll(name, "PREFIX", s.ladder.String())
+}

@@ -1,0 +1,124 @@
+package operating_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// refusing returns the arguments of a queue that is full with one or two messages.
+func refusing() amqp.Table {
+	return amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(1), "x-overflow": "reject-publish"}
+}
+
+// failOnce returns a handler that fails each first attempt. It collects all attempts, each with its
+// own MessageId.
+func failOnce(got *rig.Arrivals) ladder.Handler {
+	return func(_ context.Context, d *ladder.Delivery) error {
+		d.MessageId = fmt.Sprint(d.MessageId, "/", d.Attempt)
+		got.Add(d, d.Queue)
+		if d.Attempt == 1 {
+			return errors.New("busy")
+		}
+		return nil
+	}
+}
+
+// retrying starts a consumer with failOnce. Its retries wait for one unit.
+func retrying(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig) (got *rig.Arrivals, stop func() error) {
+	t.Helper()
+	got, config.Retry = &rig.Arrivals{}, ladder.FixedSteps{l.Config().Unit}
+	return got, rig.Start(t, l, config, failOnce(got))
+}
+
+// sendMany publishes n messages to each destination, with a delay of one unit.
+func sendMany(tb testing.TB, p *ladder.Publisher, l *ladder.Ladder, n int, destinations ...string) {
+	tb.Helper()
+	var batch []ladder.Message
+	for _, destination := range destinations {
+		for range n {
+			batch = append(batch, ladder.Message{Destination: destination, Delay: l.Config().Unit})
+		}
+	}
+	require.NoError(tb, p.PublishBatch(patience.Context(tb), batch, rig.Internals.WholeDelay()))
+}
+
+// keepSending publishes a message every few milliseconds. stop returns how many.
+func keepSending(t *testing.T, p *ladder.Publisher, destination string) (stop func() int) {
+	t.Helper()
+	sending, end := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	var sent int
+	wg.Go(func() {
+		for ; sending.Err() == nil; sent++ {
+			delay := time.Duration(sent%2) * 10 * time.Millisecond
+			assert.NoError(t, p.PublishDelayed(context.WithoutCancel(sending), destination, delay, amqp.Publishing{}))
+			time.Sleep(5 * time.Millisecond)
+		}
+	})
+	stop = func() int {
+		end()
+		wg.Wait()
+		return sent
+	}
+	t.Cleanup(func() { stop() })
+	return stop
+}
+
+// entered counts the arrivals that have passed their queue's entry, by attempt.
+func entered(l *ladder.Ladder, list []rig.Arrival) map[int]int {
+	counts := map[int]int{}
+	for _, a := range list {
+		if a.Exchange == l.EntryQueue(a.From) {
+			counts[a.Attempt]++
+		}
+	}
+	return counts
+}
+
+// sameHoldingQueue returns a destination that shares its holding queue with another.
+func sameHoldingQueue(l *ladder.Ladder, prefix, other string) string {
+	for i := 0; ; i++ {
+		if destination := fmt.Sprint(prefix, i); l.HoldingQueue(destination) == l.HoldingQueue(other) {
+			return destination
+		}
+	}
+}
+
+// mark sets a mark by hand.
+func (s *site) mark(m entry.Mark) {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		return ch.ExchangeDeclare(string(m), "fanout", true, false, true, false, nil)
+	})
+	s.do(func(ch *amqp.Channel) error { return ch.ExchangeBind(string(m), "", string(m), false, nil) })
+}
+
+// isolatingNew makes the ladder isolate new queues, and leaves the bound queue as it is.
+func (s *site) isolatingNew() *site {
+	s.Helper()
+	s.mark(entry.AllIsolated(s.ladder.String()))
+	return s
+}
+
+// isolate calls Isolate for some queues.
+func isolate(ctx context.Context, o *ops.Operator, config ops.IsolateConfig, queues ...string) error {
+	config.Queues = queues
+	_, err := o.Isolate(ctx, config)
+	return err
+}
+
+var checked, forced, undone = ops.IsolateConfig{}, ops.IsolateConfig{Force: true}, ops.IsolateConfig{Undo: true}

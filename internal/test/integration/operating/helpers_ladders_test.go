@@ -1,0 +1,30 @@
+package operating_test
+
+import (
+	"sync"
+	"testing"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func classic(c *ladder.Config) { c.QueueType = ladder.Classic }
+
+// foreign has the configurations of other programs' ladders.
+var foreign = map[string]ladder.Config{
+	"NServiceBus":     {Format: ladder.FormatNServiceBusV2},
+	"Celery, quorum":  {Format: ladder.FormatCelery},
+	"Celery, classic": {Format: ladder.FormatCelery, QueueType: ladder.Classic},
+}
+
+// onForeignLadders runs a long test on each foreign ladder at the same time. Subtests that call
+// t.Parallel would begin after all other tests.
+func onForeignLadders(t *testing.T, test func(*testing.T, ladder.Config)) {
+	t.Helper()
+	var running sync.WaitGroup
+	for name, config := range foreign {
+		running.Go(func() {
+			t.Run(name, func(t *testing.T) { test(t, config) })
+		})
+	}
+	running.Wait()
+}

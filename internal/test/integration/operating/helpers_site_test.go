@@ -1,0 +1,229 @@
+package operating_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+const (
+	boundDestination = "email.delivery"
+	boundQueue       = "inbox"
+)
+
+// A site is a declared ladder in its own virtual host, with one bound destination.
+type site struct {
+	testing.TB
+	broker     *brokertest.Broker
+	url, vhost string
+	ladder     *ladder.Ladder
+	operator   *ops.Operator
+	conn       *amqp.Connection
+}
+
+// newSite declares the ladder of a configuration in a virtual host of its own.
+func newSite(tb testing.TB, broker *brokertest.Broker, config ladder.Config, change ...func(*ops.Config)) *site {
+	tb.Helper()
+	return newSiteIn(tb, broker, broker.VHost(tb), config, change...)
+}
+
+// newSiteIn declares the ladder of a configuration in the virtual host of a URL.
+func newSiteIn(tb testing.TB, broker *brokertest.Broker, address string, config ladder.Config, change ...func(*ops.Config)) *site {
+	tb.Helper()
+	s := &site{TB: tb, broker: broker, url: address}
+	uri, err := amqp.ParseURI(s.url)
+	require.NoError(tb, err)
+	s.vhost = uri.Vhost
+	s.ladder, err = ladder.New(config)
+	require.NoError(tb, err)
+	s.conn, err = amqp.Dial(s.url)
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = s.conn.Close() })
+	s.declare()
+	s.operator = s.newOperator(change...)
+	return s
+}
+
+// beside returns another ladder in the virtual host of a site. It is not declared yet.
+func (s *site) beside(config ladder.Config, change ...func(*ops.Config)) *site {
+	s.Helper()
+	other := *s
+	var err error
+	other.ladder, err = ladder.New(config)
+	require.NoError(s, err)
+	other.operator = other.newOperator(change...)
+	return &other
+}
+
+func (s *site) newOperator(change ...func(*ops.Config)) *ops.Operator {
+	s.Helper()
+	config := ops.Config{Ladder: s.ladder, Connection: rig.Patient(s.url), ManagementURL: s.broker.ManagementURL()}
+	for _, c := range change {
+		c(&config)
+	}
+	o, err := ops.New(config)
+	require.NoError(s, err)
+	s.Cleanup(o.Close)
+	return o
+}
+
+func withoutAPI(c *ops.Config) { c.ManagementURL = "" }
+
+// declare declares the ladder and a bound queue.
+func (s *site) declare() {
+	s.Helper()
+	ctx := rig.Unhurried(s)
+	rig.Declaring(s, s.url, func(ch *amqp.Channel) error {
+		if err := s.ladder.Declare(ctx, ch); err != nil {
+			return err
+		}
+		if _, err := ch.QueueDeclare(boundQueue, true, false, false, false, amqp.Table{"x-queue-type": string(s.ladder.Config().QueueType)}); err != nil {
+			return err
+		}
+		return s.ladder.Bind(ctx, ch, boundQueue, boundDestination)
+	})
+}
+
+// do calls f with a new channel.
+func (s *site) do(f func(*amqp.Channel) error) {
+	s.Helper()
+	ch, err := s.conn.Channel()
+	require.NoError(s, err)
+	require.NoError(s, f(ch))
+	require.NoError(s, ch.Close())
+}
+
+// publish publishes a message into the ladder and waits for the confirm.
+func (s *site) publish(exchange, key string, msg amqp.Publishing) {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		if err := ch.Confirm(false); err != nil {
+			return err
+		}
+		msg.DeliveryMode = amqp.Persistent
+		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, msg)
+		if err != nil {
+			return err
+		}
+		ack, err := confirm.WaitContext(patience.Context(s))
+		require.True(s, ack)
+		return err
+	})
+}
+
+// collect starts to collect the messages of the bound queue.
+func (s *site) collect() *rig.Arrivals {
+	s.Helper()
+	return rig.Collect(s, rig.ChannelOn(s, s.conn), s.ladder, boundQueue)
+}
+
+// tellMember tells the only member of a quorum queue to "stop" or to "restart".
+func (s *site) tellMember(queue, call string) {
+	s.Helper()
+	// On RabbitMQ 3.10, the dead-letter worker of a stopped member crashes until all workers end.
+	const endWorker = `[supervisor:terminate_child(rabbit_fifo_dlx_sup, P) || {_, P, _, _} <- supervisor:which_children(rabbit_fifo_dlx_sup),
+		(catch element(2, sys:get_state(P))) == amqqueue:get_name(Q)], `
+	code := endWorker + "ok = ra:" + call + "_server(quorum_queues, Member)"
+	if call == "restart" {
+		// The new worker also crashes if its queue is deleted during the election, so wait for a leader.
+		code += ", {ok, _, _} = ra:members(Member, 60000)"
+	}
+	s.withMember(queue, code)
+}
+
+// withMember runs Erlang code on the broker, with the only member of a quorum queue in Member.
+func (s *site) withMember(queue, code string) {
+	s.Helper()
+	_, err := s.broker.Ctl(patience.Context(s), "eval", fmt.Sprintf(
+		`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)), Member = amqqueue:get_pid(Q), %s.`,
+		s.vhost, queue, code))
+	require.NoError(s, err)
+}
+
+// exchanges lists the exchanges of the virtual host.
+func (s *site) exchanges() []string {
+	s.Helper()
+	all, err := s.broker.Exchanges(patience.Context(s), s.vhost)
+	require.NoError(s, err)
+	return all
+}
+
+func (s *site) inspect() *ops.Report {
+	s.Helper()
+	r, err := s.operator.Inspect(patience.Context(s))
+	require.NoError(s, err)
+	return r
+}
+
+// healthy waits until an inspection finds nothing.
+func (s *site) healthy() {
+	s.Helper()
+	var report *ops.Report
+	s.until("it finds nothing", func() bool {
+		report = s.inspect()
+		return len(report.Findings) == 0
+	})
+	require.Empty(s, report.Unseen)
+}
+
+// finds waits until an inspection has a finding, and returns it. Statistics and policies take some
+// seconds to appear.
+func (s *site) finds(code ops.Code, object string) ops.Finding {
+	s.Helper()
+	return s.findsSaying(code, object, "")
+}
+
+func (s *site) findsSaying(code ops.Code, object, says string) (found ops.Finding) {
+	s.Helper()
+	found, _ = s.reports(code, object, says)
+	return found
+}
+
+// reports is like findsSaying, but also returns the report.
+func (s *site) reports(code ops.Code, object, says string) (found ops.Finding, report *ops.Report) {
+	s.Helper()
+	s.until(fmt.Sprintf("it finds %s of %q, saying %q", code, object, says), func() bool {
+		report = s.inspect()
+		i := slices.IndexFunc(report.Findings, func(f ops.Finding) bool {
+			return f.Code == code && (object == "" || f.Object == object) && strings.Contains(f.Problem, says)
+		})
+		if i >= 0 {
+			found = report.Findings[i]
+		}
+		return i >= 0
+	})
+	return found, report
+}
+
+// until calls holds until it returns true. It runs in the test's own goroutine, where require
+// works. An inspection puts load on the broker, so the pause is longer than the call, unless the
+// call itself waited.
+func (s *site) until(what string, holds func() bool) {
+	s.Helper()
+	deadline := time.Now().Add(3 * patience.Limit)
+	for start := time.Now(); !holds(); start = time.Now() {
+		if start.After(deadline) {
+			require.Fail(s, "not in time: "+what, "the last inspection: %+v", s.inspect().Findings)
+		}
+		time.Sleep(min(max(100*time.Millisecond, 2*time.Since(start)), 2*time.Second))
+	}
+}
+
+// assertCanary checks that each of a canary's messages arrived once and on time.
+func assertCanary(tb testing.TB, report *ops.CanaryReport) {
+	tb.Helper()
+	assert.Zero(tb, report.Early, brokertest.LostOrEarly+"%+v", report)
+	assert.True(tb, report.OK(), "%+v", report)
+}

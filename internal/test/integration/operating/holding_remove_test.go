@@ -1,0 +1,163 @@
+package operating_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// deployedWithHolding returns a site whose operator has declared the holding queues.
+func deployedWithHolding(t *testing.T, config ladder.Config) *site {
+	t.Helper()
+	s := newSite(t, brokertest.For(t).Broker, config)
+	brokertest.UseHolding(t, s.url)
+	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
+	return s
+}
+
+func (s *site) passiveHolder() *ladder.Publisher {
+	s.Helper()
+	return rig.HoldingPublisher(s, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url), Passive: true})
+}
+
+// awaitHoldingKey waits until each holding exchange has just one binding, with this key.
+func (s *site) awaitHoldingKey(key string) {
+	s.Helper()
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL()})
+	require.NoError(s, err)
+	defer api.Close()
+	for _, name := range s.ladder.HoldingQueues() {
+		s.until(name+" is bound with "+key, func() bool {
+			bindings, err := api.BindingsFrom(patience.Context(s), s.vhost, name)
+			require.NoError(s, err)
+			return len(bindings) == 1 && bindings[0].Key == key
+		})
+	}
+}
+
+// beginRemove returns when the operator's Remove has fenced the holding queues.
+func (s *site) beginRemove() (_ <-chan error, interrupt func()) {
+	s.Helper()
+	ctx, interrupt := context.WithCancel(rig.Unhurried(s))
+	ended := make(chan error, 1)
+	go func() { ended <- s.operator.Remove(ctx) }()
+	s.awaitHoldingKey("ladder-remove")
+	return ended, interrupt
+}
+
+func requireWhollyGone(t *testing.T, s *site) {
+	t.Helper()
+	rig.RequireGone(t, s.ladder, s.url)
+	left, err := s.operator.HasHolding(patience.Context(t))
+	require.NoError(t, err)
+	require.False(t, left)
+	exchanges := s.exchanges()
+	for _, e := range s.ladder.Holding().Exchanges {
+		require.NotContains(t, exchanges, e.Name)
+	}
+}
+
+func TestRemoveOnAChannelRefusesHoldingQueues(t *testing.T) {
+	t.Parallel()
+	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	before := s.exchanges()
+	err := s.ladder.Remove(ctx, rig.ChannelOn(t, s.conn))
+	require.ErrorIs(t, err, ladder.ErrHoldingQueues)
+	assert.ErrorContains(t, err, "ops.Operator")
+
+	// A removal that is killed leaves the broker in this state.
+	ended, interrupt := s.beginRemove()
+	require.ErrorIs(t, s.ladder.Remove(ctx, rig.ChannelOn(t, s.conn)), ladder.ErrHoldingQueues)
+	interrupt()
+	require.ErrorIs(t, <-ended, context.Canceled)
+	s.awaitHoldingKey("#")
+	assert.ElementsMatch(t, before, s.exchanges())
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(ctx, ch) })
+
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(ctx, ch, ladder.Force()) })
+	requireWhollyGone(t, s)
+}
+
+func TestRemoveOnAChannelDeletesEchoObjects(t *testing.T) {
+	t.Parallel()
+	s := deployedWithHolding(t, rig.Slow())
+	for _, name := range s.ladder.HoldingQueues() {
+		deleteQueue(name)(s)
+	}
+	s.publish(s.ladder.String()+".hold-echo", "", amqp.Publishing{})
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(rig.Unhurried(t), ch) })
+	requireWhollyGone(t, s)
+}
+
+func TestFaultRemoveKeepsMessagesThatArriveMeanwhile(t *testing.T) {
+	t.Parallel()
+	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	p := s.passiveHolder()
+	ended, _ := s.beginRemove()
+	require.NoError(t, p.PublishDelayed(ctx, boundDestination, 40*time.Minute, amqp.Publishing{}))
+	var kept *ladder.NotEmptyError
+	require.ErrorAs(t, <-ended, &kept, brokertest.LostOrEarly)
+	assert.Equal(t, map[string]int{s.ladder.Level(2): 1}, kept.Messages)
+	s.awaitHoldingKey("#")
+}
+
+// The statistics hide the message at first, so only the broken fence can save it.
+func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
+	t.Parallel()
+	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	address, stale := doctored(t, s.broker, rewrite{"/api/queues/", func(answer any) any {
+		if queue, ok := answer.(map[string]any); ok {
+			queue["messages"], queue["messages_unacknowledged"] = 0, 0
+		}
+		return answer
+	}})
+	stale.Store(true)
+	s.operator = s.newOperator(func(c *ops.Config) { c.ManagementURL = address })
+	p := s.passiveHolder()
+	ended, _ := s.beginRemove()
+	require.NoError(t, s.operator.Declare(ctx))
+	s.awaitHoldingKey("#")
+	require.NoError(t, p.PublishDelayed(ctx, boundDestination, time.Hour, amqp.Publishing{}))
+	s.awaitHoldingKey("ladder-remove")
+	stale.Store(false)
+	var kept *ladder.NotEmptyError
+	err := <-ended
+	require.ErrorAs(t, err, &kept, brokertest.LostOrEarly)
+	assert.ErrorContains(t, err, "`ladder declare`")
+	assert.Equal(t, map[string]int{s.ladder.HoldingQueue(boundDestination): 1}, kept.Messages)
+	s.awaitHoldingKey("#")
+}
+
+func TestFaultRemoveHoldingQueuesBesideAnIdleConsumer(t *testing.T) {
+	t.Parallel()
+	s := deployedWithHolding(t, rig.Slow())
+	connection := rig.Patient(s.url)
+	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: "idle"}, func(context.Context, *ladder.Delivery) error { return nil })
+	rig.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
+	deleteExchange(s.ladder.HoldingQueues()[3])(s) // its queue must go, too
+	url := s.user(ops.OperatorPermissions(s.ladder))
+	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).Remove(rig.Unhurried(t)))
+	requireWhollyGone(t, s)
+}
+
+func TestRemoveOnAnOldBrokerNeedsNoNewPermission(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	brokertest.UseLevels(t, s.url)
+	s.declare()
+	const names = `^ladder\.4x10m\.(?!hold-|echo)`
+	url := s.user(ops.Permissions{Configure: names, Write: names, Read: names})
+	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).RemoveByForce(rig.Unhurried(t)))
+	assert.NotContains(t, s.exchanges(), s.ladder.DeliveryExchange())
+}

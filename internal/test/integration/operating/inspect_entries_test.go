@@ -1,0 +1,129 @@
+package operating_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
+	t.Parallel()
+	const queue = "new orders" // its entry has only a hash
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Destinations = []string{"order"} })
+	consumer := ops.ConsumerObjects{Queue: queue, Destinations: []string{"order"}}
+	require.NoError(t, s.isolatingNew().operator.Declare(patience.Context(t), consumer))
+	s.healthy()
+	var got []ops.Destination
+	for _, d := range s.inspect().Destinations {
+		got = append(got, ops.Destination{Destination: d.Destination, Target: d.Target, Isolated: d.Isolated})
+	}
+	assert.ElementsMatch(t, []ops.Destination{
+		{Destination: boundDestination, Target: boundQueue},
+		{Destination: s.ladder.RetryDestination(queue), Target: queue},
+		{Destination: "order", Target: queue, Isolated: true},
+	}, got)
+
+	// Only the entry connects the queue to the ladder now.
+	require.NoError(t, s.operator.Unbind(patience.Context(t), queue, s.ladder.RetryDestination(queue)))
+	glance, err := s.operator.Glance(patience.Context(t))
+	require.NoError(t, err)
+	assert.Equal(t, []ops.FailedQueue{{Queue: ladder.FailedQueue(queue)}}, glance.FailedQueues)
+	require.NoError(t, s.beside(rig.Slow(rig.Named("other"))).operator.Declare(patience.Context(t), consumer))
+	s.finds(ops.SharedQueue, "queue "+queue)
+}
+
+// declareOrders declares the isolated queue orders.
+func declareOrders(s *site) {
+	require.NoError(s, s.isolatingNew().operator.Declare(patience.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
+}
+
+func TestFindingsOfEntries(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	declareOrders(s)
+	entry := "queue " + s.ladder.EntryQueue("orders")
+
+	setPolicy("queues", "orders", false, map[string]any{"max-length": 9, "expires": 3600000, "overflow": "drop-head", "dead-letter-routing-key": "x"})(s)
+	for _, code := range []ops.Code{ops.PolicyMaxLength, ops.PolicyExpires, ops.PolicyOverflow, ops.PolicyDeadLetter} {
+		s.findsSaying(code, "policy harm", s.ladder.EntryQueue("orders"))
+	}
+	setPolicy("queues", "^orders", false, map[string]any{"max-length": 9, "overflow": "reject-publish"})(s)
+	s.healthy()
+
+	s.do(func(ch *amqp.Channel) error {
+		return ch.QueueBind("orders", "#", s.ladder.DeliveryExchange(), false, nil)
+	})
+	s.findsSaying(ops.DestinationDoubled, "queue orders", "matches its retries")
+	unbind("orders", "PREFIX.delivery", "#")(s)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "orders", "order") })
+	assert.Equal(t, ops.Error, s.findsSaying(ops.DestinationDoubled, "queue orders", "for order come twice").Severity)
+	assert.Contains(t, s.finds(ops.DestinationRejects, "queue orders").Remedy, "isolate orders`")
+	s.do(func(ch *amqp.Channel) error {
+		return ch.ExchangeDeclare(prefixed(s, "PREFIX.level-switching.orders"), "fanout", true, false, true, false, nil)
+	})
+	s.finds(ops.IsolationInterrupted, "queue orders")
+	require.NoError(t, isolate(patience.Context(t), s.operator, checked, "orders"))
+	s.healthy()
+
+	inOrder(deleteQueue("orders"), queueLike("orders", nil))(s)
+	assert.Equal(t, ops.Error, s.findsSaying(ops.BindingMissing, entry, "declared again").Severity)
+	require.NoError(t, s.operator.Bind(patience.Context(t), "orders", s.ladder.RetryDestination("orders")))
+	s.healthy()
+	deleteQueue("orders")(s)
+	assert.Contains(t, s.findsSaying(ops.BindingMissing, entry, "no queue").Remedy, "unbind orders order`")
+	require.NoError(t, s.operator.Unbind(patience.Context(t), "orders", "order"))
+	s.healthy()
+}
+
+// The remedies must work long before the broker's next retry.
+func TestFaultInspectAFullQueue(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Private(t)
+	eval := func(code string) {
+		_, err := broker.Ctl(patience.Context(t), "eval", code)
+		require.NoError(t, err)
+	}
+	retryNow := func(f ops.Finding) {
+		_, code, _ := strings.Cut(f.Remedy, "`rabbitmqctl eval '")
+		eval(strings.TrimSuffix(code, "'`"))
+	}
+	eval("application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 3600000).")
+	s := newSite(t, broker, ladder.Config{Name: "Zoe's", Levels: 1})
+	setPolicy("queues", "^inbox", false, map[string]any{"max-length": 1, "overflow": "reject-publish"})(s)
+	route, err := s.ladder.Route(time.Second, boundDestination)
+	require.NoError(t, err)
+	for range 150 {
+		s.publish(route.Exchange, route.Key, amqp.Publishing{})
+	}
+	found := s.findsSaying(ops.DeadLettersStuck, "queue "+s.ladder.Level(0), "inbox (full)")
+	assert.Contains(t, found.Remedy, "isolate inbox`")
+	require.NoError(t, isolate(patience.Context(t), s.operator, checked, boundQueue))
+	began := time.Now()
+	retryNow(found)
+
+	found, report := s.reports(ops.EntryStuck, "queue inbox", "for at least")
+	assert.Len(t, report.Findings, 1)
+	require.Len(t, report.Entries, 1)
+	assert.EqualValues(t, 150-s.depth(boundQueue), report.Entries[0].Messages)
+	assert.Equal(t, report.Entries[0].Messages, report.Waiting)
+	assert.WithinRange(t, *report.Entries[0].Since, began, report.Taken)
+	setPolicy("queues", "^inbox", false, map[string]any{"max-length": 200, "overflow": "reject-publish"})(s)
+	retryNow(found)
+	s.until("all have arrived", func() bool { return s.depth(boundQueue) == 150 })
+
+	for queue, says := range map[string]string{s.ladder.EntryQueue(boundQueue): "a level stands still", boundQueue: "wait in its entry queue"} {
+		s.tellMember(queue, "stop")
+		s.findsSaying(ops.QueueNotRunning, "queue "+queue, says)
+		s.tellMember(queue, "restart")
+	}
+}

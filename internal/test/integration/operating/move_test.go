@@ -1,0 +1,154 @@
+package operating_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// fill puts messages with random delays into the levels, and returns the due time of each by its
+// ID.
+func (s *site) fill(n int, least, most time.Duration) map[string]time.Time {
+	s.Helper()
+	return s.fillFrom(0, n, least, most)
+}
+
+// fillFrom is like fill, with IDs that begin at a number.
+func (s *site) fillFrom(first, n int, least, most time.Duration) map[string]time.Time {
+	s.Helper()
+	p, err := openLevelPublisher(s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	require.NoError(s, err)
+	due := make(map[string]time.Time, n)
+	for start := 0; start < n; start += 5000 {
+		batch := make([]ladder.Message, min(5000, n-start))
+		for i := range batch {
+			id := fmt.Sprintf("m%d", first+start+i)
+			at := time.Now().Add(least + rand.N(most-least))
+			due[id] = at
+			batch[i] = ladder.Message{Destination: boundDestination, At: at, Publishing: amqp.Publishing{MessageId: id}}
+		}
+		require.NoError(s, p.PublishBatch(patience.Context(s), batch))
+	}
+	require.NoError(s, p.Close(patience.Context(s)))
+	return due
+}
+
+func TestMove(t *testing.T) {
+	t.Parallel()
+	for name, configs := range map[string][2]ladder.Config{
+		"finer":             {{Levels: 8, Unit: 200 * time.Millisecond}, {Levels: 12, Unit: 50 * time.Millisecond}},
+		"coarser":           {{Levels: 8, Unit: 50 * time.Millisecond}, {Levels: 6, Unit: 500 * time.Millisecond}},
+		"classic to quorum": {{Levels: 8, Unit: 100 * time.Millisecond, QueueType: ladder.Classic}, {Name: "new", Levels: 8, Unit: 100 * time.Millisecond}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			broker := brokertest.For(t).Broker
+			from, to := newSite(t, broker, configs[0]), newSite(t, broker, configs[1])
+			there, here := from.collect(), to.collect()
+			due := from.fill(120, 2*time.Second, 10*time.Second)
+			result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+			require.NoError(t, err)
+			assert.Zero(t, result.Kept, "%v", result.Errors)
+			assert.Zero(t, rig.AllArrived(t, len(due), there, here))
+			assert.Equal(t, here.Different(), result.Done)
+			assert.Positive(t, result.Done)
+			report := from.inspect()
+			assert.Zero(t, report.Waiting, "%+v", report.Findings)
+			assert.Zero(t, rig.AllArrived(t, len(due), there, here), "copies that arrived during the inspection")
+		})
+	}
+}
+
+// A message without a due time in its headers waits for the whole time of its level.
+func TestMoveOfStrangeMessages(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	from.publish("", from.ladder.Level(2), amqp.Publishing{MessageId: "strange"})
+	route, err := from.ladder.Route(70*time.Minute, boundDestination) // 4 + 2 + 1 units
+	require.NoError(t, err)
+	from.publish(route.Exchange, route.Key, amqp.Publishing{MessageId: "without an instant"})
+	before := time.Now()
+	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	assert.Equal(t, 1, result.Kept)
+	require.Len(t, result.Errors, 1)
+	require.ErrorContains(t, result.Errors[0], "strange")
+	kept := from.take(from.ladder.Level(2))
+	require.Len(t, kept, 1)
+	assert.Equal(t, "strange", kept[0].MessageId)
+	moved := to.take(to.ladder.Level(3)) // 70 minutes are 14 units: 8 + 4 + 2
+	require.Len(t, moved, 1)
+	assert.Equal(t, boundDestination, moved[0].Destination)
+	assert.WithinDuration(t, before.Add(70*time.Minute), moved[0].NotBefore, time.Minute)
+	assert.False(t, moved[0].NotBefore.Before(before.Add(70*time.Minute).Truncate(time.Millisecond)), "conservatively")
+}
+
+func TestMoveKeepsWhatTheOtherLadderRefuses(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	to.do(func(ch *amqp.Channel) error { return to.ladder.Remove(patience.Context(t), ch) })
+	due := from.fill(3, time.Hour, 2*time.Hour)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	_, err := from.operator.Move(ctx, to.operator, nil)
+	require.Error(t, err)
+	from.until("all wait", func() bool { return from.inspect().Waiting == int64(len(due)) })
+}
+
+// A message that would be parked in the other ladder stays, and is delivered as before.
+func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	for _, destination := range []string{"elsewhere", boundDestination, "elsewhere"} {
+		route, err := from.ladder.Route(time.Hour, destination)
+		require.NoError(t, err)
+		from.publish(route.Exchange, route.Key, amqp.Publishing{})
+	}
+	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	assert.Equal(t, 2, result.Kept)
+	require.Len(t, result.Errors, 2)
+	require.ErrorIs(t, result.Errors[0], ops.ErrUnbound)
+	require.ErrorContains(t, result.Errors[0], "elsewhere")
+	from.until("they are back", func() bool { return from.inspect().Waiting == 2 })
+	to.do(func(ch *amqp.Channel) error {
+		return to.ladder.Bind(patience.Context(t), ch, boundQueue, "elsewhere")
+	})
+	result, err = from.operator.Move(patience.Context(t), to.operator, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 2, result.Done)
+	assert.Zero(t, result.Kept)
+}
+
+func TestMovesThatCannotBe(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	s := newSite(t, broker, rig.Slow())
+	short := newSite(t, broker, ladder.Config{Levels: 4})
+	for says, to := range map[string]*ops.Operator{"is nil": nil, "horizon": short.operator, "same ladder": s.operator} {
+		_, err := s.operator.Move(patience.Context(t), to, nil)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		require.ErrorContains(t, err, says)
+	}
+}
+
+func openLevelPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*ladder.Publisher, error) {
+	return ladder.NewPublisher(rig.Internals.WithoutHolding(l), config)
+}

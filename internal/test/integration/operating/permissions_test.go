@@ -1,0 +1,168 @@
+package operating_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// user creates a user with permissions, and returns the URL with it.
+func (s *site) user(p ops.Permissions) string {
+	s.Helper()
+	name := fmt.Sprintf("user-%d", time.Now().UnixNano())
+	require.NoError(s, s.broker.AddUser(patience.Context(s), name, "secret", s.vhost, p.Configure, p.Write, p.Read))
+	s.Cleanup(func() { assert.NoError(s, s.broker.DeleteUser(context.Background(), name)) })
+	return s.broker.UserURL(name, "secret", s.vhost)
+}
+
+// Names with a special character of regular expressions.
+var (
+	plus       = ladder.Config{Name: "a+b", Levels: 4, Unit: 50 * time.Millisecond}
+	plusCelery = ladder.Config{Format: ladder.FormatCelery, Name: "a+b"}
+)
+
+// Each role can do its work with these permissions alone.
+func TestPermissionsSuffice(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	for _, c := range []struct {
+		passive bool
+		config  ladder.Config
+	}{
+		{false, plus}, {true, plus}, {false, foreign["NServiceBus"]}, {true, foreign["NServiceBus"]}, {false, plusCelery}, {true, plusCelery},
+	} {
+		passive := c.passive
+		t.Run(fmt.Sprintf("%s, passive %t", c.config.Format, passive), func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, broker, c.config)
+			const queue = "mail.er"
+			if passive {
+				text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Consumers: []ops.ConsumerObjects{{Queue: queue, Destinations: []string{"mail"}}}})
+				require.NoError(t, err)
+				require.NoError(t, broker.ImportDefinitions(patience.Context(t), text))
+			}
+			attempts := make(chan int, 10)
+			consumer, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
+				Connection: rig.ConnectionTo(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))), Queue: queue, Destinations: consumerDestinations(passive), Passive: passive,
+				Retry: ladder.FixedSteps{100 * time.Millisecond},
+			})
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(patience.Context(t))
+			done := make(chan error, 1)
+			go func() {
+				done <- consumer.Run(ctx, func(_ context.Context, d *ladder.Delivery) error {
+					attempts <- d.Attempt
+					return fmt.Errorf("attempt %d fails", d.Attempt)
+				})
+			}()
+			publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{
+				Connection: rig.ConnectionTo(s.user(ops.PublisherPermissions(s.ladder, passive))), Passive: passive,
+			})
+			require.NoError(t, err)
+			require.Eventually(t, func() bool { return consumer.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
+			require.NoError(t, publisher.PublishDelayed(patience.Context(t), "mail", 200*time.Millisecond, amqp.Publishing{}))
+			require.NoError(t, publisher.PublishDelayed(patience.Context(t), "mail", 0, amqp.Publishing{}))
+			for range 4 {
+				select {
+				case <-attempts:
+				case <-ctx.Done():
+					t.Fatal("a message did not come")
+				}
+			}
+			s.waitForDepth(ladder.FailedQueue(queue), 2)
+			require.NoError(t, publisher.Close(patience.Context(t)))
+			cancel()
+			require.NoError(t, <-done)
+		})
+	}
+}
+
+func consumerDestinations(passive bool) []string {
+	if passive {
+		return nil
+	}
+	return []string{"mail"}
+}
+
+func TestOperatorPermissionsSuffice(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	for _, config := range []ladder.Config{plus, foreign["NServiceBus"], plusCelery} {
+		t.Run(string(config.Format), func(t *testing.T) {
+			t.Parallel()
+			operatorPermissionsSuffice(newSite(t, broker, config))
+		})
+	}
+}
+
+func operatorPermissionsSuffice(s *site) {
+	s.Helper()
+	t := s.TB
+	url := s.user(ops.OperatorPermissions(s.ladder))
+	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.ConnectionTo(url) })
+	if s.ladder.Config().Format != ladder.FormatLadder {
+		require.NoError(t, o.AddParkingPolicy(patience.Context(t)))
+		s.healthy()
+	}
+	report, err := o.Inspect(patience.Context(t))
+	require.NoError(t, err)
+	assert.Empty(t, report.Findings)
+	canary, err := o.Canary(patience.Context(t), ops.CanaryConfig{})
+	require.NoError(t, err)
+	assertCanary(t, canary)
+	s.park(2, "nobody")
+	listed, err := o.ListParked(patience.Context(t), 10)
+	require.NoError(t, err)
+	assert.Len(t, listed, 2)
+	result, err := o.ReplayParked(patience.Context(t), func(p ops.Parked) string {
+		if p.MessageID == "nobody-0" {
+			return boundDestination
+		}
+		return ""
+	}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done, "%v", result.Errors)
+	result, err = o.DropParked(patience.Context(t), "test", nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	if s.ladder.Config().Format == ladder.FormatLadder {
+		_, err = o.Realign(patience.Context(t), nil)
+		require.NoError(t, err)
+	}
+}
+
+// They allow no more than the role needs.
+func TestPermissionsAreOfOneLadder(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.For(t).Broker
+	for _, c := range []struct {
+		config ladder.Config
+		others []string
+	}{
+		{plus, []string{"aab.4x50ms.level-00", "other", "xa+b.4x50ms.level-00"}},
+		{plusCelery, []string{"aab_celery_delayed_0", "celery_delayed_0", "xa+b_celery_delayed_0", "a+b_celery_delayed_0x", "a+b_celery", "ladder.25x1s.parking"}},
+		{foreign["NServiceBus"], []string{"nsb.delay-level-00", "nsbxv2.delay-level-00", "xnsb.v2.delay-level-00", "ladder.25x1s.parking"}},
+	} {
+		s := newSite(t, broker, c.config)
+		conn, err := amqp.Dial(s.user(ops.OperatorPermissions(s.ladder)))
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		for _, name := range c.others {
+			ch, err := conn.Channel()
+			require.NoError(t, err)
+			_, err = ch.QueueDeclare(name, true, false, false, false, nil)
+			require.ErrorContains(t, err, "ACCESS_REFUSED", name)
+		}
+	}
+}

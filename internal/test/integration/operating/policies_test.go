@@ -1,0 +1,121 @@
+package operating_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func (s *site) putPolicy(name, pattern string, priority int, definition map[string]any) {
+	s.Helper()
+	require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, name,
+		brokertest.Policy{Pattern: pattern, ApplyTo: "all", Priority: priority, Definition: definition}))
+}
+
+// filtered returns the site with a management API whose requests pass a filter, or are refused.
+// The filter can send a request to another host.
+func (s *site) filtered(passes func(*http.Request) bool, change ...func(*ops.Config)) *site {
+	s.Helper()
+	api, err := url.Parse(s.broker.ManagementURL())
+	require.NoError(s, err)
+	target, transport := *api, &http.Transport{}
+	proxy := &httputil.ReverseProxy{Transport: transport, Rewrite: func(*httputil.ProxyRequest) {}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Scheme, r.URL.Host = target.Scheme, target.Host
+		if passes(r) {
+			proxy.ServeHTTP(w, r)
+		} else {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	s.Cleanup(transport.CloseIdleConnections)
+	s.Cleanup(server.Close)
+	api.Scheme, api.Host = "http", server.Listener.Addr().String()
+	return s.beside(s.ladder.Config(), append(change, func(c *ops.Config) { c.ManagementURL = api.String() })...)
+}
+
+func refusePolicies(r *http.Request) bool { return !strings.Contains(r.URL.Path, "policies/") }
+
+// omitStatistics makes RabbitMQ answer as it does if it collects no statistics.
+func omitStatistics(r *http.Request) bool {
+	query := r.URL.Query()
+	query.Set("disable_stats", "true")
+	r.URL.RawQuery = query.Encode()
+	return true
+}
+
+func TestPoliciesAreChosenAsTheBrokerDoes(t *testing.T) {
+	t.Parallel()
+	keys := []map[string]any{
+		{"queue-mode": "lazy"},
+		{"delivery-limit": 5},
+		{"queue-leader-locator": "balanced"},
+		{"max-in-memory-length": 5},
+		{"max-age": "1D"},
+		{"dead-letter-strategy": "at-least-once"},
+		{"queue-version": 2},
+	}
+	for _, definition := range keys {
+		definition["message-ttl"] = 2000
+	}
+	for _, queueType := range []ladder.QueueType{ladder.Quorum, ladder.Classic} {
+		t.Run(string(queueType), func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: len(keys), Unit: time.Minute, QueueType: queueType})
+			for k, definition := range keys {
+				s.putPolicy(s.ladder.Level(k), s.ladder.Level(k), 10, definition)
+			}
+			s.putPolicy("next", `^(?!amq\.).*level`, 0, map[string]any{"message-ttl": 1000})
+			api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+			require.NoError(t, err)
+			defer api.Close()
+			reports := []*ops.Report{s.inspect(), s.filtered(omitStatistics).inspect()}
+			for k := range keys {
+				var q management.Queue
+				s.until("the level names its policy", func() bool {
+					q, err = api.Queue(patience.Context(t), s.vhost, s.ladder.Level(k))
+					return err == nil && q.Policy != ""
+				})
+				for _, report := range reports {
+					found := objectsWith(report, ops.PolicyTTL)
+					assert.Contains(t, found, "policy "+q.Policy, keys[k])
+					if q.Policy == "next" {
+						assert.NotContains(t, found, "policy "+q.Name, keys[k])
+					}
+				}
+			}
+			assert.Equal(t, objectsWith(reports[0], ops.PolicyTTL), objectsWith(s.filtered(refusePolicies).inspect(), ops.PolicyTTL))
+		})
+	}
+}
+
+func TestDefaultPolicyOfAHostedBroker(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	declareOrders(s)
+	s.putPolicy("default", ".*", 10, map[string]any{"queue-mode": "lazy", "max-length": 8_000_000})
+	require.Empty(t, objectsWith(s.inspect(), ops.PolicyMaxLength))
+	s.healthy()
+
+	s.putPolicy("next", ".*", 0, map[string]any{"delivery-limit": 5})
+	for _, o := range []*ops.Operator{s.operator, s.filtered(omitStatistics).operator} {
+		report, err := o.Glance(patience.Context(t))
+		require.NoError(t, err)
+		assert.True(t, report.Parking.Limited)
+		assert.True(t, report.FailedQueues[0].Limited)
+	}
+}

@@ -1,0 +1,167 @@
+package operating_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestScanSeesEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	const all = 2000
+	s.fail(all)
+	for range 3 { // each follows the last at once
+		seen := map[string]bool{}
+		scan, err := s.operator.ScanFailed(rig.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
+			seen[d.MessageId] = true
+			assert.Error(t, d.Ack(false))
+			return true
+		})
+		require.NoError(t, err)
+		assert.Equal(t, all, scan.Read)
+		assert.Zero(t, scan.Unread)
+		assert.Len(t, seen, all)
+	}
+	scan, err := s.operator.ScanFailed(rig.Unhurried(t), boundQueue, func(*ladder.Delivery) bool { return false })
+	require.NoError(t, err)
+	assert.Equal(t, [2]int{1, all - 1}, [2]int{scan.Read, scan.Unread})
+}
+
+func TestScanNoticesAnotherReader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s.park(3, "nowhere")
+	s.waitForDepth(s.ladder.ParkingQueue(), 3)
+	all := func(ops.Parked) bool { return true }
+	var inner ops.Scan
+	outer, err := s.operator.ScanParked(patience.Context(t), func(ops.Parked) bool {
+		var err error
+		inner, err = s.operator.First(3).ScanParked(patience.Context(t), all)
+		assert.NoError(t, err)
+		return false
+	})
+	require.NoError(t, err)
+	assert.Equal(t, ops.Scan{Read: 1, Unread: 2}, outer)
+	assert.Equal(t, ops.Scan{Read: 2, Shared: true}, inner)
+}
+
+func TestDropWaitsForAnotherReader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s.fail(600)
+	take := func() *amqp.Channel {
+		ch := rig.ChannelOn(t, s.conn)
+		_, found, err := ch.Get(failedQueue, false)
+		require.NoError(t, err)
+		require.True(t, found)
+		return ch
+	}
+	drop := func(destination string, meanwhile func()) ops.Result {
+		once := sync.OnceFunc(meanwhile)
+		result, err := s.operator.DropFailed(rig.Unhurried(t), boundQueue, "test", func(d *ladder.Delivery) bool {
+			once()
+			return d.Destination == destination
+		})
+		require.NoError(t, err)
+		return result
+	}
+	briefly := func() {
+		ch := take()
+		time.AfterFunc(300*time.Millisecond, func() { _ = ch.Close() })
+	}
+	var ch *amqp.Channel
+	result := drop("none", func() { ch = take() })
+	assert.Equal(t, ops.Result{Kept: 599, Shared: true}, result)
+	require.NoError(t, ch.Close())
+
+	briefly()
+	assert.Equal(t, ops.Result{Done: 300, Kept: 300}, drop("a", briefly))
+}
+
+func TestDropNoticesLostAcknowledgements(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s.fail(1)
+	proxy, through := brokertest.Proxied(t, s.url)
+	o := s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = rig.Patient(through) })
+	_, err := o.DropFailed(rig.Unhurried(t), boundQueue, "test", func(*ladder.Delivery) bool {
+		proxy.StallBoth()
+		time.AfterFunc(200*time.Millisecond, proxy.Cut)
+		return true
+	})
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	s.waitForDepth(failedQueue, 1)
+}
+
+func TestUntilEndsAReplay(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s.fail(1000)
+	found := false
+	result, err := s.operator.Until(func() bool { return found }).ReplayFailed(rig.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
+		found = found || d.MessageId == "50"
+		return d.MessageId == "50"
+	})
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	assert.Less(t, result.Kept, 200)
+	s.waitForDepth(failedQueue, 999)
+}
+
+func TestCorrectFailed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s.fail(6)
+	ofB := func(d *ladder.Delivery) bool { return d.Destination == "b" }
+	_, err := s.operator.CorrectFailed(patience.Context(t), boundQueue, nil, nil)
+	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+
+	result, err := s.operator.CorrectFailed(patience.Context(t), boundQueue, ofB, make([]byte, 17<<20))
+	require.NoError(t, err)
+	require.Len(t, result.Errors, 1)
+	require.ErrorIs(t, result.Errors[0], ladder.ErrMessageTooLarge)
+	s.waitForDepth(failedQueue, 6)
+
+	result, err = s.operator.CorrectFailed(patience.Context(t), boundQueue, ofB, []byte("corrected"))
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	s.waitForDepth(failedQueue, 5)
+	s.waitForDepth(boundQueue, 1)
+	s.do(func(ch *amqp.Channel) error {
+		raw, _, err := ch.Get(boundQueue, true)
+		d := s.ladder.ParseDelivery(raw)
+		assert.Equal(t, "1 b b 1 corrected", fmt.Sprintf("%s %s %s %d %s", d.MessageId, d.Type, d.Destination, d.Attempt, d.Body))
+		assert.Equal(t, amqp.Table{"id": "1"}, d.Headers["own"])
+		return err
+	})
+}
+
+// BenchmarkScan shows that a scan's time grows no faster than its queue.
+func BenchmarkScan(b *testing.B) {
+	for _, n := range []int{10_000, 100_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			s := newSite(b, brokertest.For(b).Broker, rig.Slow())
+			for range n / 10_000 {
+				s.fail(10_000)
+			}
+			for b.Loop() {
+				scan, err := s.operator.ScanFailed(b.Context(), boundQueue, func(*ladder.Delivery) bool { return true })
+				require.NoError(b, err)
+				require.Equal(b, n, scan.Read)
+			}
+			b.ReportMetric(float64(n*b.N)/b.Elapsed().Seconds(), "messages/s")
+		})
+	}
+}

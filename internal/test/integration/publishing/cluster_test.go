@@ -1,0 +1,106 @@
+package publishing_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// TestFaultCluster stops, under load, a node that leads a third of the queues, and later cuts
+// another node off from its peers.
+func TestFaultCluster(t *testing.T) {
+	t.Parallel()
+	nodes := brokertest.Cluster(t, 3)
+	urls, vhost := make([]string, len(nodes)), nodes[2].LastingVHost(t)
+	for i, node := range nodes {
+		urls[i] = node.URL(vhost)
+	}
+	rig.LogQueuesOnFailure(t, nodes[2])
+	l := rig.FaultLadder(t)
+	require.NoError(t, l.Declare(patience.Context(t), rig.OpenChannel(t, urls[0])))
+
+	var c tally
+	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, urls[2:]...), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
+	o := newLoad()
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(o, urls...), Timeout: 2 * patience.Limit})
+
+	under := func(what string, fault func()) {
+		t.Helper()
+		loading, end := context.WithCancel(context.WithoutCancel(t.Context()))
+		loaded := make(chan struct{})
+		go func() {
+			defer close(loaded)
+			// Three nodes on one machine, each message in four queues on average: a higher load
+			// would take too long.
+			for rate := time.NewTicker(200 * time.Millisecond); loading.Err() == nil; <-rate.C {
+				o.run(context.WithoutCancel(loading), p, 64, 64, l.Horizon())
+			}
+		}()
+		before := o.progress()
+		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*patience.Limit, 10*time.Millisecond, "before: %s", what)
+		fault()
+		end()
+		<-loaded
+	}
+	flows := func(what string) {
+		t.Helper()
+		before := o.progress()
+		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*patience.Limit, 10*time.Millisecond, what)
+	}
+	under("a node is killed", func() {
+		require.NoError(t, nodes[0].Kill(patience.Context(t)))
+		flows("while the node is down")
+		require.NoError(t, nodes[0].Start(t.Context()))
+		flows("after its return")
+	})
+	under("a node is cut off", func() {
+		require.NoError(t, nodes[1].Disconnect(patience.Context(t)))
+		flows("while the node is cut off")
+		require.NoError(t, nodes[1].WaitForNodes(patience.Context(t), 1))
+		require.NoError(t, nodes[2].WaitForNodes(patience.Context(t), 2))
+		flows("when both sides have noticed")
+		require.NoError(t, nodes[1].Reconnect(patience.Context(t)))
+		flows("after its return")
+	})
+	rig.ClosePublisher(t, p)
+	for range 5 {
+		if held := o.wait(&c, patience.Limit); len(held) == 0 || !rig.Release(t, nodes...) {
+			break
+		}
+	}
+	o.check(t, &c)
+	assert.Empty(t, o.failed)
+	require.NoError(t, stop())
+}
+
+// TestFaultClusterSharesLeaders declares a ladder of the default shape and counts the queues that
+// each node leads. Measured on 3.10.8, in every run: 9, 9 and 8 of 26. The test allows more,
+// because a busy machine can make a queue elect another leader.
+func TestFaultClusterSharesLeaders(t *testing.T) {
+	t.Parallel()
+	nodes := brokertest.Cluster(t, 3)
+	l := rig.MustLadder(t, ladder.Config{})
+	rig.Declaring(t, nodes[0].AMQPURL(), func(ch *amqp.Channel) error { return l.Declare(patience.Context(t), ch) })
+	list, err := nodes[0].Ctl(patience.Context(t), "list_queues", "--silent", "leader")
+	require.NoError(t, err)
+	leaders := map[string]int{}
+	for node := range strings.FieldsSeq(list) {
+		leaders[node]++
+	}
+	t.Log("queues that each node leads:", leaders)
+	assert.Len(t, leaders, len(nodes))
+	for node, queues := range leaders {
+		assert.GreaterOrEqual(t, queues, 4, node)
+		assert.LessOrEqual(t, queues, 13, node)
+	}
+}

@@ -1,0 +1,141 @@
+package publishing_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// TestConformance checks what every queue type must do on every broker.
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	brokertest.For(t)
+	for _, queueType := range []ladder.QueueType{ladder.Quorum, ladder.Classic} {
+		config := ladder.Config{Name: "conformance", Unit: time.Millisecond, Levels: 12, QueueType: queueType}
+		t.Run(string(queueType), func(t *testing.T) {
+			t.Parallel()
+			t.Run("delivers random delays once, on time, to the right queue", func(t *testing.T) { testRandomDelays(t, config) })
+			t.Run("parks the unbound while others flow", func(t *testing.T) { testUnbound(t, config) })
+			t.Run("tells a destination from its neighbours", func(t *testing.T) { testNeighbours(t, config) })
+		})
+	}
+}
+
+func testRandomDelays(t *testing.T, config ladder.Config) {
+	t.Helper()
+	const messages = 400
+	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
+	ch := rig.Declare(t, l, url)
+	queues := []string{"mail", "billing", "sales.billing"}
+	for _, queue := range queues {
+		rig.DeclareBound(t, ch, l, queue, queue+".due")
+	}
+	got := rig.Collect(t, ch, l, queues...)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+
+	type sent struct {
+		queue string
+		due   time.Time
+	}
+	bodies := map[string]sent{}
+	var batch []ladder.Message
+	for i := range messages {
+		queue := queues[rand.N(len(queues))]
+		delay := rand.N(3 * time.Second)
+		switch i {
+		case 0:
+			delay = 0
+		case 1:
+			delay = -time.Hour
+		case 2:
+			delay = l.Horizon()
+		}
+		bodies[string(rig.Body(i))] = sent{queue, time.Now().Add(max(delay, 0))}
+		batch = append(batch, ladder.Message{Destination: queue + ".due", Delay: delay, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+	}
+	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+
+	list := got.WaitFor(t, messages)
+	rig.RequireOnTime(t, list)
+	require.Len(t, list, messages, "each message arrives once")
+	for _, a := range list {
+		want, ok := bodies[string(a.Body)]
+		require.True(t, ok, "unknown or repeated body %q", a.Body)
+		delete(bodies, string(a.Body))
+		assert.Equal(t, want.queue, a.From)
+		assert.Equal(t, want.queue+".due", a.Destination)
+		assert.Equal(t, 1, a.Attempt)
+		// The broker counts TTLs in whole milliseconds.
+		assert.False(t, a.At.Before(want.due.Truncate(time.Millisecond)), brokertest.LostOrEarly+"came %v early", want.due.Sub(a.At))
+		for _, header := range []string{"x-death", "x-first-death-queue", "x-last-death-queue"} {
+			assert.NotContains(t, a.Headers, header)
+		}
+	}
+	assert.Zero(t, rig.MessageCount(t, url, l.ParkingQueue()))
+}
+
+func testUnbound(t *testing.T, config ladder.Config) {
+	t.Helper()
+	// Without an alternate exchange, 32 undeliverable messages block a level queue for everyone.
+	const unbound, bound = 40, 40
+	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
+	ch := rig.Declare(t, l, url)
+	rig.DeclareBound(t, ch, l, "work", "work")
+	got := rig.Collect(t, ch, l, "work")
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+
+	var batch []ladder.Message
+	for i := range unbound {
+		batch = append(batch, ladder.Message{Destination: "nobody.home", Delay: 63 * time.Millisecond, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+	}
+	for i := range bound {
+		batch = append(batch, ladder.Message{Destination: "work", Delay: 127 * time.Millisecond, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+	}
+	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+
+	rig.RequireOnTime(t, got.WaitFor(t, bound))
+	rig.WaitForCount(t, url, l.ParkingQueue(), unbound)
+	parked := rig.Collect(t, rig.OpenChannel(t, url), l, l.ParkingQueue()).WaitFor(t, unbound)
+	rig.RequireOnTime(t, parked)
+	for _, a := range parked {
+		assert.Equal(t, "nobody.home", a.Destination)
+	}
+}
+
+func testNeighbours(t *testing.T, config ladder.Config) {
+	t.Helper()
+	const neighbours = 300
+	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
+	ch := rig.Declare(t, l, url)
+	rig.DeclareBound(t, ch, l, "own", "billing")
+	var others []string
+	for i := range neighbours {
+		others = append(others, []string{
+			fmt.Sprintf("n%d.billing", i), fmt.Sprintf("billing.n%d", i), fmt.Sprintf("billing%d", i), fmt.Sprintf(".billing.n%d", i),
+		}[i%4])
+	}
+	rig.DeclareBound(t, ch, l, "others", others...)
+	got := rig.Collect(t, ch, l, "own", "others")
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+
+	batch := []ladder.Message{{Destination: "billing", Delay: 42 * time.Millisecond}, {Destination: "billing"}}
+	for _, other := range others[:100] {
+		batch = append(batch, ladder.Message{Destination: other, Delay: rand.N(200 * time.Millisecond)})
+	}
+	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+
+	for _, a := range got.WaitFor(t, len(batch)) {
+		assert.Equal(t, a.Destination == "billing", a.From == "own", "%s arrived at %s", a.Destination, a.From)
+	}
+	assert.Len(t, got.List(), len(batch))
+}

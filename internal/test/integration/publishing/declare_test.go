@@ -1,0 +1,352 @@
+package publishing_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// requireWorks sends a message through every level and checks that it arrives.
+func requireWorks(t *testing.T, l *ladder.Ladder, url string) {
+	t.Helper()
+	ch := rig.OpenChannel(t, url)
+	rig.DeclareBound(t, ch, l, "works", "works")
+	got := rig.Collect(t, ch, l, "works")
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "works", l.Horizon(), amqp.Publishing{}))
+	rig.RequireOnTime(t, got.WaitFor(t, 1))
+}
+
+func TestDeclareIsRepeatable(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ch := rig.Declare(t, l, url)
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	requireWorks(t, l, url)
+}
+
+func TestDeclareFromManyAtOnce(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ctx := patience.Context(t)
+	errs := make([]error, 10)
+	var declaring sync.WaitGroup
+	for i := range errs {
+		ch := rig.OpenChannel(t, url)
+		declaring.Go(func() { errs[i] = l.Declare(ctx, ch) })
+	}
+	declaring.Wait()
+	for _, err := range errs {
+		require.NoError(t, err)
+	}
+	requireWorks(t, l, url)
+}
+
+func TestDeclareHealsWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ch := rig.OpenChannel(t, url)
+	for _, object := range []struct {
+		name   string
+		remove func() error
+	}{
+		{"a level queue", func() error { _, err := ch.QueueDelete(l.Level(2), false, false, false); return err }},
+		{"a level exchange", func() error { return ch.ExchangeDelete(l.Level(3), false, false) }},
+		{"the delivery exchange", func() error { return ch.ExchangeDelete(l.DeliveryExchange(), false, false) }},
+		{"the unroutable exchange", func() error { return ch.ExchangeDelete(l.UnroutableExchange(), false, false) }},
+		{"the parking queue", func() error { _, err := ch.QueueDelete(l.ParkingQueue(), false, false, false); return err }},
+		{"a binding", func() error {
+			b := l.Topology().Bindings[3]
+			if b.Target == ladder.ToExchange {
+				return ch.ExchangeUnbind(b.Destination, b.Key, b.Source, false, nil)
+			}
+			return ch.QueueUnbind(b.Destination, b.Key, b.Source, nil)
+		}},
+	} {
+		require.NoError(t, l.Declare(patience.Context(t), ch), "before removing %s", object.name)
+		require.NoError(t, object.remove(), object.name)
+	}
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	requireWorks(t, l, url)
+}
+
+func TestVerifyNamesWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	err := l.Verify(patience.Context(t), rig.OpenChannel(t, url))
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	assert.ErrorContains(t, err, l.UnroutableExchange())
+
+	ch := rig.Declare(t, l, url)
+	_, err = ch.QueueDelete(l.Level(4), false, false, false)
+	require.NoError(t, err)
+	err = l.Verify(patience.Context(t), ch)
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	assert.ErrorContains(t, err, l.Level(4))
+	assert.ErrorIs(t, l.Verify(patience.Context(t), rig.OpenChannel(t, url)), ladder.ErrTopologyMissing, "Verify must not have declared it")
+}
+
+// declareLevel declares the queue of a level with another value of one argument.
+func declareLevel(k int, argument string, value any) func(*ladder.Ladder, *amqp.Channel) error {
+	return func(l *ladder.Ladder, ch *amqp.Channel) error {
+		q := l.Topology().Queues[1+k] // the parking queue is the first
+		q.Arguments[argument] = value
+		_, err := ch.QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+		return err
+	}
+}
+
+func TestTopologyMismatch(t *testing.T) {
+	t.Parallel()
+	brokertest.For(t)
+	long := rig.MustLadder(t, ladder.Config{Name: strings.Repeat("n", 230), Unit: 10 * time.Millisecond, Levels: 5})
+	for _, c := range []struct {
+		name string
+		l    *ladder.Ladder
+		make func(l *ladder.Ladder, ch *amqp.Channel) error
+		want ladder.TopologyMismatchError
+	}{
+		{
+			"another TTL", rig.Small(t),
+			declareLevel(1, "x-message-ttl", int64(21)),
+			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(1), Argument: "x-message-ttl", Want: "20", Got: "21"},
+		},
+		{
+			"another leader locator", rig.Small(t),
+			declareLevel(1, "x-queue-leader-locator", "client-local"),
+			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(1), Argument: "x-queue-leader-locator", Want: "balanced", Got: "client-local"},
+		},
+		{
+			"another queue type", rig.Small(t),
+			func(_ *ladder.Ladder, ch *amqp.Channel) error {
+				return rig.MustLadder(t, ladder.Config{Name: "small", Unit: 10 * time.Millisecond, Levels: 5, QueueType: ladder.Classic}).Declare(patience.Context(t), ch)
+			},
+			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).ParkingQueue(), Argument: "x-queue-type", Want: "quorum", Got: "classic"},
+		},
+		{
+			"no alternate exchange", rig.Small(t),
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				return ch.ExchangeDeclare(l.DeliveryExchange(), "topic", true, false, false, false, nil)
+			},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: rig.Small(t).DeliveryExchange(), Argument: "alternate-exchange", Want: rig.Small(t).UnroutableExchange(), Got: "none"},
+		},
+		{
+			"another exchange type", rig.Small(t),
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				return ch.ExchangeDeclare(l.Level(0), "fanout", true, false, false, false, amqp.Table{"alternate-exchange": l.UnroutableExchange()})
+			},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: rig.Small(t).Level(0), Argument: "type", Want: "topic", Got: "fanout"},
+		},
+		{
+			"an empty value", rig.Small(t),
+			declareLevel(0, "x-dead-letter-exchange", ""),
+			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(0), Argument: "x-dead-letter-exchange", Want: rig.Small(t).DeliveryExchange(), Got: `""`},
+		},
+		{
+			// RabbitMQ truncates its error to 255 bytes, within the name.
+			"a message cut short", long,
+			func(l *ladder.Ladder, ch *amqp.Channel) error {
+				_, err := ch.QueueDeclare(l.ParkingQueue(), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+				return err
+			},
+			ladder.TopologyMismatchError{Kind: "queue", Object: long.ParkingQueue(), Argument: "x-queue-type", Want: "quorum"},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			url := brokertest.VHost(t)
+			require.NoError(t, c.make(c.l, rig.OpenChannel(t, url)))
+
+			check := func(t *testing.T, err error) {
+				t.Helper()
+				var mismatch *ladder.TopologyMismatchError
+				require.ErrorAs(t, err, &mismatch)
+				got := ladder.TopologyMismatchError{Kind: mismatch.Kind, Object: mismatch.Object, Argument: mismatch.Argument, Want: mismatch.Want, Got: mismatch.Got}
+				assert.Equal(t, c.want, got, err.Error())
+				var refused *amqp.Error
+				require.ErrorAs(t, err, &refused)
+				assert.Equal(t, amqp.PreconditionFailed, refused.Code)
+			}
+			check(t, c.l.Declare(patience.Context(t), rig.OpenChannel(t, url)))
+			// Declare created some objects before the mismatch, such as the parking queue. So
+			// Verify finds the same mismatch.
+			declareAround(t, c.l, url)
+			check(t, c.l.Verify(patience.Context(t), rig.OpenChannel(t, url)))
+			check(t, connect(t, c.l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)}))
+		})
+	}
+}
+
+// declareAround declares all of a ladder that the broker accepts.
+func declareAround(t *testing.T, l *ladder.Ladder, url string) {
+	t.Helper()
+	conn := rig.OpenConnection(t, url)
+	for _, e := range l.Topology().Exchanges {
+		_ = rig.ChannelOn(t, conn).ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
+	}
+	for _, q := range l.Topology().Queues {
+		_, _ = rig.ChannelOn(t, conn).QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+	}
+}
+
+func TestBind(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ch := rig.Declare(t, l, url)
+	_, err := ch.QueueDeclare("work", true, false, false, false, nil)
+	require.NoError(t, err)
+
+	err = l.Bind(patience.Context(t), ch, "work", "first", "bad.#", "second", "")
+	require.ErrorIs(t, err, ladder.ErrInvalidDestination)
+	assert.ErrorContains(t, err, `"bad.#"`)
+	assert.NotContains(t, err.Error(), "first")
+	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "first"}, {Destination: "second"}}))
+	got.WaitFor(t, 2)
+
+	require.NoError(t, l.Unbind(patience.Context(t), ch, "work", "first", "first"))
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "first", 0, amqp.Publishing{}))
+	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+
+	err = l.Bind(patience.Context(t), ch, "no such queue", "third", "fourth")
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	require.ErrorIs(t, err, amqp.ErrClosed, "the second is named as not bound because the broker closed the channel")
+	assert.ErrorContains(t, err, "third")
+	assert.ErrorContains(t, err, "fourth")
+}
+
+func TestRemove(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url) // AMQP cannot count held messages
+	ch := rig.OpenChannel(t, url)
+	require.NoError(t, l.Remove(patience.Context(t), ch), "a ladder that is not there")
+
+	require.NoError(t, l.Declare(patience.Context(t), ch))
+	_, err := ch.QueueDelete(l.Level(1), false, false, false)
+	require.NoError(t, err)
+	require.NoError(t, l.Remove(patience.Context(t), ch), "a part of a ladder")
+	rig.RequireGone(t, l, url)
+
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}))
+	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{l.ParkingQueue(): 1}, notEmpty.Messages)
+	assert.ErrorContains(t, notEmpty, l.ParkingQueue())
+	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+
+	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	rig.RequireGone(t, l, url)
+}
+
+// TestFaultRemoveWhileMessagesMove checks that the broker can still dead-letter afterwards. When
+// queues were deleted while messages moved, RabbitMQ 4.3 stopped dead-lettering from all quorum
+// queues, about every second time.
+func TestFaultRemoveWhileMessagesMove(t *testing.T) {
+	t.Parallel()
+	const rounds, messages = 8, 5000
+	broker := brokertest.Private(t)
+	url := broker.URL(broker.LastingVHost(t))
+	ch := rig.OpenChannel(t, url)
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(t, err)
+	l := rig.MustLadder(t, ladder.Config{Name: "moving", Unit: time.Millisecond, Levels: 10})
+	for range rounds {
+		p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+		require.NoError(t, l.Bind(patience.Context(t), ch, "work", "work"))
+		batch := make([]ladder.Message, messages)
+		for i := range batch {
+			batch[i] = ladder.Message{Destination: "work", Delay: rand.N(l.Horizon())}
+		}
+		require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+		require.NoError(t, p.Close(patience.Context(t)))
+		require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	}
+
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	rig.DeclareBound(t, ch, l, "last", "last")
+	for range 20 {
+		require.NoError(t, p.PublishDelayed(patience.Context(t), "last", 700*time.Millisecond, amqp.Publishing{}))
+	}
+	rig.WaitForCount(t, url, "last", 20)
+}
+
+func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
+	t.Parallel()
+	l, url := rig.MustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
+	ch := rig.OpenChannel(t, url)
+	var notEmpty *ladder.NotEmptyError
+	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	assert.Equal(t, map[string]int{l.Level(1): 1}, notEmpty.Messages)
+	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+}
+
+func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ch := rig.OpenChannel(t, url)
+	_, err := ch.QueueDeclare(l.Level(0), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+	require.NoError(t, err)
+	var mismatch *ladder.TopologyMismatchError
+	require.ErrorAs(t, l.Remove(patience.Context(t), rig.OpenChannel(t, url)), &mismatch)
+	_, err = ch.QueueDeclarePassive(l.Level(0), true, false, false, false, nil)
+	require.NoError(t, err, "it is still there")
+	require.NoError(t, l.Remove(patience.Context(t), rig.OpenChannel(t, url), ladder.Force()))
+	rig.RequireGone(t, l, url)
+}
+
+func TestTopologyCallsEndWithTheirContext(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	ch := rig.OpenChannel(t, url)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, call := range map[string]func() error{
+		"Declare": func() error { return l.Declare(ended, ch) },
+		"Verify":  func() error { return l.Verify(ended, ch) },
+		"Bind":    func() error { return l.Bind(ended, ch, "work", "work") },
+		"Unbind":  func() error { return l.Unbind(ended, ch, "work", "work") },
+		"Remove":  func() error { return l.Remove(ended, ch) },
+	} {
+		assert.ErrorIs(t, call(), context.Canceled, name)
+	}
+	rig.RequireGone(t, l, url)
+}
+
+func TestDeclareWithoutPermission(t *testing.T) {
+	t.Parallel()
+	env := brokertest.For(t)
+	l := rig.Small(t)
+	vhost, user := fmt.Sprintf("%s-nobody", env.VHost), "nobody-"+env.VHost
+	ctx := patience.Context(t)
+	require.NoError(t, env.Broker.CreateVHost(ctx, vhost))
+	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteVHost(context.Background(), vhost)) })
+	require.NoError(t, env.Broker.AddUser(ctx, user, "secret", vhost, "^$", "^$", "^$"))
+	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteUser(context.Background(), user)) })
+	url := env.Broker.UserURL(user, "secret", vhost)
+	require.ErrorIs(t, l.Declare(ctx, rig.OpenChannel(t, url)), ladder.ErrAccessRefused)
+	err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.ErrorIs(t, err, ladder.ErrAccessRefused)
+	assert.NotContains(t, err.Error(), "secret")
+}

@@ -1,0 +1,53 @@
+package publishing_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+// A handler must see the same message from laddertest as from a foreign program and RabbitMQ.
+func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	config := ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: "orders"}
+	messages := []amqp.Publishing{
+		{},
+		{
+			Body: []byte("17"), Headers: amqp.Table{"shop": "eu", "items": []any{int32(1)}, "BCC": []any{}}, ContentType: "text/plain",
+			MessageId: "17", Timestamp: time.Unix(1e9, 0), DeliveryMode: amqp.Persistent, Expiration: "3600000",
+		},
+	}
+	got := make(chan ladder.Delivery, 1)
+	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error {
+		seen := *d
+		seen.Acknowledger, seen.ConsumerTag, seen.Body = nil, "", append([]byte{}, d.Body...)
+		got <- seen
+		return nil
+	}
+	rig.Start(t, l, config, handler)
+	ch := rig.OpenChannel(t, url)
+	var want []ladder.Delivery
+	for _, msg := range messages {
+		require.NoError(t, ch.PublishWithContext(t.Context(), "", "orders", false, false, msg))
+		want = append(want, rig.Receive(t, got))
+	}
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		b.Consume(config, handler)
+		for i, msg := range messages {
+			b.Enqueue("orders", msg)
+			b.Drain()
+			require.Len(t, got, 1)
+			assert.Equal(t, want[i], <-got)
+		}
+	})
+}

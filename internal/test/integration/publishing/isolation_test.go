@@ -1,0 +1,202 @@
+package publishing_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/crowd"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+// Callers of one publisher must not slow each other down. In the benchmark "isolation" they keep
+// 0.9 of their rate. These tests require half of that.
+const keptRate = 0.45
+
+// isolated is a ladder in which no message is due during a test. Its levels hold messages with
+// delays of 1, 2 and 4 hours.
+func isolated(t *testing.T) *ladder.Ladder {
+	t.Helper()
+	return rig.MustLadder(t, ladder.Config{Name: "isolated", Unit: time.Hour, Levels: 3})
+}
+
+// gather starts callers that publish a message after each pause, using the delays in turn. Their
+// only deadline is the publisher's Timeout.
+func gather(t *testing.T, p *ladder.Publisher, callers int, pause time.Duration, delays ...time.Duration) *crowd.Crowd {
+	t.Helper()
+	c := crowd.Gather(callers, pause, func(i int) error {
+		return p.PublishDelayed(context.Background(), "work", delays[i%len(delays)], amqp.Publishing{})
+	})
+	t.Cleanup(func() { c.End() })
+	return c
+}
+
+// requireRate compares the callers of a publisher with the same number of callers of another one,
+// at the same time. So the result does not depend on how busy the machine is. It then stops those
+// of the other publisher.
+func requireRate(t *testing.T, others, undisturbed *crowd.Crowd) {
+	t.Helper()
+	const enough = 500 // publishes, which take some seconds
+	with, without := others.Confirmed(), undisturbed.Confirmed()
+	require.Eventually(t, func() bool { return undisturbed.Confirmed() > without+enough }, 2*patience.Limit, 10*time.Millisecond)
+	with, without = others.Confirmed()-with, undisturbed.Confirmed()-without
+	undisturbed.End()
+	t.Logf("%d confirmed, and %d for the callers of another publisher", with, without)
+	require.GreaterOrEqual(t, float64(with), keptRate*float64(without))
+}
+
+// requireUnharmed stops a crowd and checks that none of its publishes failed.
+func requireUnharmed(t *testing.T, c *crowd.Crowd) {
+	t.Helper()
+	slowest, failed := c.End()
+	t.Logf("%d confirmed, %d failed, the slowest took %v", c.Confirmed(), len(failed), slowest.Round(time.Millisecond))
+	if len(failed) > 0 {
+		require.Fail(t, "innocent publishes failed", "%d of them, the first with: %v", len(failed), failed[0])
+	}
+}
+
+// TestRefusedPublishesDoNotSlowOthers has one caller whose messages the broker refuses. RabbitMQ
+// closes the channel each time.
+func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
+	t.Parallel()
+	l, target := isolated(t), brokertest.VHost(t)
+	vhost := rig.VHostOf(t, target)
+	rig.Declare(t, l, target)
+	restricted := rig.AsUser(t, target, ".*", ".*", ".*")
+	for _, exchange := range append(rig.HoldingExchanges(t, l, target), l.Level(0)) {
+		require.NoError(t, brokertest.For(t).Broker.PermitTopics(patience.Context(t), "user-"+vhost, vhost, exchange, `\.work$`, ".*"))
+	}
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)})
+	others := gather(t, p, 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
+	undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)}), 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
+
+	ctx := patience.Context(t)
+	stop := crowd.Repeat(time.Second/2, func() {
+		assert.ErrorIs(t, p.PublishDelayed(ctx, "forbidden", time.Hour, amqp.Publishing{}), ladder.ErrAccessRefused)
+	})
+	t.Cleanup(stop)
+	requireRate(t, others, undisturbed)
+	stop()
+	requireUnharmed(t, others)
+}
+
+// TestDeletedLevelExchangeFailsNoPublish deletes an exchange once while 300 callers publish. The
+// publisher declares it again.
+//
+// RabbitMQ deletes the bindings of an exchange first, and parks what arrives in between. So a proxy
+// holds all messages during the deletion.
+func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
+	t.Parallel()
+	l, url := isolated(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
+	proxy, through := brokertest.Proxied(t, url)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(through)})
+	callers := gather(t, p, 300, 10*time.Millisecond, time.Hour, 2*time.Hour, 4*time.Hour)
+	require.Eventually(t, func() bool { return callers.Confirmed() > 1000 }, patience.Limit, 10*time.Millisecond)
+
+	ch := rig.OpenChannel(t, url)
+	proxy.Stall(brokertest.Upstream)
+	require.Eventually(t, func() bool {
+		before := callers.Confirmed()
+		time.Sleep(300 * time.Millisecond)
+		return callers.Confirmed() == before
+	}, patience.Limit, time.Millisecond, "the broker has confirmed all that it got")
+	require.NoError(t, ch.ExchangeDelete(l.Level(1), false, false))
+	proxy.Pass()
+	waiting := callers.Waiting()
+	assert.Eventually(t, func() bool { return waiting() == 0 }, 10*time.Second, 10*time.Millisecond, "a publish hangs while others go on")
+	t.Logf("%d publishes hang", waiting())
+	requireUnharmed(t, callers)
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	assert.Zero(t, rig.MessagesIn(t, ch, l.ParkingQueue()), "nobody used the exchange before it had its bindings")
+}
+
+// TestMissingLevelExchangeParksNothing publishes without a pause while an exchange is missing. The
+// publisher declares it again, and no message uses it before it has its bindings. A message that is
+// published during the deletion would prove nothing: RabbitMQ deletes the bindings first.
+func TestMissingLevelExchangeParksNothing(t *testing.T) {
+	t.Parallel()
+	l, url := isolated(t), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	ctx, ch := patience.Context(t), rig.OpenChannel(t, url)
+	for range 10 {
+		require.NoError(t, p.PublishDelayed(ctx, "work", 2*time.Hour, amqp.Publishing{}))
+		require.NoError(t, ch.ExchangeDelete(l.Level(1), false, false))
+		var confirmed atomic.Int64
+		stop := crowd.Repeat(time.Millisecond/2, func() {
+			assert.NoError(t, p.PublishDelayed(ctx, "work", 2*time.Hour, amqp.Publishing{}))
+			confirmed.Add(1)
+		})
+		require.Eventually(t, func() bool { return confirmed.Load() > 0 }, patience.Limit, time.Millisecond)
+		stop()
+		require.Zero(t, rig.MessagesIn(t, ch, l.ParkingQueue()), "a message used the exchange before it had its bindings")
+	}
+}
+
+// TestDeadQueueDoesNotStopOthers publishes to a level queue or a destination queue that does not
+// answer, like one without a leader.
+func TestDeadQueueDoesNotStopOthers(t *testing.T) {
+	t.Parallel()
+	const level = 4 * time.Hour
+	for name, c := range map[string]struct {
+		delay time.Duration
+		known bool
+	}{
+		"a level that was well before": {level, true},
+		// RabbitMQ's channel blocks until a quorum queue has answered its first message.
+		"a level from the beginning":         {level, false},
+		"a destination that was well before": {0, true},
+		"a destination from the beginning":   {0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			broker := brokertest.Controlled(t)
+			l, url := isolated(t), broker.VHost(t)
+			ch := rig.Declare(t, l, url)
+			dead := l.Level(2)
+			if c.delay == 0 {
+				dead = "dead"
+				rig.DeclareBound(t, ch, l, dead, dead)
+			}
+			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+			if c.known {
+				require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}))
+			}
+			resume := suspendQueue(t, broker, url, dead)
+			others := gather(t, p, 10, 55*time.Millisecond, 0, time.Hour, 2*time.Hour)
+			undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true}), 10, 55*time.Millisecond, 0, time.Hour, 2*time.Hour)
+
+			// RabbitMQ does not read that many for a channel whose queue does not answer.
+			short, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			batch := make([]ladder.Message, 600)
+			for i := range batch {
+				batch[i] = ladder.Message{Destination: "dead", Delay: c.delay}
+			}
+			require.Error(t, p.PublishBatch(short, batch))
+			var unanswered atomic.Int64
+			stop := crowd.Repeat(time.Second/50, func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				assert.Error(t, p.PublishDelayed(ctx, "dead", c.delay, amqp.Publishing{}))
+				unanswered.Add(1)
+			})
+			t.Cleanup(stop)
+			require.Eventually(t, func() bool { return unanswered.Load() > 0 }, patience.Limit, 10*time.Millisecond)
+			requireRate(t, others, undisturbed)
+			stop()
+			resume()
+			require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}), "the queue is well again")
+			requireUnharmed(t, others)
+		})
+	}
+}

@@ -1,0 +1,14 @@
+// Package publishing has the tests with a broker for declaring a ladder, for connections, and for
+// publishing through levels and holding queues.
+//
+// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
+// them, and `make test` all others.
+package publishing_test
+
+import (
+	"testing"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+)
+
+func TestMain(m *testing.M) { brokertest.Main(m) }

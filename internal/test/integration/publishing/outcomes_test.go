@@ -1,0 +1,356 @@
+package publishing_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+func shortly(t *testing.T) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func TestObserverIsToldOutcomes(t *testing.T) {
+	t.Parallel()
+	l, url := rig.MustLadder(t, ladder.Config{Name: "observed", Levels: 5}), brokertest.VHost(t)
+	o := &rig.Outcomes{}
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 11*time.Second, amqp.Publishing{}))
+	require.Error(t, p.PublishDelayed(patience.Context(t), "work", time.Hour, amqp.Publishing{}))
+	events, names := o.Seen()
+	require.Len(t, events, 3)
+	for i := range events {
+		assert.Positive(t, events[i].Duration)
+	}
+	level, hops, held := 3, 3, brokertest.UsesHolding(t, url)
+	if held {
+		level, hops = -1, 1
+	}
+	assert.Equal(t, []bool{false, held, false}, []bool{events[0].Held, events[1].Held, events[2].Held})
+	assert.Equal(t, []int{-1, level, -1}, []int{events[0].Level, events[1].Level, events[2].Level})
+	assert.Equal(t, []int{0, hops, 0}, []int{events[0].Hops, events[1].Hops, events[2].Hops})
+	assert.Equal(t, []int{1, 1, 0}, []int{events[0].Attempts, events[1].Attempts, events[2].Attempts})
+	require.NoError(t, errors.Join(events[0].Err, events[1].Err))
+	require.ErrorIs(t, events[2].Err, ladder.ErrDelayTooLong)
+	assert.Equal(t, []string{"up"}, names)
+}
+
+// TestPassivePublisherNeedsWritePermissionAlone also shows that the publisher declares nothing,
+// because the user has no permission to.
+func TestPassivePublisherNeedsWritePermissionAlone(t *testing.T) {
+	t.Parallel()
+	l, target, got := rig.Declared(t)
+	restricted := rig.AsUser(t, target, "^$", `^small\.5x10ms\.(level-\d\d|delivery)$`, "^$")
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted), Passive: true})
+	require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
+	got.WaitFor(t, 20)
+
+	err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)})
+	require.ErrorIs(t, err, ladder.ErrAccessRefused, "an active one needs configure permission")
+	assert.NotContains(t, err.Error(), "secret")
+}
+
+func TestPublishWithoutPermission(t *testing.T) {
+	t.Parallel()
+	l, target, _ := rig.Declared(t)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(rig.AsUser(t, target, "^$", "^$", "^$")), Passive: true})
+	err := p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{})
+	require.ErrorIs(t, err, ladder.ErrAccessRefused)
+	assert.True(t, ladder.SafeToRetry(err))
+}
+
+func TestPassivePublisherWithoutLadder(t *testing.T) {
+	t.Parallel()
+	// Seconds, so that a message that is sent again still enters at its level.
+	l, url := rig.MustLadder(t, ladder.Config{Name: "partly", Levels: 9}), brokertest.VHost(t)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+	err := p.PublishDelayed(patience.Context(t), "work", 3*time.Second, amqp.Publishing{})
+	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+	assert.ErrorContains(t, err, l.Level(1))
+	assert.True(t, ladder.SafeToRetry(err))
+
+	// A part of the ladder is missing. Messages that do not need it still get through.
+	ch := rig.Declare(t, l, url)
+	rig.DeclareBound(t, ch, l, "work", "work")
+	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
+	require.NoError(t, ch.ExchangeDelete(l.Level(8), false, false))
+	var publishing sync.WaitGroup
+	ctx := patience.Context(t)
+	for i := range 40 {
+		publishing.Go(func() {
+			delay := time.Second
+			if i%10 == 0 {
+				delay = l.Horizon()
+			}
+			err := p.PublishDelayed(ctx, "work", delay, amqp.Publishing{})
+			if i%10 == 0 {
+				assert.ErrorIs(t, err, ladder.ErrTopologyMissing)
+			} else {
+				assert.NoError(t, err)
+			}
+		})
+	}
+	publishing.Wait()
+	got.WaitFor(t, 36)
+}
+
+// TestActivePublisherHeals removes the ladder while a publisher uses it.
+func TestActivePublisherHeals(t *testing.T) {
+	t.Parallel()
+	l, url, _ := rig.Declared(t)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	ch := rig.OpenChannel(t, url)
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	var opts []ladder.RemoveOption
+	if brokertest.UsesHolding(t, url) {
+		opts = append(opts, ladder.Force())
+	}
+	require.NoError(t, l.Remove(patience.Context(t), ch, opts...))
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
+	require.NoError(t, l.Verify(patience.Context(t), ch))
+	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+}
+
+func TestPublishReturned(t *testing.T) {
+	t.Parallel()
+	// Seconds, so that a message that waits to be written keeps its level.
+	l, url := rig.MustLadder(t, ladder.Config{Name: "unbound", Levels: 5}), brokertest.VHost(t)
+	brokertest.UseLevels(t, url)
+	ch := rig.Declare(t, l, url)
+	rig.DeclareBound(t, ch, l, "work", "work")
+	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
+	unbind := func() {
+		for _, b := range l.Topology().Bindings {
+			if b.Target == ladder.ToExchange {
+				require.NoError(t, ch.ExchangeUnbind(b.Destination, b.Key, b.Source, false, nil))
+			} else {
+				require.NoError(t, ch.QueueUnbind(b.Destination, b.Key, b.Source, nil))
+			}
+		}
+	}
+	unbind()
+	passive := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+	// Levels have no bindings, and the unroutable exchange is missing. The delivery exchange still
+	// has its destination.
+	batch := make([]ladder.Message, 60)
+	for i := range batch {
+		batch[i] = ladder.Message{Destination: "work", Delay: time.Duration(i%3) * time.Second}
+		batch[i].Publishing.MessageId = "the same for all"
+	}
+	err := passive.PublishBatch(patience.Context(t), batch)
+	var failed *ladder.BatchError
+	require.ErrorAs(t, err, &failed)
+	require.Len(t, failed.Failed, 40)
+	for _, f := range failed.Failed {
+		assert.NotZero(t, f.Index%3, "message %d has a route", f.Index)
+		require.ErrorIs(t, f.Err, ladder.ErrUnroutable)
+		assert.True(t, ladder.SafeToRetry(f.Err))
+	}
+	require.Eventually(t, func() bool { return len(got.List()) == 20 }, patience.Limit, 10*time.Millisecond)
+
+	// An active publisher declares again and sends the message once more.
+	active := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	unbind()
+	require.NoError(t, active.PublishDelayed(patience.Context(t), "work", time.Second, amqp.Publishing{}))
+}
+
+func TestPublishNacked(t *testing.T) {
+	t.Parallel()
+	l, url := rig.MustLadder(t, ladder.Config{Name: "full", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	broker := brokertest.For(t).Broker
+	if !broker.Holds() {
+		brokertest.UseLevels(t, url) // the messages of a stand-in do not count towards a limit
+	}
+	require.NoError(t, broker.SetPolicy(patience.Context(t), rig.VHostOf(t, url), "limit", brokertest.Policy{Pattern: `(level-01|hold-\d)$`, ApplyTo: "queues", Definition: map[string]any{"max-length": 1}}))
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	// A queue rejects messages only after it has noticed that it is over its limit.
+	deadline := time.Second
+	require.Eventually(t, func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
+		defer cancel()
+		err := p.PublishDelayed(ctx, "work", 2*time.Hour, amqp.Publishing{})
+		if err == nil || (errors.Is(err, ladder.ErrOutcomeUnknown) && !errors.Is(err, ladder.ErrNacked)) {
+			return false // not full yet, or the deadline came while an attempt had no answer yet
+		}
+		var publish *ladder.PublishError
+		require.ErrorAs(t, err, &publish)
+		if publish.Attempts < 2 { // it must be tried again, but a busy broker needs longer
+			deadline *= 2
+			return false
+		}
+		require.ErrorIs(t, err, ladder.ErrNacked)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		return assert.True(t, ladder.SafeToRetry(err))
+	}, patience.Limit, 10*time.Millisecond)
+	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", time.Hour, amqp.Publishing{}), "other levels take messages")
+}
+
+// TestPublishNackedByOneOfTwo sends to a destination with two queues, one of which is full. The
+// other one has the message, so a retry is not safe.
+func TestPublishNackedByOneOfTwo(t *testing.T) {
+	t.Parallel()
+	l, url, got := rig.Declared(t)
+	ch := rig.OpenChannel(t, url)
+	_, err := ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, l.Bind(patience.Context(t), ch, "full", "work"))
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	var before int
+	// Repeat until the queue has noticed that it is full, and no attempt is waiting at the
+	// deadline.
+	require.Eventually(t, func() bool {
+		before = len(got.List())
+		err = p.PublishDelayed(shortly(t), "work", 0, amqp.Publishing{MessageId: "one of two"})
+		return errors.Is(err, ladder.ErrNacked)
+	}, patience.Limit, 10*time.Millisecond)
+	require.ErrorIs(t, err, ladder.ErrOutcomeUnknown)
+	assert.False(t, ladder.SafeToRetry(err))
+	require.Eventually(t, func() bool { return len(got.List()) > before }, patience.Limit, 10*time.Millisecond)
+}
+
+// TestDeclareWithoutPermissionToBind checks that a refused binding is reported, although Declare
+// does not wait for each answer.
+func TestDeclareWithoutPermissionToBind(t *testing.T) {
+	t.Parallel()
+	url := brokertest.VHost(t)
+	restricted := rig.AsUser(t, url, ".*", ".*", "^$")
+	for range 10 {
+		err := rig.MustLadder(t, ladder.Config{}).Declare(patience.Context(t), rig.OpenChannel(t, restricted))
+		require.ErrorIs(t, err, ladder.ErrAccessRefused)
+	}
+	require.ErrorIs(t, connect(t, rig.MustLadder(t, ladder.Config{}), ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)}), ladder.ErrAccessRefused)
+}
+
+func TestPublisherConnectionLimit(t *testing.T) {
+	t.Parallel()
+	l, url := rig.Small(t), brokertest.VHost(t)
+	limitConnections(t, url, 0)
+	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	var err error
+	require.Eventually(t, func() bool { // a broker under load can take longer than this deadline to answer
+		err = p.Ping(shortly(t))
+		return errors.Is(err, ladder.ErrAccessRefused)
+	}, patience.Limit, 10*time.Millisecond)
+	assert.ErrorContains(t, err, "limit")
+}
+
+// TestPriority checks that a priority is refused if it can delay messages in quorum queues.
+func TestPriority(t *testing.T) {
+	t.Parallel()
+	l, url, got := rig.Declared(t)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	err := p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{Priority: 5})
+	switch version := brokertest.For(t).Broker.Version(); version[:4] {
+	case "4.0.", "4.1.", "4.2.":
+		require.ErrorIs(t, err, ladder.ErrInvalidMessage)
+		assert.ErrorContains(t, err, version)
+	default:
+		require.NoError(t, err)
+		assert.Equal(t, uint8(5), got.WaitFor(t, 1)[0].Priority)
+	}
+}
+
+// TestFaultMessageLargerThanTheBrokerTakes makes the broker close the channel. That may cost other
+// messages only another attempt.
+func TestFaultMessageLargerThanTheBrokerTakes(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Controlled(t)
+	const limit = 100_000 // other messages are smaller
+	_, err := broker.Ctl(patience.Context(t), "eval", "application:set_env(rabbit, max_message_size, 100000), persistent_term:put(max_message_size, 100000).")
+	require.NoError(t, err)
+	l, url := rig.Small(t), broker.VHost(t)
+	ch := rig.Declare(t, l, url)
+	rig.DeclareBound(t, ch, l, "work", "work")
+	got := rig.Collect(t, ch, l, "work")
+	o := &rig.Outcomes{}
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+
+	const messages, large = 200, 3
+	errs := make([]error, messages)
+	var publishing sync.WaitGroup
+	ctx := patience.Context(t)
+	for i := range messages {
+		publishing.Go(func() {
+			b := rig.Body(i)
+			if i < large {
+				b = make([]byte, limit+1)
+			}
+			errs[i] = p.PublishDelayed(ctx, "work", 20*time.Millisecond, amqp.Publishing{Body: b})
+		})
+	}
+	publishing.Wait()
+	for i, err := range errs {
+		if i < large {
+			require.ErrorIs(t, err, ladder.ErrMessageTooLarge)
+			assert.ErrorContains(t, err, "100000")
+			continue
+		}
+		require.NoError(t, err)
+	}
+	list := got.WaitFor(t, messages-large)
+	events, names := o.Seen()
+	attempts := 0
+	for _, e := range events {
+		if e.Err == nil { // large ones are not sent at all once the limit is known
+			attempts += e.Attempts
+		}
+	}
+	lost := 0
+	for _, name := range names {
+		if name == "lost" {
+			lost++
+		}
+	}
+	t.Logf("%d messages, %d attempts, %d sessions lost, %d arrivals", messages, attempts, lost, len(list))
+	assert.LessOrEqual(t, lost, large, "the publisher learns the limit")
+	assert.LessOrEqual(t, len(list), attempts)
+}
+
+// TestFaultInternalErrorAfterRouting crashes the broker's channel while it waits for one of two
+// queues. The other one already has the message.
+func TestFaultInternalErrorAfterRouting(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Controlled(t)
+	l, url := rig.Small(t), broker.VHost(t)
+	ch := rig.Declare(t, l, url)
+	for _, queue := range []string{"awake", "asleep"} {
+		rig.DeclareBound(t, ch, l, queue, "work")
+	}
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	resume := suspendQueue(t, broker, url, "asleep")
+	crash := fmt.Sprintf(`[exit(P, kill) || {P, Info} <- ets:tab2list(channel_created), lists:member({vhost, <<%q>>}, Info)].`, rig.VHostOf(t, url))
+	result := make(chan error, 1)
+	go func() { result <- p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}) }()
+	require.Eventually(t, func() bool { return rig.MessageCount(t, url, "awake") == 1 }, patience.Limit, 50*time.Millisecond)
+	var err error
+	require.Eventually(t, func() bool {
+		_, failure := broker.Ctl(patience.Context(t), "eval", crash)
+		require.NoError(t, failure)
+		select {
+		case err = <-result:
+			return true
+		case <-time.After(2 * time.Second): // the next session sends it again
+			return false
+		}
+	}, patience.Limit, 50*time.Millisecond)
+	resume()
+	require.ErrorIs(t, err, ladder.ErrInvalidMessage)
+	require.ErrorIs(t, err, ladder.ErrOutcomeUnknown)
+	assert.False(t, ladder.SafeToRetry(err), "a queue has it")
+}

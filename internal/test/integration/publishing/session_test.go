@@ -1,0 +1,349 @@
+package publishing_test
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+func sessionConfig(urls ...string) session.Config {
+	return session.Config{
+		URLs: urls, Name: "session test", Heartbeat: 10 * time.Second,
+		DialTimeout: 5 * time.Second, WriteTimeout: 5 * time.Second, SetupTimeout: 10 * time.Second,
+	}
+}
+
+var quietLogger = slog.New(slog.DiscardHandler)
+
+func keepSession(t *testing.T, c session.Config, events session.Events) *session.Keeper {
+	t.Helper()
+	k := session.Keep(c, quietLogger, events)
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
+		defer cancel()
+		assert.NoError(t, k.Close(ctx))
+	})
+	return k
+}
+
+// failure returns why the first attempt to connect has failed.
+func failure(t *testing.T, c session.Config) error {
+	t.Helper()
+	ctx, cancel := context.WithCancel(patience.Context(t))
+	defer cancel()
+	_, err := keepSession(t, c, session.Events{}).Wait(ctx, true, func(error) { cancel() })
+	return err
+}
+
+func TestNextSessionIsAnother(t *testing.T) {
+	t.Parallel()
+	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
+	var mu sync.Mutex
+	var told []string
+	tell := func(s string) {
+		mu.Lock()
+		defer mu.Unlock()
+		told = append(told, s)
+	}
+	k := keepSession(t, sessionConfig(through), session.Events{
+		Up:   func(uint64) { tell("up") },
+		Lost: func(_ uint64, err error) { assert.Error(t, err); tell("lost") },
+	})
+	first, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	assert.Equal(t, uint64(1), first.Generation)
+	assert.NotEmpty(t, first.Version())
+	assert.NotEmpty(t, first.User)
+	assert.Positive(t, first.FrameSize())
+	channel, _, err := first.OpenChannel()
+	require.NoError(t, err)
+
+	proxy.Cut()
+	<-first.Done()
+	require.Error(t, first.Err())
+	second, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	assert.Equal(t, uint64(2), second.Generation)
+	assert.True(t, channel.IsClosed(), "the first is gone for good")
+	require.ErrorIs(t, channel.Ack(1, false), amqp.ErrClosed)
+	mu.Lock()
+	defer mu.Unlock()
+	assert.Equal(t, []string{"up", "lost", "up"}, told)
+}
+
+func TestClosedMainChannelEndsTheSession(t *testing.T) {
+	t.Parallel()
+	s, err := session.Open(patience.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
+	require.NoError(t, err)
+	_, err = s.Channel.QueueDeclarePassive("no such queue", true, false, false, false, nil)
+	require.Error(t, err)
+	<-s.Done()
+	var refused *amqp.Error
+	require.ErrorAs(t, s.Err(), &refused)
+	assert.Equal(t, amqp.NotFound, refused.Code)
+}
+
+// TestDo shows that a refused call closes only its own channel, and that concurrent calls get their
+// own answers.
+func TestDo(t *testing.T) {
+	t.Parallel()
+	k := keepSession(t, sessionConfig(brokertest.For(t).URL), session.Events{})
+	s, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	ctx := patience.Context(t)
+	var calling sync.WaitGroup
+	for i := range 20 {
+		calling.Go(func() {
+			err := s.Do(ctx, func(ch *amqp.Channel) error {
+				if i%2 == 0 {
+					_, err := ch.QueueDeclarePassive("no such queue", true, false, false, false, nil)
+					return err
+				}
+				q, err := ch.QueueDeclare("", false, false, true, false, nil)
+				assert.Zero(t, q.Messages)
+				return err
+			})
+			if i%2 == 0 {
+				assert.Error(t, err)
+			} else {
+				assert.NoError(t, err)
+			}
+		})
+	}
+	calling.Wait()
+	select {
+	case <-s.Done():
+		assert.Fail(t, "the session ended", "%v", s.Err())
+	default:
+	}
+}
+
+func TestDoEndsWithItsContext(t *testing.T) {
+	t.Parallel()
+	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
+	k := keepSession(t, sessionConfig(through), session.Events{})
+	s, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	proxy.Stall(brokertest.Downstream)
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	require.Error(t, s.Do(ctx, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare("", false, false, true, false, nil)
+		return err
+	}))
+	<-s.Done()
+	require.ErrorIs(t, s.Err(), context.DeadlineExceeded)
+	proxy.Pass()
+}
+
+func TestCloseOfStalledSessionIsPrompt(t *testing.T) {
+	t.Parallel()
+	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
+	c := sessionConfig(through)
+	c.WriteTimeout, c.Heartbeat = time.Hour, time.Hour
+	k := session.Keep(c, quietLogger, session.Events{})
+	s, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	channel, _, err := s.OpenChannel()
+	require.NoError(t, err)
+	proxy.StallBoth()
+	writing := make(chan struct{})
+	go func() { // fills all buffers and then holds amqp091-go's lock
+		close(writing)
+		for channel.Publish("", "nobody", false, false, amqp.Publishing{Body: make([]byte, 1<<20)}) == nil {
+		}
+	}()
+	<-writing
+	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	defer cancel()
+	closed := make(chan struct{})
+	go func() { _ = k.Close(ctx); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(patience.Limit / 4):
+		require.Fail(t, "Close hangs")
+	}
+	_, err = k.Current(patience.Context(t))
+	require.ErrorIs(t, err, session.ErrClosed)
+}
+
+// TestSilentPeer dials a listener that accepts connections but never answers.
+func TestSilentPeer(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	c := sessionConfig("amqp://user:topsecret@"+listener.Addr().String()+"/", brokertest.For(t).URL)
+	c.DialTimeout = 200 * time.Millisecond
+	for range 4 { // in whichever order they are tried
+		keepSession(t, c, session.Events{})
+	}
+	c.URLs = c.URLs[:1]
+	err = failure(t, c)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	assert.ErrorContains(t, err, listener.Addr().String())
+	assert.NotContains(t, err.Error(), "topsecret")
+}
+
+// A setup records its calls, and fails a given number of times.
+type setup struct {
+	calls    atomic.Int32
+	failures int32
+	err      error
+}
+
+func (*setup) Needs() session.Setup { return nil }
+
+func (s *setup) SetUp(context.Context, *session.Session) error {
+	if s.calls.Add(1) <= s.failures {
+		return s.err
+	}
+	return nil
+}
+
+func TestSetUpRunsOnceForAll(t *testing.T) {
+	t.Parallel()
+	s, err := keepSession(t, sessionConfig(brokertest.For(t).URL), session.Events{}).Current(patience.Context(t))
+	require.NoError(t, err)
+	fails := &setup{failures: 1, err: errors.New("passing")}
+	require.ErrorIs(t, s.SetUp(patience.Context(t), fails), fails.err)
+	require.Eventually(t, func() bool { return s.SetUp(patience.Context(t), fails) == nil }, patience.Limit, 10*time.Millisecond)
+	assert.Equal(t, int32(2), fails.calls.Load(), "a failure counts for a second")
+
+	once := &setup{}
+	var asking sync.WaitGroup
+	for range 50 {
+		asking.Go(func() { assert.NoError(t, s.SetUp(patience.Context(t), once)) })
+	}
+	asking.Wait()
+	assert.Equal(t, int32(1), once.calls.Load())
+	found := time.Now()
+	for range 2 {
+		require.NoError(t, s.SetUpAgain(patience.Context(t), once, found, errors.New("something is missing")))
+		assert.Equal(t, int32(2), once.calls.Load())
+	}
+}
+
+func TestCredentialsAreAskedForEachDial(t *testing.T) {
+	t.Parallel()
+	env := brokertest.For(t)
+	u, err := url.Parse(env.URL)
+	require.NoError(t, err)
+	password, _ := u.User.Password()
+	c := sessionConfig(env.Broker.UserURL("nobody", "wrong", env.VHost))
+	asked := 0
+	c.SASL = func(context.Context) ([]amqp.Authentication, error) {
+		asked++
+		return []amqp.Authentication{&amqp.PlainAuth{Username: u.User.Username(), Password: password}}, nil
+	}
+	proxy, through := brokertest.Proxied(t, c.URLs[0])
+	c.URLs = []string{through}
+	k := keepSession(t, c, session.Events{})
+	s, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	proxy.Cut()
+	<-s.Done()
+	_, err = k.Current(patience.Context(t))
+	require.NoError(t, err)
+	assert.GreaterOrEqual(t, asked, 2)
+	assert.Equal(t, u.User.Username(), s.User)
+}
+
+func TestLogsHaveNoPassword(t *testing.T) {
+	t.Parallel()
+	env := brokertest.For(t)
+	var log rig.LockedBuffer
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+	k := session.Keep(sessionConfig(env.Broker.UserURL("nobody", "topsecret", env.VHost)), logger, session.Events{})
+	_, err := k.Ready(patience.Context(t))
+	require.Error(t, err)
+	require.NoError(t, k.Close(patience.Context(t)))
+	assert.True(t, session.Refused(err))
+	assert.Contains(t, log.String(), "connecting failed")
+	assert.NotContains(t, log.String(), "topsecret")
+	assert.NotContains(t, err.Error(), "topsecret")
+}
+
+// overTLS puts a TLS listener in front of a broker. It returns the listener's URL and the
+// certificate to trust, which is httptest's.
+func overTLS(t *testing.T, target string) (string, *x509.CertPool) {
+	t.Helper()
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+	pool := x509.NewCertPool()
+	pool.AddCert(server.Certificate())
+	u, err := url.Parse(target)
+	require.NoError(t, err)
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: server.TLS.Certificates, MinVersion: tls.VersionTLS12})
+	require.NoError(t, err)
+	var serving sync.WaitGroup
+	t.Cleanup(func() {
+		assert.NoError(t, listener.Close())
+		serving.Wait()
+	})
+	broker := u.Host
+	serving.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			serving.Go(func() { passBetween(client, broker) })
+		}
+	})
+	u.Scheme, u.Host = "amqps", listener.Addr().String()
+	return u.String(), pool
+}
+
+// passBetween copies bytes between a client and an address until one side closes.
+func passBetween(client net.Conn, target string) {
+	defer client.Close() //nolint:errcheck // it may be closed already
+	server, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	defer server.Close() //nolint:errcheck // it may be closed already
+	ended := make(chan struct{}, 2)
+	go func() { _, _ = io.Copy(server, client); ended <- struct{}{} }()
+	go func() { _, _ = io.Copy(client, server); ended <- struct{}{} }()
+	<-ended
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	target, trusted := overTLS(t, brokertest.For(t).URL)
+	c := sessionConfig(target)
+	c.TLS = &tls.Config{RootCAs: trusted, MinVersion: tls.VersionTLS12}
+	k := keepSession(t, c, session.Events{})
+	s, err := k.Current(patience.Context(t))
+	require.NoError(t, err)
+	assert.Equal(t, uint64(1), s.Generation)
+	assert.Empty(t, c.TLS.ServerName, "the caller's configuration is not changed")
+
+	// An untrusted certificate.
+	c.TLS = nil
+	err = failure(t, c)
+	require.Error(t, err)
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	assert.True(t, untrusted, err)
+	assert.False(t, session.Refused(err))
+}

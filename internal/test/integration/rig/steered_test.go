@@ -1,0 +1,51 @@
+package rig_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A Connection that is not steered ignores LADDER_HOLDING, so `make test-holding` would test the
+// levels with it, and pass.
+func TestConnectionsAreSteered(t *testing.T) {
+	t.Parallel()
+	paths, err := filepath.Glob("../*/*.go")
+	require.NoError(t, err)
+	files, steered := token.NewFileSet(), map[ast.Node]bool{}
+	for _, path := range paths {
+		file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
+		require.NoError(t, err)
+		for node := range ast.Preorder(file) { // a call comes before its arguments
+			switch n := node.(type) {
+			case *ast.CallExpr:
+				if types.ExprString(n.Fun) == "brokertest.Steered" && len(n.Args) == 1 {
+					if address, ok := n.Args[0].(*ast.UnaryExpr); ok {
+						steered[address.X] = true
+					}
+				}
+			case *ast.CompositeLit:
+				if isConnectionWithURLs(n) && !steered[n] {
+					t.Errorf("%s: pass this ladder.Connection to brokertest.Steered", files.Position(n.Pos()))
+				}
+			}
+		}
+	}
+	require.NotEmpty(t, steered, "the tests' files were not found")
+}
+
+func isConnectionWithURLs(literal *ast.CompositeLit) bool {
+	if literal.Type == nil || types.ExprString(literal.Type) != "ladder.Connection" {
+		return false
+	}
+	return slices.ContainsFunc(literal.Elts, func(element ast.Expr) bool {
+		field, ok := element.(*ast.KeyValueExpr)
+		return ok && types.ExprString(field.Key) == "URLs"
+	})
+}
