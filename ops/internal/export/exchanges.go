@@ -43,8 +43,8 @@ var (
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
-// internalArguments returns the arguments of a ladder's internal exchange, or false if no ladder has
-// one with that name. All of them are fanout exchanges.
+// internalArguments returns the arguments of a ladder's internal exchange, or false if no ladder
+// has one with that name. All of them are fanout exchanges.
 func internalArguments(name string) (arguments map[string]any, ours bool) {
 	for _, at := range ownObject.FindAllStringIndex(name, -1) {
 		l := name[:at[1]-1]

@@ -10,7 +10,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// Joined repeats how a ladder joins the parts of its topology. A new kind of object must be in both.
+// Joined repeats how a ladder joins the parts of its topology. A new kind of object must be in
+// both.
 func TestJoinedAgreesWithTopology(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})

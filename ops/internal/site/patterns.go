@@ -27,7 +27,8 @@ func PublishPattern(l *ladder.Ladder) string {
 	return ObjectPattern(l) + "(level-|delivery$)"
 }
 
-// AnyGeometry matches the part of an object's name that follows the ladder's name, such as ".25x1s.".
+// AnyGeometry matches the part of an object's name that follows the ladder's name, such as
+// ".25x1s.".
 const AnyGeometry = `\.\d+x\d+(ms|s|m|h)\.`
 
 // AnyOf matches names that begin with one of the patterns. Without patterns, it matches no name.

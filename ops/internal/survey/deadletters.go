@@ -66,8 +66,8 @@ func lookAtDeadLetters(ctx context.Context, at *site.Site, s *Snapshot) error {
 	return site.Concurrently(calls)
 }
 
-// lookForCrashes finds the nodes that have dead letters, but no workers for them. Without an answer,
-// the dead letters are reported later and without their cause.
+// lookForCrashes finds the nodes that have dead letters, but no workers for them. Without an
+// answer, the dead letters are reported later and without their cause.
 func lookForCrashes(ctx context.Context, at *site.Site, s *Snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}

@@ -81,8 +81,8 @@ func (s *Snapshot) IsStuck(names entry.Names) bool {
 		age > workerRetry || age >= time.Minute && q.Held() >= Blocking || age >= MediumStay && s.CanBeFull(target)
 }
 
-// MayBeStuck tells whether an entry's messages are too old or too many to be merely passing. A retry
-// that passes on only a part starts the age anew.
+// MayBeStuck tells whether an entry's messages are too old or too many to be merely passing. A
+// retry that passes on only a part starts the age anew.
 func (s *Snapshot) MayBeStuck(names entry.Names) bool {
 	const passing = 8
 	return s.Entries.BacklogAge[names] >= ShortStay || s.Entries.Queues[names].Held() > passing && s.CanBeFull(s.Queue[s.Behind(names)])

@@ -53,8 +53,8 @@ func (s *Snapshot) nameMissingStatistics() {
 	}
 }
 
-// Unacknowledged returns how many of a queue's messages a reader holds or a delayed retry hides. The
-// statistics are older than AMQP's count, so it subtracts those that may be ready again.
+// Unacknowledged returns how many of a queue's messages a reader holds or a delayed retry hides.
+// The statistics are older than AMQP's count, so it subtracts those that may be ready again.
 func (s *Snapshot) Unacknowledged(queue string) int64 {
 	q := s.Queue[queue]
 	ready, _ := s.Depth(queue)
