@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
-	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // A PolicyValue is the value that a policy gives a key.
@@ -86,7 +86,7 @@ func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
 // LimitsReturns tells whether a delivery-limit has an effect. A negative number means no limit.
 func LimitsReturns(deliveryLimit any) bool {
 	limit, ok := Integer(deliveryLimit)
-	return ok && 0 <= limit && limit < site.Internals.NoDeliveryLimit()
+	return ok && 0 <= limit && limit < declare.NoDeliveryLimit
 }
 
 // Integer converts a number from JSON.
