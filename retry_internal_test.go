@@ -112,7 +112,7 @@ func TestRetriesKeepTheirFewHopsWhileTheyAreSent(t *testing.T) {
 			func(context.Context, *Delivery) error { return errors.New("busy") }, p)
 		require.NoError(t, err)
 		for range 100 {
-			handle(t.Context(), amqp.Delivery{Acknowledger: disarmed{}, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
+			handle(t.Context(), amqp.Delivery{Acknowledger: new(Delivery).copied().Acknowledger, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
 		}
 		require.Len(t, sender.units, 100)
 		for _, units := range sender.units {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 	"github.com/rabbitladder/ladder/ops/internal/survey"
@@ -31,25 +32,6 @@ func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
 	return p, nil
 }
 
-// A republished message was received, and is published again.
-type republished struct {
-	delivery    *ladder.Delivery
-	destination string
-	notBefore   time.Time // zero means now
-}
-
-// A sendEach is site.Internals.Republish or site.Internals.Park.
-type sendEach = func(context.Context, *ladder.Publisher, []*ladder.Delivery, []string, []time.Time) []error
-
-// republish sends messages into the ladder. It returns an error, or nil, for each.
-func republish(ctx context.Context, send sendEach, p *ladder.Publisher, all []republished) []error {
-	deliveries, destinations, notBefore := make([]*ladder.Delivery, len(all)), make([]string, len(all)), make([]time.Time, len(all))
-	for i, r := range all {
-		deliveries[i], destinations[i], notBefore[i] = r.delivery, r.destination, r.notBefore
-	}
-	return send(ctx, p, deliveries, destinations, notBefore)
-}
-
 // settle acknowledges a message that was republished, or keeps it if that failed.
 func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
 	if failure != nil {
@@ -63,16 +45,16 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 
 // settleAll settles republished messages, each by its error. If strict is true, it returns an error
 // that is not about one message alone, because the next batch would fail too.
-func settleAll(r *reader.Reader, sent []republished, errs []error, result *Result, strict bool) (failure error) {
+func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, strict bool) (failure error) {
 	for i, err := range errs {
 		if err != nil && strict && !isOfMessage(err) {
 			failure = err
 			continue
 		}
 		if err != nil {
-			err = fmt.Errorf("message %s: %w", sent[i].delivery.MessageId, err)
+			err = fmt.Errorf("message %s: %w", sent[i].Delivery.MessageId, err)
 		}
-		if err := settle(r, sent[i].delivery.Delivery, err, result); err != nil {
+		if err := settle(r, *sent[i].Delivery, err, result); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/change"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
 	"github.com/rabbitladder/ladder/ops/internal/site"
@@ -69,7 +70,7 @@ const noLevel = -1
 
 // republishBatch republishes messages of a level, and acknowledges those that were confirmed.
 func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader, level int, batch []amqp.Delivery) error {
-	var going []republished
+	var going []wire.Republished
 	for _, raw := range batch {
 		next, err := r.prepare(level, raw)
 		if errors.Is(err, errLeaving) {
@@ -84,7 +85,7 @@ func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader,
 		}
 		going = append(going, next)
 	}
-	failure := settleAll(queue, going, republish(ctx, site.Internals.Republish, r.publisher, going), &r.result, true)
+	failure := settleAll(queue, going, site.Internals.Republish(ctx, r.publisher, going), &r.result, true)
 	if r.progress != nil {
 		r.progress(r.result)
 	}
@@ -92,22 +93,22 @@ func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader,
 }
 
 // prepare computes when a message of a level is due. An error says why it must stay.
-func (r *rescheduling) prepare(level int, raw amqp.Delivery) (republished, error) {
+func (r *rescheduling) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
 	l := r.from.site.Ladder
 	units, destination, err := l.ParseKey(raw.RoutingKey)
 	if err != nil {
-		return republished{}, err
+		return wire.Republished{}, err
 	}
 	d := l.ParseDelivery(raw)
 	if r.bound != nil {
 		if destination, err = resolve(r.bound, destination, d); err != nil {
-			return republished{}, err
+			return wire.Republished{}, err
 		}
 	}
 	now, unit := time.Now(), l.Config().Unit
 	if level == noLevel {
 		due, err := dueOfReady(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
-		return republished{d, destination, due}, err
+		return wire.Republished{Delivery: &d.Delivery, Way: wire.ThroughLadder, Destination: destination, NotBefore: due}, err
 	}
 	// The waits above its level are over, and an unknown part of this level's.
 	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
@@ -115,7 +116,7 @@ func (r *rescheduling) prepare(level int, raw amqp.Delivery) (republished, error
 	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
 	switch {
 	case isWrong && r.from == r.to:
-		return republished{}, errNoInstant
+		return wire.Republished{}, errNoInstant
 	case isWrong:
 		d.NotBefore = latest
 	case !r.from.site.Format.Dated:
@@ -124,7 +125,7 @@ func (r *rescheduling) prepare(level int, raw amqp.Delivery) (republished, error
 			d.NotBefore = least
 		}
 	}
-	return republished{d, destination, d.NotBefore}, nil
+	return wire.Republished{Delivery: &d.Delivery, Way: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore}, nil
 }
 
 var errNoInstant = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
