@@ -48,11 +48,16 @@ Keep passwords in the file or in variables. All users of a machine can see the a
 
 Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the database cannot be reached or --timeout is over, 4 any other error.`
 
-// A commandLine is the grammar of the command line, for kong.
-type commandLine struct {
+// generalFlags are the flags of all commands.
+type generalFlags struct {
 	Config  configFlag  `help:"Read general flags from this JSON file of up to 1 MiB. Default: ladder.json, if there is one." default:"ladder.json" placeholder:"FILE" env:"LADDER_CONFIG"`
 	Version versionFlag `help:"Print the version and exit."`
 	ladderFlags
+}
+
+// A commandLine is the grammar of the command line, for kong.
+type commandLine struct {
+	generalFlags
 
 	Explain     explainCommand     `cmd:"" help:"Show which levels a delay goes through. Needs no broker."`
 	Declare     declareCommand     `cmd:"" help:"Declare the ladder. Adds only missing objects."`
@@ -140,17 +145,16 @@ func (line *commandLine) run(ctx context.Context, arguments []string, with strea
 
 // separate keeps the name and shape of the configured ladder from applying to a ladder of another
 // format that the command line names.
-func (c *commandLine) separate(parsed *kong.Context, files configReader) error {
-	var configured commandLine
+func (line *commandLine) separate(parsed *kong.Context, files configReader) error {
+	var configured generalFlags
 	parser, err := kong.New(&configured, kong.Bind(files))
 	if err != nil {
 		return err
 	}
-	// The command does not matter, because it does not run.
-	if _, err := parser.Parse([]string{"--config", string(c.Config), "declare"}); err != nil {
+	if _, err := parser.Parse([]string{"--config", string(line.Config)}); err != nil {
 		return err
 	}
-	c.setApart(parsed, &configured.ladderFlags)
+	line.setApart(parsed, &configured.ladderFlags)
 	return nil
 }
 

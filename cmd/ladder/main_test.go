@@ -31,7 +31,8 @@ func TestMain(m *testing.M) {
 
 // run runs a command line with connections that follow package brokertest.
 func run(ctx context.Context, arguments []string, with streams) int {
-	line := commandLine{ladderFlags: ladderFlags{steer: brokertest.Steered}}
+	var line commandLine
+	line.steer = brokertest.Steered
 	return line.run(ctx, arguments, with)
 }
 
