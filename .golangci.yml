@@ -94,6 +94,112 @@ linters:
           deny:
             - pkg: log
               desc: it has no logger
+        # The layers of docs/design.md, from the bottom. A package may import only those in the layers below its own. A new package
+        # is in the lowest layer of its folder until it is listed.
+        internal-basics:
+          list-mode: lax
+          files:
+            - "${base-path}/internal/**"
+            - "!${base-path}/internal/{session,confirm,entry,management,declare,link,suggest,wire,consume,holding,intake,text,test}/**"
+            - "!$test"
+          deny: &upwards
+            - pkg: github.com/rabbitladder/ladder
+              desc: imports point down; see the layers in docs/design.md
+        internal-session:
+          list-mode: lax
+          files: ["${base-path}/internal/session/**", "!$test"]
+          deny: *upwards
+          allow:
+            - &await github.com/rabbitladder/ladder/internal/await$
+            - &deadline github.com/rabbitladder/ladder/internal/deadline$
+            - &safe github.com/rabbitladder/ladder/internal/safe$
+            - &table github.com/rabbitladder/ladder/internal/table$
+            - &version github.com/rabbitladder/ladder/internal/version$
+        internal-clients:
+          list-mode: lax
+          files: ["${base-path}/internal/{confirm,entry,management}/**", "!$test"]
+          deny: *upwards
+          allow: [&session github.com/rabbitladder/ladder/internal/session$, *await, *deadline, *safe, *table, *version]
+        internal-calls:
+          list-mode: lax
+          files: ["${base-path}/internal/{declare,link,suggest,wire}/**", "!$test"]
+          deny: *upwards
+          allow: [
+            &confirm github.com/rabbitladder/ladder/internal/confirm$,
+            &entry github.com/rabbitladder/ladder/internal/entry$,
+            *session, *await, *deadline, *safe, *table, *version,
+          ]
+        internal-loops:
+          list-mode: lax
+          files: ["${base-path}/internal/{consume,holding,intake}/**", "!$test"]
+          deny: *upwards
+          allow: [
+            github.com/rabbitladder/ladder/internal/declare$,
+            github.com/rabbitladder/ladder/internal/link$,
+            &suggest github.com/rabbitladder/ladder/internal/suggest$,
+            github.com/rabbitladder/ladder/internal/wire$,
+            *confirm, *entry, *session, *await, *deadline, *safe, *table, *version,
+          ]
+        ops-site:
+          list-mode: lax
+          files:
+            - "${base-path}/ops/internal/**"
+            - "!${base-path}/ops/internal/{policy,reader,topic,export,survey,change}/**"
+            - "!$test"
+          deny: *upwards
+          allow:
+            - &root github.com/rabbitladder/ladder$
+            - &internal github.com/rabbitladder/ladder/internal/
+        ops-parts:
+          list-mode: lax
+          files: ["${base-path}/ops/internal/{policy,reader,topic}/**", "!$test"]
+          deny: *upwards
+          allow: [&site github.com/rabbitladder/ladder/ops/internal/site$, *root, *internal]
+        ops-survey:
+          list-mode: lax
+          files: ["${base-path}/ops/internal/{export,survey}/**", "!$test"]
+          deny: *upwards
+          allow: [
+            &policy github.com/rabbitladder/ladder/ops/internal/policy$,
+            &reader github.com/rabbitladder/ladder/ops/internal/reader$,
+            &topic github.com/rabbitladder/ladder/ops/internal/topic$,
+            *site, *root, *internal,
+          ]
+        ops-change:
+          list-mode: lax
+          files: ["${base-path}/ops/internal/change/**", "!$test"]
+          deny: *upwards
+          allow: [github.com/rabbitladder/ladder/ops/internal/survey$, *policy, *reader, *topic, *site, *root, *internal]
+        beside-ops:
+          list-mode: lax
+          files: ["${base-path}/{middleware,internal/text}/**", "!${base-path}/internal/text/sheet/**", "!$test"]
+          deny: *upwards
+          allow: [*root, *internal]
+        laddertest:
+          list-mode: lax
+          files: ["${base-path}/laddertest/**", "!$test"]
+          deny: *upwards
+          allow: [github.com/rabbitladder/ladder/middleware$, *root, *internal]
+        # Users can upgrade one module alone. After a release, whatever another module uses of these packages must therefore stay.
+        modules:
+          list-mode: lax
+          files: ["${base-path}/{cmd/ladder,ladderotel,ladderui,ladderwatermill,timer}/**", "!$test"]
+          deny:
+            - pkg: *internal
+              desc: a published module that imports it freezes it; see docs/design.md
+          allow: [
+            github.com/rabbitladder/ladder/internal/inside$,
+            github.com/rabbitladder/ladder/internal/management$,
+            github.com/rabbitladder/ladder/internal/relay$,
+            github.com/rabbitladder/ladder/internal/text/,
+            *deadline, *entry, *suggest, *table,
+          ]
+        tests:
+          list-mode: lax
+          files: ["!$test", "!${base-path}/internal/test/**", "!${base-path}/bench/**"]
+          deny:
+            - pkg: github.com/rabbitladder/ladder/internal/test
+              desc: it is only for tests and the benchmark
         # Package timer brings in pgx as well.
         timer:
           list-mode: strict
