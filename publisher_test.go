@@ -5,12 +5,16 @@ import (
 	"log/slog"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/confirm"
 )
 
 func TestPublisherConfigRefuses(t *testing.T) {
@@ -75,4 +79,66 @@ func TestNothingListens(t *testing.T) {
 	require.ErrorIs(t, err, ladder.ErrNotConnected)
 	assert.NotErrorIs(t, err, ladder.ErrAccessRefused)
 	assert.NotContains(t, err.Error(), "topsecret")
+}
+
+// A paced sender confirms each message when the duration in its MessageId has passed.
+type paced struct{ confirm.Sender }
+
+func (paced) Obstacle(confirm.Setup) error { return nil }
+
+func (paced) Send(ctx context.Context, m *confirm.Message) error {
+	m.Begun()
+	wait, err := time.ParseDuration(m.Publishing.MessageId)
+	if err != nil {
+		return err
+	}
+	return await.Sleep(ctx, wait)
+}
+
+func TestBatchTimeoutCountsSilence(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		confirms []string
+		deadline time.Duration // of the context, if not 0
+		takes    time.Duration
+		failed   []int
+	}{
+		"progress":              {confirms: []string{"9s", "18s", "27s", "36s"}, takes: 36 * time.Second},
+		"silence at the start":  {confirms: []string{"11s", "12s"}, takes: 10 * time.Second, failed: []int{0, 1}},
+		"silence in the middle": {confirms: []string{"9s", "29s", "18s"}, takes: 28 * time.Second, failed: []int{1}},
+		"a long deadline":       {confirms: []string{"50s"}, deadline: time.Minute, takes: 50 * time.Second},
+		"a short deadline":      {confirms: []string{"9s", "18s"}, deadline: 15 * time.Second, takes: 15 * time.Second, failed: []int{1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p, err := internals.NewPublisher(small(t), ladder.PublisherConfig{Timeout: 10 * time.Second}, paced{})
+				require.NoError(t, err)
+				var batch []ladder.Message
+				for _, after := range c.confirms {
+					batch = append(batch, ladder.Message{Destination: "work", Publishing: amqp.Publishing{MessageId: after}})
+				}
+				ctx, began := t.Context(), time.Now()
+				if c.deadline > 0 {
+					var cancel context.CancelFunc
+					ctx, cancel = context.WithTimeout(ctx, c.deadline)
+					defer cancel()
+				}
+				err = p.PublishBatch(ctx, batch)
+				assert.Equal(t, c.takes, time.Since(began))
+				if c.failed == nil {
+					require.NoError(t, err)
+					return
+				}
+				var batchError *ladder.BatchError
+				require.ErrorAs(t, err, &batchError)
+				var failed []int
+				for _, f := range batchError.Failed {
+					require.ErrorIs(t, f.Err, context.DeadlineExceeded)
+					failed = append(failed, f.Index)
+				}
+				assert.Equal(t, c.failed, failed)
+			})
+		})
+	}
 }

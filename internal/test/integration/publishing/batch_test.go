@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,8 +19,9 @@ import (
 // TestBatchOutlastsTheTimeout sends a batch that takes several times the publisher's Timeout,
 // because the network is slow. All messages go to one level, so most of them wait for others.
 //
-// A busy broker can confirm nothing for a whole Timeout, and the batch must then fail. Only after
-// such a silence does the test start again, with a longer Timeout and a slower network.
+// A busy broker can confirm nothing for a whole Timeout, and the batch must then fail. The test
+// then starts again, with a longer Timeout and a network that is as much slower. A Timeout that
+// limited the whole batch would fail each time. TestBatchTimeoutCountsSilence has the exact rule.
 func TestBatchOutlastsTheTimeout(t *testing.T) {
 	t.Parallel()
 	batch := make([]ladder.Message, 1_500)
@@ -30,55 +30,25 @@ func TestBatchOutlastsTheTimeout(t *testing.T) {
 		batch[i].Publishing.Body = make([]byte, 1<<10)
 	}
 	for scale := 1; ; scale *= 2 {
-		timeout, o := time.Duration(scale)*2*time.Second, &silences{}
-		proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
+		timeout, url := time.Duration(scale)*2*time.Second, brokertest.VHost(t)
+		brokertest.UseLevels(t, url) // a held message must be confirmed within ten seconds
+		proxy, through := brokertest.Proxied(t, url)
 		c := rig.ConnectionTo(through)
-		c.Observer = o
+		c.Heartbeat, c.WriteTimeout = patience.Limit, patience.Limit
 		p := rig.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: c, Timeout: timeout})
 		require.NoError(t, p.Ping(patience.Context(t)))
 		proxy.Slow(brokertest.Upstream, (1<<18)/scale)
 		began := time.Now()
 		err := p.PublishBatch(context.Background(), batch)
-		silence := o.longestSilence()
-		if errors.Is(err, context.DeadlineExceeded) && silence >= timeout-timeout/10 && timeout < patience.Limit/4 {
-			t.Logf("no confirm for %v with a Timeout of %v: starting again", silence, timeout)
+		if errors.Is(err, context.DeadlineExceeded) && timeout < patience.Limit/2 {
+			t.Logf("no confirm for %v: starting again", timeout)
+			proxy.Pass()
 			continue
 		}
-		require.NoError(t, err, "the longest silence was %v, and the Timeout %v", silence, timeout)
+		require.NoError(t, err, "with a Timeout of %v", timeout)
 		require.Greater(t, time.Since(began), 2*timeout, "the batch was too fast to show anything")
 		return
 	}
-}
-
-// silences is an observer that measures the longest wait for an outcome, up to the first failure.
-// It hears of an outcome just before the batch does, so its measure can be slightly short.
-type silences struct {
-	ladder.NopObserver
-	mu      sync.Mutex
-	last    time.Time
-	longest time.Duration
-	failed  bool
-}
-
-func (o *silences) Publishing(ctx context.Context, _ ladder.OutgoingMessage) context.Context {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.last = time.Now() // the Timeout starts when all messages are prepared
-	return ctx
-}
-
-func (o *silences) Published(_ context.Context, e ladder.PublishEvent) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if now := time.Now(); !o.failed {
-		o.last, o.longest, o.failed = now, max(o.longest, now.Sub(o.last)), e.Err != nil
-	}
-}
-
-func (o *silences) longestSilence() time.Duration {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.longest
 }
 
 // TestFaultBatchPastADeadQueue has a level queue that does not answer among others that do.
