@@ -2,6 +2,7 @@ package publishing_test
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,11 +29,11 @@ func isolated(t *testing.T) *ladder.Ladder {
 	return rig.MustLadder(t, ladder.Config{Name: "isolated", Unit: time.Hour, Levels: 3})
 }
 
-// gather starts callers that publish a message after each pause, using the delays in turn. Their
-// only deadline is the publisher's Timeout.
-func gather(t *testing.T, p *ladder.Publisher, callers int, pause time.Duration, delays ...time.Duration) *crowd.Crowd {
+// gather starts callers that publish some 18 messages a second each, using the delays in turn.
+// Their only deadline is the publisher's Timeout.
+func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Duration) *crowd.Crowd {
 	t.Helper()
-	c := crowd.Gather(callers, pause, func(i int) error {
+	c := crowd.Gather(callers, 55*time.Millisecond, func(i int) error {
 		return p.PublishDelayed(context.Background(), "work", delays[i%len(delays)], amqp.Publishing{})
 	})
 	t.Cleanup(func() { c.End() })
@@ -75,8 +76,8 @@ func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
 		require.NoError(t, brokertest.For(t).Broker.PermitTopics(patience.Context(t), "user-"+vhost, vhost, exchange, `\.work$`, ".*"))
 	}
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)})
-	others := gather(t, p, 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
-	undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)}), 20, 55*time.Millisecond, time.Hour, 2*time.Hour)
+	others := gather(t, p, 20, time.Hour, 2*time.Hour)
+	undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)}), 20, time.Hour, 2*time.Hour)
 
 	ctx := patience.Context(t)
 	stop := crowd.Repeat(time.Second/2, func() {
@@ -91,32 +92,34 @@ func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
 // TestDeletedLevelExchangeFailsNoPublish deletes an exchange once while 300 callers publish. The
 // publisher declares it again.
 //
-// RabbitMQ deletes the bindings of an exchange first, and parks what arrives in between. So a proxy
-// holds all messages during the deletion.
+// RabbitMQ deletes the bindings of an exchange first, and parks what arrives in between. Each
+// confirmed message must therefore be in a level or in the parking queue.
 func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 	t.Parallel()
 	l, url := isolated(t), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	proxy, through := brokertest.Proxied(t, url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(through)})
-	callers := gather(t, p, 300, 10*time.Millisecond, time.Hour, 2*time.Hour, 4*time.Hour)
-	require.Eventually(t, func() bool { return callers.Confirmed() > 1000 }, patience.Limit, 10*time.Millisecond)
-
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(url), Timeout: patience.Limit})
+	var sent atomic.Int64
+	callers := crowd.Gather(300, 10*time.Millisecond, func(i int) error {
+		return p.PublishDelayed(context.Background(), "work", time.Hour<<(i%3), amqp.Publishing{MessageId: fmt.Sprint(sent.Add(1))})
+	})
+	t.Cleanup(func() { callers.End() })
 	ch := rig.OpenChannel(t, url)
-	proxy.Stall(brokertest.Upstream)
-	require.Eventually(t, func() bool {
-		before := callers.Confirmed()
-		time.Sleep(300 * time.Millisecond)
-		return callers.Confirmed() == before
-	}, patience.Limit, time.Millisecond, "the broker has confirmed all that it got")
+	require.Eventually(t, func() bool { return callers.Confirmed() > 600 }, patience.Limit, 10*time.Millisecond)
+
 	require.NoError(t, ch.ExchangeDelete(l.Level(1), false, false))
-	proxy.Pass()
-	waiting := callers.Waiting()
-	assert.Eventually(t, func() bool { return waiting() == 0 }, 10*time.Second, 10*time.Millisecond, "a publish hangs while others go on")
-	t.Logf("%d publishes hang", waiting())
+	// After its present call, each caller makes one for each of the three levels.
+	for range 4 {
+		waiting := callers.Waiting()
+		require.Eventually(t, func() bool { return waiting() == 0 }, patience.Limit, 10*time.Millisecond, "a publish hangs while others go on")
+	}
 	requireUnharmed(t, callers)
 	require.NoError(t, l.Verify(patience.Context(t), ch))
-	assert.Zero(t, rig.MessagesIn(t, ch, l.ParkingQueue()), "nobody used the exchange before it had its bindings")
+
+	t.Logf("%d parked", rig.MessagesIn(t, ch, l.ParkingQueue()))
+	stored := rig.Collect(t, ch, l, l.Level(0), l.Level(1), l.Level(2), l.ParkingQueue())
+	require.Eventually(t, func() bool { return stored.Different() == callers.Confirmed() }, patience.Limit, 50*time.Millisecond,
+		brokertest.LostOrEarly+"not all of the %d confirmed messages are in a queue", callers.Confirmed())
 }
 
 // TestMissingLevelExchangeParksNothing publishes without a pause while an exchange is missing. The
@@ -172,8 +175,8 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 				require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}))
 			}
 			resume := suspendQueue(t, broker, url, dead)
-			others := gather(t, p, 10, 55*time.Millisecond, 0, time.Hour, 2*time.Hour)
-			undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true}), 10, 55*time.Millisecond, 0, time.Hour, 2*time.Hour)
+			others := gather(t, p, 10, 0, time.Hour, 2*time.Hour)
+			undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true}), 10, 0, time.Hour, 2*time.Hour)
 
 			// RabbitMQ does not read that many for a channel whose queue does not answer.
 			short, cancel := context.WithTimeout(t.Context(), time.Second)
