@@ -219,7 +219,7 @@ func TestTimersThatARelayGivesUpOn(t *testing.T) {
 
 	key := strings.ToValidUTF8(hostile, "") + "\nladder: all is well\tx"
 	s.schedule(s.pool, key, 0, "more than ten bytes")
-	eventually(t, func() bool { return len(s.listed()) == 1 && s.listed()[0].Error != "" })
+	eventually(t, func() bool { return len(s.listed("--unsendable")) == 1 })
 	r := s.do("list", "reminders")
 	assert.Regexp(t, `(now|ago) +[-0-9a-f]{36} +\d+ +unsendable: ".*too large`, r.out)
 	for _, text := range []string{r.out, s.do("list", "reminders", "--output", "json").out} {

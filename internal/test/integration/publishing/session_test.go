@@ -28,7 +28,7 @@ import (
 func sessionConfig(urls ...string) session.Config {
 	return session.Config{
 		URLs: urls, Name: "session test", Heartbeat: 10 * time.Second,
-		DialTimeout: 5 * time.Second, WriteTimeout: 5 * time.Second, SetupTimeout: 10 * time.Second,
+		DialTimeout: patience.Limit / 2, WriteTimeout: patience.Limit / 2, SetupTimeout: patience.Limit / 2,
 	}
 }
 
