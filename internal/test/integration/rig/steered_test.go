@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"go/types"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -25,7 +24,7 @@ func TestConnectionsAreSteered(t *testing.T) {
 		for node := range ast.Preorder(file) { // a call comes before its arguments
 			switch n := node.(type) {
 			case *ast.CallExpr:
-				if types.ExprString(n.Fun) == "brokertest.Steered" && len(n.Args) == 1 {
+				if source(n.Fun) == "brokertest.Steered" && len(n.Args) == 1 {
 					if address, ok := n.Args[0].(*ast.UnaryExpr); ok {
 						steered[address.X] = true
 					}
@@ -41,11 +40,22 @@ func TestConnectionsAreSteered(t *testing.T) {
 }
 
 func isConnectionWithURLs(literal *ast.CompositeLit) bool {
-	if literal.Type == nil || types.ExprString(literal.Type) != "ladder.Connection" {
+	if literal.Type == nil || source(literal.Type) != "ladder.Connection" {
 		return false
 	}
 	return slices.ContainsFunc(literal.Elts, func(element ast.Expr) bool {
 		field, ok := element.(*ast.KeyValueExpr)
-		return ok && types.ExprString(field.Key) == "URLs"
+		return ok && source(field.Key) == "URLs"
 	})
+}
+
+// source returns the text of a name such as URLs or ladder.Connection, and "" for other expressions.
+func source(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.Ident:
+		return e.Name
+	case *ast.SelectorExpr:
+		return source(e.X) + "." + e.Sel.Name
+	}
+	return ""
 }
