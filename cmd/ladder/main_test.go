@@ -64,19 +64,10 @@ func commandWith(t *testing.T, input string, arguments ...string) ran {
 	return ran{code, out.String(), failure.String()}
 }
 
-// eventually waits until a condition holds. Unlike require.Eventually, it calls the condition in
-// the test's goroutine, so that the condition can use require. It pauses twice as long as a call
-// takes, to keep the broker from being busy with it.
+// eventually waits until a condition holds; see patience.Poll.
 func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(limit); ; {
-		began := time.Now()
-		if condition() {
-			return
-		}
-		require.True(t, time.Now().Before(deadline), "it has not come to be in time")
-		time.Sleep(max(20*time.Millisecond, 2*time.Since(began)))
-	}
+	require.True(t, patience.Poll(limit, condition), "it has not come to be in time")
 }
 
 func TestExplain(t *testing.T) {

@@ -18,3 +18,20 @@ func Context(tb testing.TB) context.Context {
 	tb.Cleanup(cancel)
 	return ctx
 }
+
+// Poll calls holds until it returns true, and returns false if it has not within the limit. It
+// runs in the caller's goroutine, so holds can use require.
+//
+// Use it for conditions that cost the broker work, such as an inspection. It sleeps twice as long
+// as a call takes, and longer the longer it has waited: more calls do not make the broker renew
+// its statistics sooner.
+func Poll(limit time.Duration, holds func() bool) bool {
+	first := time.Now()
+	for began := first; !holds(); began = time.Now() {
+		if began.Sub(first) > limit {
+			return false
+		}
+		time.Sleep(min(max(50*time.Millisecond, 2*time.Since(began), time.Since(first)/2), 2*time.Second))
+	}
+	return true
+}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -207,17 +206,11 @@ func (s *site) reports(code ops.Code, object, says string) (found ops.Finding, r
 	return found, report
 }
 
-// until calls holds until it returns true. It runs in the test's own goroutine, where require
-// works. An inspection puts load on the broker, so the pause is longer than the call, unless the
-// call itself waited.
+// until waits until holds returns true; see patience.Poll.
 func (s *site) until(what string, holds func() bool) {
 	s.Helper()
-	deadline := time.Now().Add(3 * patience.Limit)
-	for start := time.Now(); !holds(); start = time.Now() {
-		if start.After(deadline) {
-			require.Fail(s, "not in time: "+what, "the last inspection: %+v", s.inspect().Findings)
-		}
-		time.Sleep(min(max(100*time.Millisecond, 2*time.Since(start)), 2*time.Second))
+	if !patience.Poll(3*patience.Limit, holds) {
+		require.Fail(s, "not in time: "+what, "the last inspection: %+v", s.inspect().Findings)
 	}
 }
 

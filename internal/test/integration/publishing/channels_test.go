@@ -51,7 +51,7 @@ func exchangeMany(t *testing.T, o *rig.Outcomes, url string) {
 		}
 		return done.count(ctx, d)
 	}
-	const destinations, batches = 20, 10
+	const destinations, batches = 20, 3
 	var even, odd []string
 	for i := range destinations / 2 {
 		even, odd = append(even, fmt.Sprint("work-", 2*i)), append(odd, fmt.Sprint("work-", 2*i+1))

@@ -197,9 +197,12 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 			require.Eventually(t, func() bool { return unanswered.Load() > 0 }, patience.Limit, 10*time.Millisecond)
 			requireRate(t, others, undisturbed)
 			stop()
+			requireUnharmed(t, others) // before the slow call of rabbitmqctl
 			resume()
 			require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}), "the queue is well again")
-			requireUnharmed(t, others)
+			for _, delay := range []time.Duration{0, time.Hour, 2 * time.Hour} {
+				require.NoError(t, p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}))
+			}
 		})
 	}
 }
