@@ -29,6 +29,7 @@ func TestEachFormatGetsOneParkingQueue(t *testing.T) {
 		l, err := ladder.New(ladder.Config{Format: format})
 		require.NoError(t, err)
 		assert.Equal(t, parks, FormatOf(l).Parks, format)
+		assert.Equal(t, parks, hasParking(l, l.Topology()), format)
 		assert.ElementsMatch(t, append(LevelsOf(l), l.ParkingQueue()), QueueNames(WithParking(l)), format)
 	}
 }
