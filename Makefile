@@ -16,7 +16,8 @@ WITHBROKER    := $(GO) run ./internal/test/withbroker --
 # The race detector needs cgo and a C compiler.
 RACE := $(shell test "$$($(GO) env CGO_ENABLED)" = 1 && command -v "$$($(GO) env CC)" >/dev/null && echo -race)
 
-# The same for tests: with the race detector it shares what they compile. GOGC saves the compiler a sixth of its time.
+# WITHBROKER for tests. It is built with the race detector too, so it shares their build cache.
+# GOGC saves the compiler a sixth of its time.
 WITHRACE = GOFLAGS="$$($(GO) env GOFLAGS) '-toolexec=env GOGC=400'" $(GO) run $(RACE) ./internal/test/withbroker --
 
 INTEGRATION := $(addprefix ./internal/test/integration/,operating publishing consuming)

@@ -26,7 +26,7 @@ type DeadLetters struct {
 
 	Stuck      map[string]int64 // dead letters that stayed the same
 	MaybeStuck map[string]int64 // dead letters whose number did not fall while more became due
-	stayed     map[string]bool  // whether enough to block the queue did not become fewer
+	stayed     map[string]bool  // the queue had at least Blocking dead letters, and no fewer in the last sample
 }
 
 // Blocking is how many unconfirmed messages stop a dead-letter worker: RabbitMQ's
