@@ -17,8 +17,7 @@ WITHBROKER    := $(GO) run ./internal/test/withbroker --
 RACE := $(shell test "$$($(GO) env CGO_ENABLED)" = 1 && command -v "$$($(GO) env CC)" >/dev/null && echo -race)
 
 # WITHBROKER for tests. It is built with the race detector too, so it shares their build cache.
-# GOGC saves the compiler a sixth of its time.
-WITHRACE = GOFLAGS="$$($(GO) env GOFLAGS) '-toolexec=env GOGC=400'" $(GO) run $(RACE) ./internal/test/withbroker --
+WITHRACE = $(GO) run $(RACE) ./internal/test/withbroker --
 
 INTEGRATION := $(addprefix ./internal/test/integration/,operating publishing consuming)
 
@@ -52,13 +51,15 @@ demo: ## watch messages with all kinds of delays arrive, on a broker that it fin
 	@scripts/ensure-broker
 	@$(WITHBROKER) sh -c '$(GO) run ./examples/quickstart && if [ -t 1 ]; then $(GO) run ./ladderui/example; fi'
 
-# Tests whose names begin with TestFault kill brokers or take long.
+# Tests whose names begin with TestFault kill brokers or take long. go list compiles everything first, so that no test competes with
+# the compiler. GOGC saves the compiler a sixth of its time.
 .PHONY: test
 test: ## run the tests on a real broker that it finds or installs, in three to five minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
 	@$(if $(RACE),,echo 'make test: without the race detector, since no C compiler was found' >&2)
-	@$(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 9 $(TESTFLAGS)
+	@GOGC=400 $(GO) list $(RACE) -export -test $(PACKAGES) >/dev/null
+	@$(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
 
 # Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages.
 .PHONY: test-holding
