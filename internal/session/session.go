@@ -177,11 +177,20 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) Call(ctx context.Context, f func() error) error {
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err())) })
+	noteTimeout := func() bool {
+		over := errors.Is(ctx.Err(), context.DeadlineExceeded)
+		if over {
+			s.unanswered.Store(new(context.Cause(ctx)))
+		}
+		return over
+	}
+	stop := context.AfterFunc(ctx, func() {
+		noteTimeout() // f may still succeed, and then the next call fails
+		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
+	})
 	defer stop()
 	err := f()
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		s.unanswered.Store(new(context.Cause(ctx)))
+	if err != nil && noteTimeout() {
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return err

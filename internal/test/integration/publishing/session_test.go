@@ -102,6 +102,22 @@ func TestClosedMainChannelEndsTheSession(t *testing.T) {
 	assert.Equal(t, amqp.NotFound, refused.Code)
 }
 
+// An answer can arrive just as the time runs out. The call then succeeds, but its session is
+// dropped, and the next call must say why.
+func TestTimeRunsOutWithTheAnswer(t *testing.T) {
+	t.Parallel()
+	s, err := session.Open(patience.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	require.NoError(t, s.Call(ctx, func() error {
+		<-s.Done()
+		return nil
+	}))
+	err = s.Do(patience.Context(t), func(*amqp.Channel) error { return nil })
+	require.ErrorIs(t, s.ExplainTimeout(err), context.DeadlineExceeded)
+}
+
 // TestDo shows that a refused call closes only its own channel, and that concurrent calls get their
 // own answers.
 func TestDo(t *testing.T) {
