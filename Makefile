@@ -76,13 +76,13 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 	@scripts/ensure-chromium
 	@$(WITHRACE) $(GOTEST) -parallel 12 $(TESTFLAGS)
 
-# -parallel counts for each package, and each starts its own brokers.
+# Each package starts up to four private brokers or clusters. With more than two packages at a time, a restart takes over a minute.
 .PHONY: test-faults
 test-faults: PACKAGES = $(INTEGRATION) $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
 test-faults: ## kill brokers, split clusters and cut networks, for nine minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
-	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -parallel 4 $(TESTFLAGS)
+	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -p 2 -parallel 4 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.
 .PHONY: test-watermill
