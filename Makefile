@@ -54,7 +54,7 @@ demo: ## watch messages with all kinds of delays arrive, on a broker that it fin
 # Tests whose names begin with TestFault kill brokers or take long. go list compiles everything first, so that no test competes with
 # the compiler. GOGC saves the compiler a sixth of its time.
 .PHONY: test
-test: ## run the tests on a real broker that it finds or installs, in three to five minutes
+test: ## run the tests on a real broker that it finds or installs, in four to six minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
 	@$(if $(RACE),,echo 'make test: without the race detector, since no C compiler was found' >&2)
@@ -79,7 +79,7 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 # Each package starts up to four private brokers or clusters. With more than two packages at a time, a restart takes over a minute.
 .PHONY: test-faults
 test-faults: PACKAGES = $(INTEGRATION) $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
-test-faults: ## kill brokers, split clusters and cut networks, for nine minutes
+test-faults: ## kill brokers, split clusters and cut networks, for ten minutes
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
 	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -p 2 -parallel 4 $(TESTFLAGS)
