@@ -36,7 +36,8 @@ type Config struct {
 	SetupTimeout time.Duration
 	// Quota is shared by the connections of a program; nil means no quota.
 	Quota *Quota
-	// Holds takes the place of the broker's version in [Session.MayHold]. It is nil except in tests.
+	// Holds takes the place of the broker's version in [Session.MayHold]. Only tests and benchmarks
+	// set it.
 	Holds Holds
 }
 
