@@ -67,6 +67,23 @@ func TestMuxDefault(t *testing.T) {
 	require.ErrorIs(t, mux.Handle(t.Context(), &ladder.Delivery{Destination: "any"}), errTest)
 }
 
+func TestMuxPatterns(t *testing.T) {
+	t.Parallel()
+	var got string
+	mux := ladder.Mux{}
+	for _, key := range []string{"", "order.created", "order.*", "order.#", "*.*.paid", "order.*.paid", "5*"} {
+		mux[key] = func(context.Context, *ladder.Delivery) error { got = key; return nil }
+	}
+	assert.Equal(t, []string{"5*", "order.created"}, mux.Destinations())
+	for destination, want := range map[string]string{
+		"order.created": "order.created", "order.paid": "order.*", "order": "order.#", "order.eu.sent": "order.#",
+		"order.eu.paid": "order.*.paid", "invoice.eu.paid": "*.*.paid", "invoice.paid": "", "55": "", "": "",
+	} {
+		require.NoError(t, mux.Handle(t.Context(), &ladder.Delivery{Destination: destination}))
+		assert.Equal(t, want, got, destination)
+	}
+}
+
 func TestJSONMessageRefuses(t *testing.T) {
 	t.Parallel()
 	_, err := ladder.JSONMessage(make(chan int))
