@@ -35,6 +35,27 @@ func TestEnqueuedMessageIsRetried(t *testing.T) {
 	})
 }
 
+func TestEnqueuedMessageKeepsItsExchangeAndKey(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		var seen []*ladder.Delivery
+		b.Consume(ladder.ConsumerConfig{Queue: "billing", Retry: ladder.FixedSteps{time.Minute}}, ladder.Mux{
+			"order.*": func(_ context.Context, d *ladder.Delivery) error {
+				seen = append(seen, d)
+				return assert.AnError
+			},
+		}.Handle)
+		b.EnqueueFrom("billing", "shop", "order.created", amqp.Publishing{UserId: "alice"})
+		b.Drain()
+		seen = append(seen, b.Failed("billing")...)
+		require.Len(t, seen, 3)
+		for _, d := range seen {
+			assert.Equal(t, []string{"shop", "order.created", "order.created", "alice"}, []string{d.Exchange, d.RoutingKey, d.Destination, d.UserId})
+		}
+		assert.Empty(t, b.Parked())
+	})
+}
+
 func TestEnqueueKeepsTheOrderAndWaitsForAConsumer(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {

@@ -110,7 +110,7 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	m := &message{due: now, origin: origin, exchange: exchange, key: key, target: key, publishing: msg}
+	m := &message{due: now, origin: origin, exchange: exchange, key: key, target: key, direct: exchange == "", publishing: msg}
 	record := Published{At: now, Destination: key, Publishing: msg}
 	record.Publishing.Headers = maps.Clone(msg.Headers)
 	wire.RestoreOriginals(record.Publishing.Headers, &record.Publishing.ReplyTo, &record.Publishing.Type)

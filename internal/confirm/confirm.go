@@ -38,6 +38,9 @@ type Message struct {
 	Setup Setup
 	// NackIsFinal makes Send return the first ErrNacked instead of trying again until ctx ends.
 	NackIsFinal bool
+	// Alone sends the message on a lane for one message at a time, so that a refusal affects no
+	// others. Send sets it too; see connection.blame.
+	Alone bool
 	// Begun, if not nil, is called when the message has its place in the order: messages sent later
 	// come after it. It can be called more than once.
 	Begun func()
@@ -54,7 +57,6 @@ type Message struct {
 	Nacked bool
 
 	written  time.Time // time of the last attempt
-	alone    bool      // send it on a lane for one message at a time; see connection.blame
 	spared   bool      // its lane ended once because of another message
 	crashes  int       // how often the broker closed the connection while this was in flight
 	cameBack bool

@@ -132,7 +132,7 @@ func (c *connection) obstacle(l *lane, m *Message) error {
 
 // lane returns the lane for a message, and opens it if necessary.
 func (c *connection) lane(m *Message) *lane {
-	key := laneKey{exchange: m.Exchange, alone: m.alone || c.lessons.wasRefused(m.Destination)}
+	key := laneKey{exchange: m.Exchange, alone: m.Alone || c.lessons.wasRefused(m.Destination)}
 	if m.Setup.Exchange(m.Exchange).Shared {
 		key.group = 1 + int(crc32.ChecksumIEEE([]byte(m.Destination))%sharedLanes)
 	}
@@ -229,7 +229,7 @@ func (c *connection) blame(ctx context.Context, m *Message, l *lane) (again bool
 	case certain:
 		return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 	case mayConcern(refused, m.Key) || m.spared:
-		m.alone = true
+		m.Alone = true
 	default:
 		m.spared = true // it was not this message's fault; if it happens again, send it alone
 	}

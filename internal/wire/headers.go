@@ -3,10 +3,7 @@ package wire
 
 import (
 	"strings"
-	"time"
 	"unicode/utf8"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 )
 
 // HeaderDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until an instant: an
@@ -14,7 +11,7 @@ import (
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
 // IsReserved reports whether only this library may set a header.
-func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") }
+func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }
 
 // IsBrokerHeader reports whether a header is the broker's record of a message's history. Such
 // headers must not be published again. RabbitMQ before 4.0 trusts an x-death header from a client,
@@ -26,29 +23,6 @@ func IsBrokerHeader(key string) bool {
 		return true
 	}
 	return strings.HasPrefix(key, "x-first-death-") || strings.HasPrefix(key, "x-last-death-")
-}
-
-// Deaths returns the entries of the x-death header, one for each queue that has dead-lettered the
-// message, the latest first.
-func Deaths(headers amqp.Table) []amqp.Table {
-	list, _ := headers["x-death"].([]any)
-	var tables []amqp.Table
-	for _, death := range list {
-		if t, ok := death.(amqp.Table); ok {
-			tables = append(tables, t)
-		}
-	}
-	return tables
-}
-
-// LastHop returns when a message was last dead-lettered, rounded down to a second.
-func LastHop(headers amqp.Table) (last time.Time, ok bool) {
-	for _, death := range Deaths(headers) {
-		if at, isTime := death["time"].(time.Time); isTime && at.After(last) {
-			last, ok = at, true
-		}
-	}
-	return last, ok
 }
 
 // Cut truncates s to at most n bytes of valid UTF-8. Other bytes are legal in a header, but many

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -12,8 +13,22 @@ type Republished struct {
 	Way         Way
 	Destination string
 	NotBefore   time.Time // when it is due; the zero time means now
-	Queue       string    // for ToQueue
+
+	// The following fields are for ToQueue.
+
+	Queue string
+	// Received is the message as the broker delivered it to that queue.
+	Received *amqp.Delivery
+	// Exchange, if not "", is a fanout exchange that leads to the queue. The message then keeps the
+	// routing key of Delivery.
+	Exchange string
 }
+
+// ReplayInfix follows the ladder's name in the Exchange of a Republished message.
+const ReplayInfix = ".ladder-replay-"
+
+// IsReplay reports whether an operator of any ladder has declared an exchange for a replay.
+func IsReplay(exchange string) bool { return strings.Contains(exchange, ReplayInfix) }
 
 // A Way says where a Republished message goes.
 type Way int

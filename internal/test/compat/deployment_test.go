@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -54,6 +55,47 @@ func TestDataDuringDeploymentAndRollback(t *testing.T) {
 	after.stop()
 	require.NoError(t, difference(want, got()))
 	t.Log("attempts:", len(want))
+}
+
+// TestDataSharedWithTheLastRelease lets both versions consume one queue on a topic exchange. Each
+// passes on what the other has recorded of a message's origin.
+func TestDataSharedWithTheLastRelease(t *testing.T) {
+	t.Parallel()
+	const n = 1500
+	all := releases(t)
+	old, current := all[len(all)-1].program(t, "service"), workingTree(t).program(t, "service")
+	s := newSite(t)
+	s.configure(t, map[string]any{"levels": 4})
+	s.succeed(t, workingTree(t).command(t), "declare", "--consumer", "mailer=welcome")
+	conn, err := amqp.Dial(s.url)
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, conn.Close()) }()
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	require.NoError(t, ch.QueueBind("mailer", "order.*", "amq.topic", false, nil))
+	uri, err := amqp.ParseURI(s.url)
+	require.NoError(t, err)
+
+	stopSending := s.keepSending(t)
+	services := []service{s.deploy(t, old), s.deploy(t, current)}
+	var want []string
+	for i := range n {
+		body := fmt.Sprint("order ", i)
+		require.NoError(t, ch.Publish("amq.topic", "order.created", false, false, amqp.Publishing{UserId: uri.Username, Body: []byte(body)}))
+		for attempt := 1; attempt <= 3; attempt++ {
+			want = append(want, fmt.Sprintf(`mailer: received %q for order.created, attempt %d`, body, attempt))
+		}
+	}
+	for i := range 3 * stopSending() {
+		want = append(want, fmt.Sprintf(`mailer: received "%d" for welcome, attempt %d`, i/3, i%3+1))
+	}
+	got := func() []string { return slices.Concat(services[0].lines(), services[1].lines()) }
+	assert.Eventually(t, func() bool { return !lostOrEarly(want, got()) }, 2*patience.Limit, 200*time.Millisecond)
+	for _, running := range services {
+		running.stop()
+		assert.Contains(t, strings.Join(running.lines(), "\n"), "order.created, attempt 2")
+	}
+	require.NoError(t, difference(want, got()))
 }
 
 // A service is a running testdata/service or testdata/timing.

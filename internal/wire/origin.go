@@ -1,0 +1,156 @@
+package wire
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/table"
+)
+
+// HeaderOrigin holds an Origin. Its name does not start with "ladder-", because earlier versions
+// drop such headers when they retry or replay a message.
+const HeaderOrigin = "ladder.origin"
+
+// An Origin is what a message came with, and what publishing it again would take from it.
+type Origin struct {
+	// Destination ties the origin to its message. An earlier version passes on a forged or forwarded
+	// origin, but writes the true destination beside it.
+	Destination string
+	// Routed is true if the message came from an exchange that is not a ladder's.
+	Routed               bool
+	Exchange, RoutingKey string
+	Priority             uint8
+	// User is only a claim, until a Signer has checked Proof.
+	User, Proof string
+	Deaths      []Death // the latest first
+}
+
+// A Death is an entry of x-death.
+type Death struct {
+	Queue, Reason, Exchange string
+	RoutingKeys             []string
+	Count                   int
+	Time                    time.Time
+}
+
+// maxDeaths limits the deaths of an Origin, so that its header stays small.
+const maxDeaths = 16
+
+// AddDeaths adds later deaths. Like RabbitMQ, it keeps one entry for each queue and reason.
+func (o *Origin) AddDeaths(later []Death) {
+	all := slices.Clone(later)
+	for _, old := range o.Deaths {
+		i := slices.IndexFunc(all, func(d Death) bool { return d.Queue == old.Queue && d.Reason == old.Reason })
+		if i < 0 {
+			all = append(all, old)
+		} else {
+			all[i].Count = min(all[i].Count, math.MaxInt32-old.Count) + old.Count
+		}
+	}
+	o.Deaths = all[:min(len(all), maxDeaths)]
+}
+
+// AddTo adds the header of the origin, unless there is nothing to keep.
+func (o *Origin) AddTo(headers amqp.Table) {
+	t := amqp.Table{}
+	if o.Routed {
+		t["exchange"], t["routing-key"] = o.Exchange, o.RoutingKey
+	}
+	if o.Priority > 0 {
+		t["priority"] = int64(o.Priority)
+	}
+	if o.User != "" {
+		t["user"], t["proof"] = o.User, o.Proof
+	}
+	if len(o.Deaths) > 0 {
+		deaths := make([]any, len(o.Deaths))
+		for i, d := range o.Deaths {
+			deaths[i] = d.table()
+		}
+		t["deaths"] = deaths
+	}
+	if len(t) > 0 {
+		t["destination"] = o.Destination
+		headers[HeaderOrigin] = t
+	}
+}
+
+// OriginIn is the inverse of AddTo. It returns false if the message has no origin for this
+// destination. Texts that AMQP could not have carried count as missing.
+func OriginIn(headers amqp.Table, destination string) (Origin, bool) {
+	t, _ := headers[HeaderOrigin].(amqp.Table)
+	if named, ok := t["destination"].(string); !ok || named != destination {
+		return Origin{Destination: destination}, false
+	}
+	o := Origin{Destination: destination}
+	o.Exchange, _ = shortString(t["exchange"])
+	o.RoutingKey, o.Routed = shortString(t["routing-key"])
+	o.User, _ = shortString(t["user"])
+	o.Proof, _ = shortString(t["proof"])
+	if priority, _ := table.Integer(t["priority"]); priority > 0 && priority <= math.MaxUint8 {
+		o.Priority = uint8(priority)
+	}
+	o.AddDeaths(deathsIn(t["deaths"]))
+	return o, true
+}
+
+func shortString(value any) (string, bool) {
+	if text, ok := value.(string); ok && len(text) <= table.MaxShortString {
+		return text, true
+	}
+	return "", false
+}
+
+// Deaths returns the entries of the x-death header, one for each queue that has dead-lettered the
+// message, the latest first.
+func Deaths(headers amqp.Table) []Death { return deathsIn(headers["x-death"]) }
+
+func deathsIn(value any) []Death {
+	list, _ := value.([]any)
+	var deaths []Death
+	for _, element := range list {
+		t, ok := element.(amqp.Table)
+		if !ok {
+			continue
+		}
+		count, _ := table.Integer(t["count"])
+		d := Death{Count: int(min(max(count, 1), math.MaxInt32))}
+		d.Queue, _ = shortString(t["queue"])
+		d.Reason, _ = shortString(t["reason"])
+		d.Exchange, _ = shortString(t["exchange"])
+		d.Time, _ = t["time"].(time.Time)
+		keys, _ := t["routing-keys"].([]any)
+		for _, key := range keys {
+			if key, ok := shortString(key); ok {
+				d.RoutingKeys = append(d.RoutingKeys, key)
+			}
+		}
+		deaths = append(deaths, d)
+	}
+	return deaths
+}
+
+func (d Death) table() amqp.Table {
+	keys := make([]any, len(d.RoutingKeys))
+	for i, key := range d.RoutingKeys {
+		keys[i] = key
+	}
+	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": keys, "count": int64(d.Count)}
+	if !d.Time.IsZero() {
+		t["time"] = d.Time
+	}
+	return t
+}
+
+// LastHop returns when a message was last dead-lettered, rounded down to a second.
+func LastHop(headers amqp.Table) (last time.Time, ok bool) {
+	for _, death := range Deaths(headers) {
+		if death.Time.After(last) {
+			last, ok = death.Time, true
+		}
+	}
+	return last, ok
+}

@@ -1,0 +1,96 @@
+package wire
+
+import (
+	"crypto/hmac"
+	"crypto/pbkdf2"
+	"crypto/sha256"
+	"crypto/sha512"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// A Signer lets a consumer recognise a user that it has recorded itself. RabbitMQ lets a connection
+// publish only under its own user, and any publisher can write a header. The key comes from the
+// consumer's password, which its replicas share and publishers don't know.
+type Signer struct{ key func() []byte }
+
+// rounds makes guessing the password from a proof as slow as from a stored password hash. It is
+// OWASP's number for PBKDF2 with SHA-512.
+const rounds = 210_000
+
+// NewSigner returns a signer for a login. Without a password it signs and believes nothing.
+func NewSigner(user, password string) Signer {
+	return Signer{sync.OnceValue(func() []byte {
+		if password == "" {
+			return nil
+		}
+		// In FIPS mode this can fail, and the key is nil.
+		key, _ := pbkdf2.Key(sha512.New, password, []byte("ladder: proof of a user: "+user), rounds, sha256.Size)
+		return key
+	})}
+}
+
+// Proof returns the proof that o.User has published the message, or "" if the signer has no key.
+func (s Signer) Proof(o *Origin, d *amqp.Delivery) string {
+	key := s.key()
+	if key == nil {
+		return ""
+	}
+	mac := hmac.New(sha256.New, key)
+	for _, text := range []string{
+		o.User, o.Destination, o.Exchange, o.RoutingKey,
+		PublishedID(d), d.CorrelationId, d.ContentType, d.ContentEncoding, d.ReplyTo, d.Type, d.AppId,
+	} {
+		describe(mac, text)
+	}
+	describe(mac, d.Timestamp)
+	headers := maps.Clone(d.Headers)
+	maps.DeleteFunc(headers, func(name string, _ any) bool { return changesOnTheWay(name) })
+	describe(mac, headers)
+	mac.Write(d.Body)
+	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+}
+
+// Believes reports whether a signer with the same login has made the origin's proof for this
+// message.
+func (s Signer) Believes(o *Origin, d *amqp.Delivery) bool {
+	return o.Proof != "" && hmac.Equal([]byte(o.Proof), []byte(s.Proof(o, d)))
+}
+
+// changesOnTheWay reports whether a header can differ between attempts. RabbitMQ can be configured
+// to set timestamp_in_ms and x-routed-by at each publish.
+func changesOnTheWay(name string) bool {
+	return IsReserved(name) || IsBrokerHeader(name) || strings.HasPrefix(name, "NServiceBus.") ||
+		name == "CC" || name == "timestamp_in_ms" || name == "x-routed-by"
+}
+
+// describe writes a value so that different values give different texts, on any machine.
+func describe(w io.Writer, value any) {
+	switch v := value.(type) {
+	case amqp.Table:
+		_, _ = fmt.Fprintf(w, "table %d;", len(v))
+		for _, name := range slices.Sorted(maps.Keys(v)) {
+			describe(w, name)
+			describe(w, v[name])
+		}
+	case []any:
+		_, _ = fmt.Fprintf(w, "array %d;", len(v))
+		for _, element := range v {
+			describe(w, element)
+		}
+	case string, []byte:
+		_, _ = fmt.Fprintf(w, "text %x;", v)
+	case time.Time:
+		_, _ = fmt.Fprintf(w, "time %d;", v.Unix())
+	default:
+		_, _ = fmt.Fprintf(w, "value %v;", v)
+	}
+}

@@ -1,0 +1,68 @@
+package site
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// ReplayExchanges lead replayed messages into their queues with the routing key that they first
+// had. The default exchange would replace that key by the queue's name, and the queue's dead-letter
+// exchange might then route the message nowhere.
+type ReplayExchanges struct {
+	Site    *Site
+	Session *session.Session
+	byQueue map[string]string // "" if the broker has refused the exchange
+}
+
+// For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
+// It returns "" if the queue is missing or the user lacks a permission.
+func (e *ReplayExchanges) For(ctx context.Context, queue string) (string, error) {
+	if name, known := e.byQueue[queue]; known {
+		return name, nil
+	}
+	if e.byQueue == nil {
+		e.byQueue = map[string]string{}
+	}
+	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
+	e.byQueue[queue] = name
+	err := session.Explain(e.Session.Do(ctx, func(ch *amqp.Channel) error {
+		// If the process is killed, the exchange ends with the queue.
+		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
+			return err
+		}
+		return ch.QueueBind(queue, "", name, false, nil)
+	}))
+	if !session.Refused(err) {
+		return name, err
+	}
+	e.delete(ctx, name)
+	e.byQueue[queue] = ""
+	if errors.Is(err, session.ErrAccessRefused) {
+		e.Site.Logger.WarnContext(ctx, "ladder: replayed messages get the queue's name as their routing key on the broker, "+
+			"so its dead-letter exchange may drop them", "queue", queue, "error", err)
+	}
+	return "", nil
+}
+
+// Close deletes the exchanges, even if ctx has ended.
+func (e *ReplayExchanges) Close(ctx context.Context) {
+	for _, name := range e.byQueue {
+		if name != "" {
+			e.delete(ctx, name)
+		}
+	}
+}
+
+func (e *ReplayExchanges) delete(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	// Nothing is published to an exchange that stays behind.
+	_ = e.Session.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
+}

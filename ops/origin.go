@@ -1,0 +1,86 @@
+package ops
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// This file finds where a failed message comes from, and what it was like there.
+
+// origin returns the queue that a message failed in before it came to queue in, or "" if nothing
+// reliable names one. A publisher can forge headers. On RabbitMQ 3 it can also forge entries of
+// x-death, but not the first entry of a message that was dead-lettered.
+func (o *Operator) origin(in string, raw amqp.Delivery) string {
+	topology := o.site.Ladder.Topology()
+	if slices.ContainsFunc(topology.Exchanges, func(e ladder.Exchange) bool { return e.Name == raw.Exchange }) {
+		return "" // it came through the ladder, and x-death can be the publisher's
+	}
+	deaths, _ := raw.Headers["x-death"].([]any)
+	named, _ := raw.Headers[ladder.HeaderFailureQueue].(string)
+	// A consumer names its queue in a header and publishes the message through the default
+	// exchange. After that, only the failed queue can have dead-lettered it, for example into an
+	// archive.
+	stored, last := raw.Exchange == "", ""
+	for i, death := range deaths {
+		death, _ := death.(amqp.Table)
+		queue, _ := death["queue"].(string)
+		stored = stored && queue == ladder.FailedQueue(named)
+		// Messages that expire in a delay queue have not failed. They go to a queue in use.
+		failed := isFailedQueue(in) || death["reason"] == "rejected" || death["reason"] == "delivery_limit"
+		if i == 0 && failed && !slices.Contains(site.QueueNames(topology), queue) {
+			last = queue
+		}
+	}
+	origin := ""
+	if named == "" || named == last {
+		origin = last // the queue itself dead-lettered it, for example because of its delivery limit
+	} else if stored {
+		origin = named
+	}
+	if origin == in {
+		return "" // it was put back by hand
+	}
+	return origin
+}
+
+// asItFailed returns a message as it was before RabbitMQ dead-lettered it into queue in. A message
+// that a consumer has stored there stays as it is.
+func (o *Operator) asItFailed(in string, raw amqp.Delivery) amqp.Delivery {
+	deaths := wire.Deaths(raw.Headers)
+	if len(deaths) == 0 || len(deaths[0].RoutingKeys) == 0 || o.origin(in, raw) == "" {
+		return raw
+	}
+	list, _ := raw.Headers["x-death"].([]any)
+	raw.Headers = maps.Clone(raw.Headers)
+	raw.Headers["x-death"], raw.Exchange, raw.RoutingKey = list[1:], deaths[0].Exchange, deaths[0].RoutingKeys[0]
+	return raw
+}
+
+// parseFailed returns a message of queue in as its handler saw it. If RabbitMQ has moved it there,
+// its Deaths begin with that.
+func (o *Operator) parseFailed(in string, raw amqp.Delivery) *ladder.Delivery {
+	d := o.site.Ladder.ParseDelivery(o.asItFailed(in, raw))
+	if _, died := raw.Headers["x-death"]; died {
+		d.Deaths = o.site.Ladder.ParseDelivery(raw).Deaths
+	}
+	return d
+}
+
+// replayOf returns what sends a failed message to a queue. received is the result of asItFailed.
+func replayOf(
+	ctx context.Context, exchanges *site.ReplayExchanges, d *ladder.Delivery, received amqp.Delivery, queue string,
+) (m wire.Republished, err error) {
+	m = wire.Republished{Delivery: &d.Delivery, Received: &received, Way: wire.ToQueue, Destination: d.Destination, Queue: queue}
+	// Earlier versions take the key from such an exchange for the destination.
+	if queue != "" && d.RoutingKey == d.Destination && d.RoutingKey != queue {
+		m.Exchange, err = exchanges.For(ctx, queue)
+	}
+	return m, err
+}

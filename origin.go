@@ -1,0 +1,137 @@
+package ladder
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// A retry is a new publish, so the broker gives it another exchange, routing key, user and history.
+// This file keeps what the message came with in a header, and restores it for handlers.
+
+// A Death says that a queue has dead-lettered a message. It is an entry of RabbitMQ's header
+// x-death.
+type Death struct {
+	// Queue is the queue that dead-lettered the message.
+	Queue string
+	// Reason is "rejected", "expired", "maxlen" or "delivery_limit".
+	Reason string
+	// Exchange and RoutingKeys are those that the message came into the queue with.
+	Exchange    string
+	RoutingKeys []string
+	// Count is how often this queue has dead-lettered the message for this reason.
+	Count int
+	// Time is when that happened, to the second.
+	Time time.Time
+}
+
+// originOf returns what a received message first came with. parsed are its believed headers.
+func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination string) wire.Origin {
+	origin, _ := wire.OriginIn(parsed, destination)
+	exchange, key := raw.Exchange, raw.RoutingKey
+	deaths := l.usersDeaths(raw.Headers)
+	_, republished := parsed[HeaderDestination]
+	if len(deaths) == 0 {
+		if !republished && !l.isLadders(exchange) {
+			origin.Routed, origin.Exchange, origin.RoutingKey = true, exchange, key
+		}
+		return origin
+	}
+	// A queue has dead-lettered the message since it was published. Show what its first attempt
+	// would have shown after the same way.
+	if first := &deaths[len(deaths)-1]; origin.Routed && len(first.RoutingKeys) > 0 {
+		ours := first.RoutingKeys[0]
+		first.Exchange = origin.Exchange
+		for i, death := range deaths {
+			if slices.Contains(death.RoutingKeys, ours) {
+				deaths[i].RoutingKeys = []string{origin.RoutingKey}
+			}
+		}
+		if key == ours {
+			key = origin.RoutingKey
+		}
+	}
+	if !l.isLadders(exchange) {
+		origin.Routed, origin.Exchange, origin.RoutingKey = true, exchange, key
+	}
+	origin.AddDeaths(deaths)
+	return origin
+}
+
+// usersDeaths returns the entries of x-death without the hops in a ladder.
+func (l *Ladder) usersDeaths(headers amqp.Table) []wire.Death {
+	list, _ := headers["x-death"].([]any)
+	// Most messages have only hops. Parsing those would double the cost of ParseDelivery.
+	if !slices.ContainsFunc(list, func(death any) bool {
+		t, _ := death.(amqp.Table)
+		queue, _ := t["queue"].(string)
+		return !l.isLadders(queue)
+	}) {
+		return nil
+	}
+	return slices.DeleteFunc(wire.Deaths(headers), func(d wire.Death) bool { return l.isLadders(d.Queue) })
+}
+
+// isLadders reports whether an exchange or a queue leads messages through this ladder or another.
+func (l *Ladder) isLadders(name string) bool {
+	if l.owns(name) {
+		return true
+	}
+	_, levels := l.other(name)
+	return levels > 0
+}
+
+// A received is a message with what it must keep if it is published again.
+type received struct {
+	delivery *Delivery
+	origin   wire.Origin
+}
+
+// receive parses a message of the worker's queue, and restores its user.
+func (w *worker) receive(raw amqp.Delivery) *received {
+	d, origin := w.ladder.parse(raw)
+	d.Queue = w.config.Queue
+	if signed, ok := wire.OriginIn(d.Headers, d.Destination); ok && d.UserId == "" && signed.User != "" {
+		if w.signer.Believes(&signed, &d.Delivery) {
+			d.UserId = signed.User
+		} else {
+			w.unproven.Do(func() {
+				w.logger.Warn("ladder: a message comes back without its UserId, because nothing proves it: it was forged, corrected, "+
+					"or stored under another password; give consumers that have no common password the tag impersonator",
+					"queue", d.Queue, "message_id", d.MessageId)
+			})
+		}
+	}
+	// Another queue has dead-lettered one of its retries. The attempts there don't count here.
+	if d.Failure != nil && d.Failure.Queue != d.Queue && len(w.ladder.usersDeaths(raw.Headers)) > 0 {
+		d.Attempt = 1
+		delete(d.Headers, headerFailed)
+	}
+	return &received{d, origin}
+}
+
+// addOrigin adds the header with what the message came with.
+func (w *worker) addOrigin(r *received, headers amqp.Table) {
+	d, origin := r.delivery, r.origin
+	if d.UserId != "" {
+		origin.User = d.UserId
+		origin.Proof = w.signer.Proof(&origin, &d.Delivery)
+	}
+	origin.AddTo(headers)
+}
+
+// signer returns what proves the user of a retry. c can be nil.
+func (c *Connection) signer() wire.Signer {
+	if c == nil || c.SASL != nil || len(c.URLs) == 0 {
+		return wire.NewSigner("", "")
+	}
+	uri, err := amqp.ParseURI(c.URLs[0])
+	if err != nil || slices.ContainsFunc(uri.AuthMechanism, func(name string) bool { return strings.EqualFold(name, "EXTERNAL") }) {
+		return wire.NewSigner("", "") // the URL's password is not checked, and defaults to "guest"
+	}
+	return wire.NewSigner(uri.Username, uri.Password)
+}
