@@ -138,6 +138,9 @@ const (
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination.
 	DestinationOverlap Code = "destination-overlap"
+	// DeadLetterKeyLost is a consumer's queue that dead-letters messages with their routing keys,
+	// to an exchange that has no route for those of a retry.
+	DeadLetterKeyLost Code = "dead-letter-key-lost"
 	// NoMajority is a quorum queue with half of its members or more down. It is a queue of the
 	// ladder, or bound to it.
 	NoMajority Code = "no-majority"

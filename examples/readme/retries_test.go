@@ -53,6 +53,31 @@ func handle(ctx context.Context, d *ladder.Delivery) error {
 
 // retries: end
 
+func TestQueueOnATopicExchange(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	var calls []string
+	refund := func(context.Context, *ladder.Delivery) error { calls = append(calls, "refund"); return nil }
+	charge := func(_ context.Context, d *ladder.Delivery) error {
+		calls = append(calls, d.RoutingKey)
+		return map[int]error{1: errBusy}[d.Attempt]
+	}
+	connection := &ladder.Connection{}
+	// retries: topic
+	config := ladder.ConsumerConfig{Connection: connection, Queue: "billing"} // bound to "shop" with "order.#"
+	mux := ladder.Mux{"order.cancelled": refund, "order.*": charge}
+	// retries: end
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		b.Consume(config, mux.Handle)
+		b.EnqueueFrom("billing", "shop", "order.created", amqp.Publishing{})
+		b.EnqueueFrom("billing", "shop", "order.cancelled", amqp.Publishing{})
+		b.Drain()
+		assert.Equal(t, []string{"order.created", "refund", "order.created"}, calls)
+	})
+}
+
 func replay(ctx context.Context, l *ladder.Ladder, url string) error {
 	// retries: replay
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})

@@ -222,6 +222,15 @@ func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Bi
 	return get[[]Binding](ctx, c, path+"/bindings/source", needsManagement)
 }
 
+// BindingsTo lists the bindings that lead to a queue.
+func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
+	path, err := object("queues", vhost, queue)
+	if err != nil {
+		return nil, err
+	}
+	return get[[]Binding](ctx, c, path+"/bindings", needsManagement)
+}
+
 // A Policy is a policy or an operator policy.
 type Policy struct {
 	Name string `json:"name"`

@@ -18,6 +18,7 @@ const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers
 // Look takes a snapshot.
 func Look(ctx context.Context, at *site.Site) (*Snapshot, error) {
 	s := NewSnapshot()
+	s.VHost = at.VHost
 	if at.Management == nil {
 		s.Unseen = append(s.Unseen, onlyManaged+"this needs the management API, and no URL of it is configured")
 	} else if err := lookManaged(ctx, at, s); err != nil {
@@ -44,6 +45,7 @@ func lookManaged(ctx context.Context, at *site.Site, s *Snapshot) error {
 		Optional("memory and disk alarms", lookAtAlarms),
 		Optional("which nodes run, and since when", LookAtNodes),
 		Optional("policies", LookAtPolicies),
+		Optional("where the consumers' queues dead-letter", lookAtDeadLetterRoutes),
 		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues,
 		Optional("quorum queues without a leader", lookAtLeaders),
 		lookAtDeadLetters, lookForCrashes, sampleDeadLetters,

@@ -1,0 +1,167 @@
+package operating_test
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// leaveRetry runs a consumer of "billing" until the message that send publishes has failed. Its
+// retry then arrives in the queue and stays there. A message with the body "final" goes to the
+// failed queue instead. leaveRetry returns the consumer's log.
+func (s *site) leaveRetry(t *testing.T, url string, destinations []string, send func()) string {
+	t.Helper()
+	var log rig.LockedBuffer
+	var handled rig.Handled
+	connection := rig.ConnectionTo(url)
+	connection.Logger, connection.Observer = slog.New(slog.NewTextHandler(&log, nil)), &handled
+	config := ladder.ConsumerConfig{
+		Connection: connection, Queue: "billing", Destinations: destinations,
+		Retry: ladder.ExponentialBackoff{Initial: 50 * time.Millisecond, Max: 50 * time.Millisecond, MaxAttempts: 1 << 20},
+	}
+	stop := rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+		if string(d.Body) == "final" {
+			return ladder.Permanent(rig.ErrTest)
+		}
+		return rig.ErrTest
+	})
+	send()
+	s.until("the message has failed", func() bool {
+		events := handled.List() // a consumer's first retry can be due before it is sent, and skip the levels
+		return len(events) > 2 || len(events) > 0 && events[0].Outcome == ladder.OutcomeFailed
+	})
+	require.NoError(t, stop())
+	return log.String()
+}
+
+// kill dead-letters the next message of "billing", as its TTL or its length limit would.
+func (s *site) kill() {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		if err := s.next(ch, "billing").Reject(false); err != nil {
+			return err
+		}
+		rig.WaitForCount(s, s.url, "dead", 1)
+		return nil
+	})
+}
+
+func TestRetriesAndReplaysReachTheDeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		arguments          amqp.Table
+		kind, binding, key string
+	}{
+		"classic, topic":    {amqp.Table{"x-dead-letter-exchange": "shop.dead"}, "topic", "order.*", "order.created"},
+		"quorum, empty key": {amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "shop.dead"}, "direct", "", ""},
+		// Another queue has the name of this key.
+		"by a policy": {nil, "direct", boundQueue, boundQueue},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t, c.arguments)
+			s.routeTo("shop.dead", c.kind, c.binding, "dead", nil)
+			if c.arguments == nil {
+				s.putPolicy("dead", "^billing$", 0, map[string]any{"dead-letter-exchange": "shop.dead"})
+			}
+			for _, body := range []string{"retried", "final"} {
+				s.leaveRetry(t, s.url, nil, func() { s.publish("shop", c.key, amqp.Publishing{Body: []byte(body)}) })
+				if body == "final" {
+					s.replayAll("billing", 1)
+				}
+				s.kill()
+				seen := make(chan *ladder.Delivery, 1)
+				stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: "dead"},
+					func(_ context.Context, d *ladder.Delivery) error { seen <- d; return nil })
+				d := rig.Receive(t, seen)
+				require.NoError(t, stop())
+				assert.Equal(t, []any{body, "shop.dead", c.key, 1}, []any{string(d.Body), d.Exchange, d.RoutingKey, d.Attempt})
+				require.Len(t, d.Deaths, 1)
+				assert.Equal(t, []any{"billing", "shop", []string{c.key}}, []any{d.Deaths[0].Queue, d.Deaths[0].Exchange, d.Deaths[0].RoutingKeys})
+			}
+			assert.Zero(t, rig.MessageCount(t, s.url, boundQueue))
+		})
+	}
+}
+
+var setsPolicy = regexp.MustCompile(`rabbitmqctl set_policy -p \S+ --priority (\d+) --apply-to queues (\S+) '(.+?)' '(.+)'`)
+
+func TestRetryWithoutItsKeyIsReported(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		destinations []string
+		says         string
+	}{
+		"a destination": {[]string{"order.1"}, "published to its destinations"},
+		"a bit":         {nil, `not one such as "order.1"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: 20 * time.Millisecond})
+			s.routeTo("shop", "topic", "order.*", "billing", amqp.Table{"x-dead-letter-exchange": "shop.dead"})
+			s.routeTo("shop.dead", "topic", "order.*", "dead", nil)
+			s.putPolicy("limit", "^billing$", 3, map[string]any{"max-length": 100})
+			log := s.leaveRetry(t, s.url, c.destinations, func() { s.publish("shop", "order.1", amqp.Publishing{}) })
+			assert.Equal(t, 1, strings.Count(log, "give the queue a policy with dead-letter-routing-key"), log)
+
+			found := s.findsSaying(ops.DeadLetterKeyLost, "queue billing", c.says)
+			assert.Equal(t, ops.Error, found.Severity)
+			command := setsPolicy.FindStringSubmatch(found.Remedy)
+			require.NotNil(t, command, found.Remedy)
+			var definition map[string]any
+			require.NoError(t, json.Unmarshal([]byte(command[4]), &definition))
+			assert.Contains(t, definition, "max-length", "the queue keeps the rest of its policy")
+			priority, err := strconv.Atoi(command[1])
+			require.NoError(t, err)
+			s.putPolicy(command[2], command[3], priority, definition)
+			s.until("the finding is gone", func() bool {
+				return !slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.DeadLetterKeyLost })
+			})
+			s.kill()
+		})
+	}
+}
+
+// TestTopicPermissionsDoNotStopRetries allows only the ladder's keys.
+func TestTopicPermissionsDoNotStopRetries(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, nil)
+	user, url := s.as("consumer", "")
+	exchanges := append(rig.HoldingExchanges(t, s.ladder, s.url), s.ladder.DeliveryExchange())
+	for level := range s.ladder.Config().Levels {
+		exchanges = append(exchanges, s.ladder.Level(level))
+	}
+	for _, exchange := range exchanges {
+		require.NoError(t, s.broker.PermitTopics(patience.Context(t), user, s.vhost, exchange, "ladder-retry|#", ".*"))
+	}
+	var log rig.LockedBuffer
+	connection := rig.ConnectionTo(url)
+	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	seen, _ := s.failing(t, "billing", connection)
+	s.publish("shop", "order.created", amqp.Publishing{})
+	for attempt := 1; attempt <= 2; attempt++ {
+		d := rig.Receive(t, seen)
+		assert.Equal(t, []any{attempt, "order.created"}, []any{d.Attempt, d.RoutingKey})
+	}
+	rig.WaitForCount(t, s.url, "billing.failed", 1)
+	if version.AtLeast(s.broker.Version(), 4, 0, 3) { // earlier versions check only the first key
+		assert.Eventually(t, func() bool { return strings.Contains(log.String(), "a topic permission keeps retries") }, patience.Limit, 50*time.Millisecond)
+	}
+}

@@ -1,0 +1,126 @@
+package ops
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/ops/internal/policy"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// checkDeadLetterKeys finds consumers' queues whose dead-letter exchange has no route for a retry.
+func (d *diagnosis) checkDeadLetterKeys() {
+	routes := d.snapshot.DeadLetterRoutes
+	if len(routes.Queues) == 0 {
+		return
+	}
+	hasDestinations := map[string]bool{}
+	for _, w := range d.snapshot.Ways(d.ladder) {
+		hasDestinations[w.Destination] = hasDestinations[w.Destination] || !survey.IsForRetries(d.ladder, w.Key)
+	}
+	for name, q := range routes.Queues {
+		exchange := routes.Exchanges[q.Exchange]
+		if q.Exchange != "" && d.routesRetries(exchange, name) {
+			continue
+		}
+		why := "Messages that were published to its destinations have only the ladder's routing keys, which differ for each delay and each retry."
+		if !hasDestinations[name] {
+			if why = d.whyKeysAreLost(name, q); why == "" {
+				continue
+			}
+		}
+		d.add(Error, DeadLetterKeyLost, "queue "+name,
+			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding there matches those of a retry. "+
+				"Retries that expire or overflow in this queue are lost. %s", q.Exchange, why),
+			d.giveDeadLetterKey(name, q, exchange))
+	}
+}
+
+// routesRetries tells whether a dead-letter exchange routes the keys that the ladder gives to the
+// retries and replays of a queue. It is also true for an exchange that routes nothing: a retry then
+// fares like any other message.
+func (d *diagnosis) routesRetries(e survey.DeadLetterExchange, queue string) bool {
+	alternate := e.Arguments[topic.AlternateExchange]
+	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", Says: e.Policy}); p != nil && alternate == nil {
+		alternate = p.Definition[topic.AlternateExchange]
+	}
+	if len(e.Bindings) == 0 || alternate != nil || e.Type != "topic" && e.Type != "direct" {
+		return true
+	}
+	destinations := []string{d.ladder.RetryDestination(queue)}
+	if site.HasEntries(d.ladder) {
+		destinations = append(destinations, entry.Of(d.ladder.String(), queue).Address())
+	}
+	keys := []string{queue} // of a replay
+	for _, destination := range destinations {
+		keys = append(keys, strings.Repeat("0.", d.ladder.Config().Levels)+destination, strings.Repeat("1.", d.ladder.Config().Levels)+destination)
+	}
+	return e.Type == "topic" && !slices.ContainsFunc(keys, func(key string) bool {
+		return !slices.ContainsFunc(e.Bindings, func(b management.Binding) bool { return pattern.Matches(b.Key, key) })
+	})
+}
+
+// whyKeysAreLost says why retries cannot carry a routing key that leads to a queue, or "".
+func (d *diagnosis) whyKeysAreLost(queue string, q survey.KeyedQueue) string {
+	if !topic.BindsExactly(d.ladder) {
+		return "In a ladder of this format, a retry cannot carry its first routing key."
+	}
+	keys := []string{queue}
+	for _, b := range q.Sources {
+		if b.Source != d.ladder.DeliveryExchange() {
+			keys = append(keys, withoutWildcards(b.Key, "1"))
+		}
+	}
+	c := d.ladder.Config()
+	for _, key := range keys {
+		if !pattern.PassesUsually(key, c.Levels, c.Unit) {
+			return fmt.Sprintf("A retry carries its first routing key too, but not one such as %q: a ladder of %d levels would route by it.", key, c.Levels)
+		}
+	}
+	return ""
+}
+
+func withoutWildcards(key, word string) string {
+	words := topic.WordsOf(key)
+	for i := range words {
+		if topic.IsPattern(words[i : i+1]) {
+			words[i] = word
+		}
+	}
+	return strings.Join(words, ".")
+}
+
+// giveDeadLetterKey is the remedy. Only one policy applies to a queue, so the new one repeats that
+// of today.
+func (d *diagnosis) giveDeadLetterKey(queue string, q survey.KeyedQueue, e survey.DeadLetterExchange) string {
+	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
+	if len(e.Bindings) == 0 || !d.snapshot.Policies.Seen() {
+		return advice + ". Add dead-letter-routing-key to its policy."
+	}
+	// Prefer the binding that the queue's other dead letters use.
+	used := slices.IndexFunc(e.Bindings, func(to management.Binding) bool {
+		return slices.ContainsFunc(q.Sources, func(from management.Binding) bool {
+			return topic.Overlap(topic.WordsOf(to.Key), topic.WordsOf(from.Key))
+		})
+	})
+	binding := e.Bindings[max(used, 0)]
+	p := management.Policy{
+		Name: queue + "-dead-letter-key", Pattern: "^" + regexp.QuoteMeta(queue) + "$", ApplyTo: "queues",
+		Definition: map[string]any{},
+	}
+	found := d.snapshot.Queue[queue]
+	if present := d.snapshot.Policies.Regular.Of(policy.Target{Name: queue, Kind: found.Type, Says: found.Policy}); present != nil {
+		maps.Copy(p.Definition, present.Definition)
+		p.Priority = present.Priority + 1
+	}
+	p.Definition["dead-letter-routing-key"] = withoutWildcards(binding.Key, "dead")
+	return fmt.Sprintf("%s. This policy sends them to %s %s: `%s`", advice, binding.DestinationType, binding.Destination, policy.Command(d.snapshot.VHost, p))
+}
