@@ -471,7 +471,7 @@ func TestRetryForAnotherUser(t *testing.T) {
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{UserId: uri.Username}))
 	assert.Equal(t, uri.Username, rig.Receive(t, got).UserId)
-	assert.Empty(t, rig.Receive(t, got).UserId)
+	assert.Equal(t, uri.Username, rig.Receive(t, got).UserId)
 	rig.WaitForCount(t, url, "work.failed", 1)
 }
 
