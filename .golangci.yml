@@ -144,7 +144,7 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/ops/internal/**"
-            - "!${base-path}/ops/internal/{policy,reader,topic,export,survey,change}/**"
+            - "!${base-path}/ops/internal/{policy,reader,topic,export,survey,change,pace}/**"
             - "!$test"
           deny: *upwards
           allow:
@@ -167,7 +167,7 @@ linters:
           ]
         ops-change:
           list-mode: lax
-          files: ["${base-path}/ops/internal/change/**", "!$test"]
+          files: ["${base-path}/ops/internal/{change,pace}/**", "!$test"]
           deny: *upwards
           allow: [github.com/rabbitladder/ladder/ops/internal/survey$, *policy, *reader, *topic, *site, *root, *internal]
         beside-ops:

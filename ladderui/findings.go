@@ -122,7 +122,11 @@ func outcome(result ops.Result, done string, err error) (string, error) {
 	if result.Shared {
 		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
 	}
-	return count(result.Done, "message") + " " + done + ".", errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
+	done = count(result.Done, "message") + " " + done + "."
+	if len(result.Unseen) > 0 {
+		done += " (" + strings.Join(result.Unseen, "; ") + ")"
+	}
+	return done, errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
 }
 
 func errUnknown(r *request) error {

@@ -25,6 +25,8 @@ type listPage struct {
 	// Listed is true if the rest is valid.
 	Listed bool
 	Scan   ops.Scan
+	// Unsearched is the number of messages that are missing because their body could not be searched.
+	Unsearched int
 	summary
 	Shown []shown
 	// From and To are the numbers of the first and the last shown message.
@@ -81,6 +83,9 @@ func (h *handler) read(r *request, page *listPage) (err error) {
 	page.Scan, err = page.Queue.scan(r.Context(), h.Operator, page.Selection, func(m message, selected bool) bool {
 		read, size = read+1, size+m.Size
 		progress(read)
+		if m.unsearched {
+			page.Unsearched++
+		}
 		if selected {
 			all.add(m)
 			keys, first = append(keys, m.Key), keepOldest(first, m)

@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -27,10 +28,11 @@ type message struct {
 	Attempts               int
 	First, Last            time.Time
 	Size                   int
-	ContentType            string
+	ContentType, Encoding  string
 
-	headers amqp.Table
-	body    []byte
+	headers    amqp.Table
+	body       []byte // as in the message; see decoded
+	unsearched bool   // a search could not decide about it
 }
 
 // A key identifies a message within its queue, and orders it by time. Identical messages share one.
@@ -73,7 +75,7 @@ func general(reason string) string {
 func failed(d *ladder.Delivery) message {
 	m := message{
 		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: d.Timestamp, Last: d.Timestamp,
-		ContentType: d.ContentType, headers: d.Headers, body: d.Body,
+		ContentType: d.ContentType, Encoding: d.ContentEncoding, headers: d.Headers, body: d.Body,
 	}
 	if d.Failure != nil {
 		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
@@ -85,13 +87,13 @@ func failed(d *ladder.Delivery) message {
 func parked(p ops.Parked) message {
 	return message{
 		Why: cmp.Or(p.Destination, "(no destination)"), MessageID: p.MessageID, Destination: p.Destination, First: p.NotBefore, Last: p.NotBefore,
-		ContentType: p.Message.ContentType, headers: p.Message.Headers, body: p.Message.Body,
+		ContentType: p.Message.ContentType, Encoding: p.Message.ContentEncoding, headers: p.Message.Headers, body: p.Message.Body,
 	}.identified(p.Message.CorrelationId)
 }
 
 // identified adds the key. That covers all that a search can tell apart.
 func (m message) identified(correlationID string) message {
-	m.Size, m.Key = len(m.body), key{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, fmt.Sprint(m.headers))}
+	m.Size, m.Key = len(m.body), key{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, m.Encoding, fmt.Sprint(m.headers))}
 	return m
 }
 
@@ -107,14 +109,20 @@ func hash(body []byte, parts ...string) uint64 {
 // Name returns what the page calls the message.
 func (m message) Name() string { return cmp.Or(shorten(m.MessageID, 255), "message without ID") }
 
-func (m message) isText() bool { return utf8.Valid(m.body) && bytes.IndexByte(m.body, 0) < 0 }
+// decoded returns the body without its compression, or as it is with an error.
+func (m message) decoded() ([]byte, error) { return content.Decode(m.Encoding, m.body) }
+
+func isText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
 
 // preview returns the body's first bytes, with JSON indented.
 func (m message) preview(most int) string {
-	if !m.isText() {
+	text, err := m.decoded()
+	if !isText(text) {
+		if err != nil {
+			return "(The body cannot be shown: " + shorten(err.Error(), most) + ".)"
+		}
 		return "(The body is not text.)"
 	}
-	text := m.body
 	var indented bytes.Buffer
 	if len(text) <= most && depth(text) < 50 && json.Indent(&indented, text, "", "  ") == nil {
 		text = indented.Bytes()

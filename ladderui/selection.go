@@ -91,12 +91,22 @@ func address(page string, pairs ...string) template.URL {
 
 func (s selection) failed(d *ladder.Delivery) (m message, selected bool) {
 	m = failed(d)
-	return m, s.inGroup(m) && s.filter.Failed(d)
+	if s.inGroup(m) {
+		var err error
+		selected, err = s.filter.CheckFailed(d)
+		m.unsearched = err != nil
+	}
+	return m, selected
 }
 
 func (s selection) parked(p ops.Parked) (m message, selected bool) {
 	m = parked(p)
-	return m, s.inGroup(m) && s.filter.Parked(p)
+	if s.inGroup(m) {
+		var err error
+		selected, err = s.filter.CheckParked(p)
+		m.unsearched = err != nil
+	}
+	return m, selected
 }
 
 func (s selection) inGroup(m message) bool { return s.Group == "" || s.Group == groupID(m) }

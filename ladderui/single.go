@@ -75,8 +75,9 @@ func (h *handler) find(r *request, q queue) (found *message, err error) {
 
 func (p *singlePage) show(m *message) {
 	p.Message, p.Body = m, m.preview(editedBytes)
-	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && m.isText() && m.Size <= editedBytes; p.Editable {
-		p.Body = string(m.body)
+	body, _ := m.decoded()
+	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && isText(body) && len(body) <= editedBytes; p.Editable {
+		p.Body = string(body)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
 		value := m.headers[name]
@@ -91,13 +92,14 @@ func (p *singlePage) show(m *message) {
 
 // correct sends a failed message back with the body from a form.
 func (h *handler) correct(r *request, q queue, m *message, typed string) error {
-	if !bytes.Contains(m.body, []byte("\r\n")) { // browsers send each line break like that
+	old, _ := m.decoded()
+	if !bytes.Contains(old, []byte("\r\n")) { // browsers send each line break like that
 		typed = strings.ReplaceAll(typed, "\r\n", "\n")
 	}
 	if typed == "" {
 		return errors.New("nothing was sent: the body is empty")
 	}
-	if err := checkJSON(m, []byte(typed)); err != nil {
+	if err := checkJSON(m.ContentType, old, []byte(typed)); err != nil {
 		return err
 	}
 	ctx, cancel := r.lasting()
@@ -114,10 +116,10 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 }
 
 // checkJSON returns an error if a message is meant to be JSON, and its new body is not.
-func checkJSON(m *message, body []byte) error {
-	kind, _, _ := strings.Cut(strings.ToLower(m.ContentType), ";")
+func checkJSON(contentType string, old, body []byte) error {
+	kind, _, _ := strings.Cut(strings.ToLower(contentType), ";")
 	declared := kind == "application/json" || strings.HasSuffix(kind, "+json")
-	if !declared && (depth(m.body) == 0 || !json.Valid(m.body)) {
+	if !declared && (depth(old) == 0 || !json.Valid(old)) {
 		return nil
 	}
 	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {

@@ -15,7 +15,7 @@ func (d *diagnosis) checkFailedMessages() {
 		problem, repair := " that ran out of attempts or failed for good.", "Repair the cause"
 		if d.snapshot.Failed.Abandoned[q.Queue] {
 			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
-			repair = "Messages go back only to the queue that they failed in, so start a consumer of that queue"
+			repair = "If it was renamed, add --to and the new name to the replay. Otherwise start a consumer of that queue"
 		}
 		name := consumed
 		if name == "" || isFailedQueue(name) { // the commands would take it for the failed queue

@@ -3,6 +3,7 @@ package ops
 import (
 	"bytes"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
 // A Filter selects failed or parked messages. Its zero value selects all. Its methods can be passed
@@ -27,15 +29,29 @@ type Filter struct {
 	// Both are literal text in any letter case. All runs of white space are equal, and white space
 	// next to one of :,{}[] is optional. JSON escapes such as \u00fc also match the character that
 	// they stand for. If Text or Except has only white space, the filter selects no message.
+	//
+	// Compressed bodies are searched after decoding. Except never selects a message whose body cannot
+	// be searched; see [ErrUnsearchable].
 	Text, Except string
 	// Since and Until select the times t with Since <= t < Until. A zero time sets no limit. If
 	// either is set, a message without a time is not selected.
 	Since, Until time.Time
 }
 
+// ErrUnsearchable means that a [Filter] cannot decide about a message because of its body. That has
+// another ContentEncoding than gzip or deflate, is damaged, or has over 16 MiB after decoding.
+var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
+
 // Failed reports whether the filter selects a failed message. The time of the message is that of
 // its last failure, or else its Timestamp.
 func (f Filter) Failed(d *ladder.Delivery) bool {
+	selected, _ := f.CheckFailed(d)
+	return selected
+}
+
+// CheckFailed is [Filter.Failed], and returns [ErrUnsearchable] if that alone keeps the message from
+// being selected.
+func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 	at, reason := d.Timestamp, ""
 	if d.Failure != nil {
 		reason = d.Failure.Reason
@@ -43,14 +59,26 @@ func (f Filter) Failed(d *ladder.Delivery) bool {
 			at = d.Failure.Last
 		}
 	}
-	return f.covers(at) && f.finds(d.Body, d.Headers, d.MessageId, d.CorrelationId, d.Destination, reason)
+	if !f.covers(at) {
+		return false, nil
+	}
+	return f.finds(d.ContentEncoding, d.Body, d.Headers, d.MessageId, d.CorrelationId, d.Destination, reason)
 }
 
 // Parked reports whether the filter selects a parked message. The time of the message is NotBefore.
 func (f Filter) Parked(p Parked) bool {
+	selected, _ := f.CheckParked(p)
+	return selected
+}
+
+// CheckParked is like [Filter.CheckFailed], for a parked message.
+func (f Filter) CheckParked(p Parked) (selected bool, err error) {
+	if !f.covers(p.NotBefore) {
+		return false, nil
+	}
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
-	return f.covers(p.NotBefore) && f.finds(m.Body, m.Headers, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor, reason)
+	return f.finds(m.ContentEncoding, m.Body, m.Headers, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor, reason)
 }
 
 func (f Filter) covers(t time.Time) bool {
@@ -60,14 +88,24 @@ func (f Filter) covers(t time.Time) bool {
 	return (f.Since.IsZero() || !t.Before(f.Since)) && (f.Until.IsZero() || t.Before(f.Until))
 }
 
-func (f Filter) finds(body []byte, headers amqp.Table, fields ...string) bool {
+func (f Filter) finds(encoding string, body []byte, headers amqp.Table, fields ...string) (bool, error) {
 	if isBlank(f.Text) || isBlank(f.Except) {
-		return false
+		return false, nil
 	}
+	if f.Text == "" && f.Except == "" {
+		return true, nil
+	}
+	body, unsearchable := content.Searchable(encoding, body)
 	s, _ := searches.Get().(*search)
 	defer searches.Put(s)
-	return (f.Text == "" || s.inMessage(f.Text, body, headers, fields)) &&
-		(f.Except == "" || !s.inMessage(f.Except, body, headers, fields))
+	if f.Except != "" && s.inMessage(f.Except, body, headers, fields) {
+		return false, nil
+	}
+	found := f.Text == "" || s.inMessage(f.Text, body, headers, fields)
+	if unsearchable != nil && (!found || f.Except != "") {
+		return false, fmt.Errorf("%w: %w", ErrUnsearchable, unsearchable)
+	}
+	return found, nil
 }
 
 func isBlank(text string) bool { return text != "" && strings.TrimSpace(text) == "" }

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"context"
 	"maps"
 	"slices"
 
@@ -71,16 +70,4 @@ func (o *Operator) parseFailed(in string, raw amqp.Delivery) *ladder.Delivery {
 		d.Deaths = o.site.Ladder.ParseDelivery(raw).Deaths
 	}
 	return d
-}
-
-// replayOf returns what sends a failed message to a queue. received is the result of asItFailed.
-func replayOf(
-	ctx context.Context, exchanges *site.ReplayExchanges, d *ladder.Delivery, received amqp.Delivery, queue string,
-) (m wire.Republished, err error) {
-	m = wire.Republished{Delivery: &d.Delivery, Received: &received, Way: wire.ToQueue, Destination: d.Destination, Queue: queue}
-	// Earlier versions take the key from such an exchange for the destination.
-	if queue != "" && d.RoutingKey == d.Destination && d.RoutingKey != queue {
-		m.Exchange, err = exchanges.For(ctx, queue)
-	}
-	return m, err
 }

@@ -92,6 +92,11 @@ func (o *Operator) drop(
 					result.Kept++
 					continue
 				}
+				if o.dry {
+					r.Keep(raw)
+					result.Done++
+					continue
+				}
 				if err := raw.Ack(false); err != nil {
 					return err
 				}
@@ -158,7 +163,7 @@ type Scan struct {
 func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
 	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
 		r.Looking = true
-		defer func() { result.Unread = r.Length - result.Read }()
+		defer func() { result.Unread = max(r.Length-result.Read, 0) }()
 		for more := true; more; {
 			raw, ok, err := r.Next(ctx)
 			if err != nil || !ok {
@@ -215,7 +220,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 			}
 		}()
 		return o.readQueueOn(ctx, s, queue, func(r *reader.Reader) error {
-			r.Idle, r.Done = reader.Idle, o.done
+			r.Idle, r.Done, r.Due = reader.Idle, o.done, true
 			if r.Most == 0 {
 				r.Patience = reader.OthersTime
 			}

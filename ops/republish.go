@@ -40,6 +40,7 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 		return nil
 	}
 	result.Done++
+	r.Sent(raw)
 	return raw.Ack(false)
 }
 

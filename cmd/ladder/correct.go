@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-
-	"github.com/rabbitladder/ladder"
 )
 
 // correct replays one message with the body of --body.
-func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, with streams, takes func(*ladder.Delivery) bool) error {
+func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, with streams, by filter) error {
 	if len(c.MessageID) != 1 {
 		return fmt.Errorf("%w: --body needs one --message-id, because it corrects one message", errUsage)
 	}
@@ -24,12 +22,14 @@ func (c *failedReplayCommand) correct(ctx context.Context, flags *ladderFlags, w
 		return err
 	}
 	defer o.Close()
-	result, err := o.CorrectFailed(ctx, c.Queue, takes, body)
+	o, verb := c.replaying(o)
+	result, err := o.CorrectFailed(ctx, c.Queue, by.failed, body)
+	result = by.explain(result)
 	if err == nil && result.Done == 0 && len(result.Errors) == 0 {
 		fmt.Fprintf(with.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID[0])
 		return errors.Join(errFindings, errReported)
 	}
-	return finished(with, flags, "replayed", result, err)
+	return finished(with, flags, verb, result, err)
 }
 
 // readCorrected reads a file, or the standard input if path is "-".

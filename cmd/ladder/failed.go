@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -71,7 +72,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 				reason += "..."
 			}
 		}
-		return []any{d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.Body)}
+		return []any{d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentEncoding, d.Body)}
 	})
 }
 
@@ -88,7 +89,7 @@ type failedInJSON struct {
 }
 
 func newFailedInJSON(d *ladder.Delivery) failedInJSON {
-	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.Body)}
+	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.ContentEncoding, d.Body)}
 	if f := d.Failure; f != nil {
 		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
 	}
@@ -103,13 +104,19 @@ type chosenFailed struct {
 
 type failedReplayCommand struct {
 	chosenFailed
-	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. The old body is lost." placeholder:"FILE"`
+	replayFlags
+	To   *string `help:"Send them to this queue instead of the one that they failed in, for example after it was renamed." placeholder:"QUEUE"`
+	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. It is compressed if the message says so. The old body is lost." placeholder:"FILE"`
 }
 
 // Help is what kong adds to the command's help.
 func (failedReplayCommand) Help() string {
-	return `Examples:
-  ladder failed replay mailer --since 2h --except "no such mailbox"
+	return `If the queue has a length limit, the command fills half of it and then keeps pace with the consumers. Only --management-url shows a
+limit that a policy sets.
+
+Examples:
+  ladder failed replay mailer --since 2h --except "no such mailbox" --dry-run
+  ladder failed replay mailer --to mail --rate 50
   ladder failed replay mailer --message-id order-17 --body corrected.json`
 }
 
@@ -119,16 +126,28 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 	if err != nil {
 		return err
 	}
+	if err := cmp.Or(c.check(), checkNotBlank("to", c.To)); err != nil {
+		return err
+	}
 	if c.Body != nil {
-		return c.correct(ctx, flags, with, filter.failed)
+		return c.correct(ctx, flags, with, filter)
 	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
+	o, verb := c.replaying(o)
 	result, err := o.ReplayFailed(ctx, c.Queue, filter.failed)
-	return finished(with, flags, "replayed", result, err)
+	return finished(with, flags, verb, filter.explain(result), err)
+}
+
+// replaying is replayFlags.apply with --to.
+func (c *failedReplayCommand) replaying(o *ops.Operator) (_ *ops.Operator, verb string) {
+	if c.To != nil {
+		o = o.To(*c.To)
+	}
+	return c.apply(o)
 }
 
 type failedDropCommand struct {
@@ -148,7 +167,7 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	}
 	defer o.Close()
 	what := "Delete all failed messages of " + c.Queue + filter.String()
-	return dropping(ctx, flags, with, c.dropFlags, what, "failed", filter.failed,
+	return dropping(ctx, flags, with, c.dropFlags, what, "failed", filter, filter.failed,
 		func(ctx context.Context, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
 			return o.DropFailed(ctx, c.Queue, reason, choose)
 		})

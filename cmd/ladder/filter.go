@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ import (
 type filterFlags struct {
 	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
 	Search    []string `sep:"none" help:"Only messages with this text in their body, headers, identifiers, destination or reason. Letter case does not matter." placeholder:"TEXT"`
-	Except    []string `sep:"none" help:"Only messages without this text. Can be repeated." placeholder:"TEXT"`
+	Except    []string `sep:"none" help:"Only messages without this text, and never one whose body cannot be searched. Can be repeated." placeholder:"TEXT"`
 	Since     []string `sep:"none" help:"Only messages that last failed, or were due if parked, at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
 	Until     []string `sep:"none" help:"Only messages before this time. A date alone includes that day." placeholder:"TIME"`
 }
@@ -29,6 +30,30 @@ func (f filterFlags) isSet() bool {
 type filter struct {
 	ids   map[string]bool
 	parts []ops.Filter
+	// unsearched has the messages that were not selected because their body could not be searched.
+	unsearched *unsearched
+}
+
+// unsearched counts messages, and keeps the reason of the first.
+type unsearched struct {
+	messages int
+	first    string
+}
+
+// err returns what the user must know about the messages, or nil if there are none.
+func (u *unsearched) err() error {
+	if u.messages == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s could not be searched, and so not selected: use --message-id for those. The first is %s", countOf(u.messages, "message"), u.first)
+}
+
+// explain adds the messages that could not be searched to the errors of a result.
+func (f filter) explain(result ops.Result) ops.Result {
+	if err := f.unsearched.err(); err != nil {
+		result.Errors = append(result.Errors, err)
+	}
+	return result
 }
 
 func (f filterFlags) filter() (filter, error) {
@@ -47,7 +72,7 @@ func (f filterFlags) filter() (filter, error) {
 	if err != nil {
 		return filter{}, fmt.Errorf("%w: --%w", errUsage, err)
 	}
-	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}}
+	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearched)}
 	for _, text := range f.Except {
 		result.parts = append(result.parts, ops.Filter{Except: text})
 	}
@@ -66,15 +91,30 @@ func checkNotBlank(name string, value *string) error {
 }
 
 func (f filter) failed(d *ladder.Delivery) bool {
-	return f.selects(d.MessageId, func(part ops.Filter) bool { return part.Failed(d) })
+	return f.selects(d.MessageId, func(part ops.Filter) (bool, error) { return part.CheckFailed(d) })
 }
 
 func (f filter) parked(p ops.Parked) bool {
-	return f.selects(p.MessageID, func(part ops.Filter) bool { return part.Parked(p) })
+	return f.selects(p.MessageID, func(part ops.Filter) (bool, error) { return part.CheckParked(p) })
 }
 
-func (f filter) selects(id string, passes func(ops.Filter) bool) bool {
-	return (len(f.ids) == 0 || f.ids[id]) && !slices.ContainsFunc(f.parts, func(part ops.Filter) bool { return !passes(part) })
+func (f filter) selects(id string, passes func(ops.Filter) (bool, error)) bool {
+	if len(f.ids) > 0 && !f.ids[id] {
+		return false
+	}
+	var doubt error
+	for _, part := range f.parts {
+		passed, err := passes(part)
+		if !passed && err == nil {
+			return false
+		}
+		doubt = cmp.Or(doubt, err)
+	}
+	if doubt != nil {
+		f.unsearched.messages++
+		f.unsearched.first = cmp.Or(f.unsearched.first, fmt.Sprintf("%q%s", id, strings.TrimPrefix(doubt.Error(), ops.ErrUnsearchable.Error())))
+	}
+	return doubt == nil
 }
 
 // String returns the conditions, each after a space.

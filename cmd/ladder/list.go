@@ -78,7 +78,10 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, with streams
 		return err
 	}
 	reportUnseen(with.err, seen, l.isSet(), listed)
-	if flags.csv() && seen.Shared { // it must not pass for complete
+	if err := filter.unsearched.err(); err != nil {
+		fmt.Fprintln(with.err, err)
+	}
+	if flags.csv() && (seen.Shared || filter.unsearched.messages > 0) { // it must not pass for complete
 		return errors.Join(errFindings, errReported)
 	}
 	return nil

@@ -9,12 +9,14 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/schollz/progressbar/v3"
 
+	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -23,10 +25,13 @@ func isText(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// quoted returns the first 80 characters of a body in quotes, or "" if it is not text.
-func quoted(body []byte) string {
+// quoted returns the first 80 characters of a decoded body in quotes, or "" if it is not text.
+func quoted(encoding string, body []byte) string {
 	const most = 80
+	body, err := content.Decode(encoding, body)
 	switch {
+	case err != nil && !isText(body):
+		return fmt.Sprintf("(not decoded: %.40q)", encoding)
 	case len(body) == 0 || !isText(body):
 		return ""
 	case utf8.RuneCount(body) > most:
@@ -36,15 +41,45 @@ func quoted(body []byte) string {
 }
 
 type bodyInJSON struct {
-	Text string `json:"text,omitempty"`
-	Body []byte `json:"body,omitempty"` // if it is not text
+	Encoding string `json:"content_encoding,omitempty"`
+	Text     string `json:"text,omitempty"` // decoded
+	Body     []byte `json:"body,omitempty"` // as in the message, if that differs from Text
 }
 
-func newBodyInJSON(body []byte) bodyInJSON {
-	if isText(body) {
-		return bodyInJSON{Text: string(body)}
+func newBodyInJSON(encoding string, body []byte) bodyInJSON {
+	shown := bodyInJSON{Encoding: encoding}
+	if decoded, _ := content.Decode(encoding, body); isText(decoded) {
+		shown.Text = string(decoded)
 	}
-	return bodyInJSON{Body: body}
+	if shown.Text != string(body) {
+		shown.Body = body
+	}
+	return shown
+}
+
+// replayFlags are the flags of commands that replay messages.
+type replayFlags struct {
+	Rate   *float64 `help:"The most messages to send in a second, such as 50 or 0.5. By default, only the room in their queue limits that." placeholder:"N"`
+	DryRun bool     `help:"Only count the messages, and check their queue. They stay where they are."`
+}
+
+// apply returns an operator that replays as the flags say, and the verb for its result.
+func (f replayFlags) apply(o *ops.Operator) (_ *ops.Operator, verb string) {
+	if f.Rate != nil {
+		o = o.Rate(*f.Rate)
+	}
+	if f.DryRun {
+		return o.DryRun(), "would replay"
+	}
+	return o, "replayed"
+}
+
+// check refuses a rate of 0, which means no limit to an operator.
+func (f replayFlags) check() error {
+	if f.Rate != nil && *f.Rate <= 0 {
+		return fmt.Errorf("%w: --rate %v: must be positive", errUsage, *f.Rate)
+	}
+	return nil
 }
 
 // dropFlags are the flags of commands that delete messages.
@@ -55,7 +90,7 @@ type dropFlags struct {
 
 // dropping asks for confirmation and deletes messages, but no more than the question counted.
 func dropping[T any](
-	ctx context.Context, flags *ladderFlags, with streams, c dropFlags, what, kind string, takes func(T) bool,
+	ctx context.Context, flags *ladderFlags, with streams, c dropFlags, what, kind string, by filter, takes func(T) bool,
 	drop func(ctx context.Context, note string, choose func(T) bool) (ops.Result, error),
 ) error {
 	most := math.MaxInt // without a question
@@ -72,14 +107,15 @@ func dropping[T any](
 	if err := asking.ask(ctx, flags, with); err != nil {
 		return err
 	}
+	*by.unsearched = unsearched{} // the question has counted them too
 	result, err := drop(ctx, c.Note, func(message T) bool {
-		if most == 0 || !takes(message) {
+		if !takes(message) || most == 0 {
 			return false
 		}
 		most--
 		return true
 	})
-	return finished(with, flags, "dropped", result, err)
+	return finished(with, flags, "dropped", by.explain(result), err)
 }
 
 // finished prints the result of an operation, unless it failed before the first message.
@@ -96,7 +132,7 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	}
 	if flags.json() {
 		_ = writeJSON(with.out, map[string]any{
-			verb: result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
+			strings.ReplaceAll(verb, " ", "_"): result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
 		})
 	} else {
 		fmt.Fprintf(with.out, "%s %d, kept %d\n", verb, result.Done, result.Kept)

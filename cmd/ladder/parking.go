@@ -58,7 +58,7 @@ func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.
 	switch {
 	case flags.json():
 		return writeJSONList(out, list, func(p ops.Parked) parkedInJSON {
-			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.Body)}
+			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.ContentEncoding, p.Message.Body)}
 		})
 	case flags.csv():
 		return writeCSV(sheet.Parked(raw(out), time.Local), list)
@@ -91,18 +91,19 @@ func parkedRow(p ops.Parked) []any {
 	if !p.NotBefore.IsZero() {
 		due = p.NotBefore.Format(time.DateTime)
 	}
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.Body)}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.ContentEncoding, p.Message.Body)}
 }
 
 type parkingReplayCommand struct {
 	chosen
+	replayFlags
 	To string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
 }
 
 // Help is what kong adds to the command's help.
 func (parkingReplayCommand) Help() string {
 	return `The broker confirms each message before it leaves the parking queue. If you interrupt the command, no message is lost, but some
-can be duplicated.
+can be duplicated. With --management-url, it respects the length limits of queues as "ladder failed replay" does.
 
 A message that an entry queue parked returns to its queue alone. To send it to another queue, use --to ladder-retry.QUEUE.
 
@@ -117,13 +118,17 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with
 	if err != nil {
 		return err
 	}
+	if err := c.check(); err != nil {
+		return err
+	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
+	o, verb := c.apply(o)
 	takes := c.takes(filter)
-	show, end := progress(with.err, "replayed")
+	show, end := progress(with.err, verb)
 	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {
 		switch {
 		case !takes(p):
@@ -134,7 +139,7 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with
 		return p.Destination
 	}, func(r ops.Result) { show(r.Done) })
 	end()
-	return finished(with, flags, "replayed", result, err)
+	return finished(with, flags, verb, filter.explain(result), err)
 }
 
 type parkingDropCommand struct {
@@ -154,7 +159,7 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with s
 	}
 	defer o.Close()
 	what := fmt.Sprintf("Delete %s of %s%s", c.chosen, l.ParkingQueue(), filter.String())
-	return dropping(ctx, flags, with, c.dropFlags, what, "parked", c.takes(filter), o.DropParked)
+	return dropping(ctx, flags, with, c.dropFlags, what, "parked", filter, c.takes(filter), o.DropParked)
 }
 
 type parkingPolicyCommand struct {

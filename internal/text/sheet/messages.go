@@ -17,6 +17,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -36,7 +37,7 @@ func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
 		return append([]string{
 			d.MessageId, d.CorrelationId, d.Destination, f.Queue, strconv.Itoa(d.Attempt),
 			first, firstZone, last, lastZone, f.Reason,
-		}, content(d.Headers, d.Body)...)
+		}, contentCells(d.Headers, d.ContentEncoding, d.Body)...)
 	})
 }
 
@@ -46,20 +47,20 @@ func Parked(w io.Writer, zone *time.Location) *Writer[ops.Parked] {
 	return New(w, append(heading, contentHeading...), func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
 		return append([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
-			content(p.Message.Headers, p.Message.Body)...)
+			contentCells(p.Message.Headers, p.Message.ContentEncoding, p.Message.Body)...)
 	})
 }
 
 var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
 
-// content returns the cells of contentHeading.
-func content(headers amqp.Table, body []byte) []string {
-	start := body[:min(len(body), 4*(cellLimit+1))] // more than fits into a cell
+// contentCells returns the cells of contentHeading. Text is decoded, and other bodies are not.
+func contentCells(headers amqp.Table, encoding string, body []byte) []string {
+	const most = 4 * (cellLimit + 1) // more than fits into a cell
 	cells := []string{strconv.Itoa(len(body)), headersCell(headers)}
-	if utf8.Valid(body) && !bytes.ContainsFunc(body, isBinary) {
-		return append(cells, "text", string(start))
+	if text, _ := content.Decode(encoding, body); utf8.Valid(text) && !bytes.ContainsFunc(text, isBinary) {
+		return append(cells, "text", string(text[:min(len(text), most)]))
 	}
-	return append(cells, "base64", base64.StdEncoding.EncodeToString(start))
+	return append(cells, "base64", base64.StdEncoding.EncodeToString(body[:min(len(body), most)]))
 }
 
 func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' }

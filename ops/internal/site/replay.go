@@ -8,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -17,14 +18,13 @@ import (
 // exchange might then route the message nowhere.
 type ReplayExchanges struct {
 	Site    *Site
-	Session *session.Session
 	byQueue map[string]string // "" if the broker has refused the exchange
 }
 
 // For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
 // It returns "" if the queue is missing or the user lacks a permission.
-func (e *ReplayExchanges) For(ctx context.Context, queue string) (string, error) {
-	if name, known := e.byQueue[queue]; known {
+func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue string) (string, error) {
+	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, on.VHost()) {
 		return name, nil
 	}
 	if e.byQueue == nil {
@@ -32,7 +32,7 @@ func (e *ReplayExchanges) For(ctx context.Context, queue string) (string, error)
 	}
 	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
-	err := session.Explain(e.Session.Do(ctx, func(ch *amqp.Channel) error {
+	err := session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
 		// If the process is killed, the exchange ends with the queue.
 		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
 			return err
@@ -42,7 +42,7 @@ func (e *ReplayExchanges) For(ctx context.Context, queue string) (string, error)
 	if !session.Refused(err) {
 		return name, err
 	}
-	e.delete(ctx, name)
+	deleteExchange(ctx, on, name)
 	e.byQueue[queue] = ""
 	if errors.Is(err, session.ErrAccessRefused) {
 		e.Site.Logger.WarnContext(ctx, "ladder: replayed messages get the queue's name as their routing key on the broker, "+
@@ -52,17 +52,17 @@ func (e *ReplayExchanges) For(ctx context.Context, queue string) (string, error)
 }
 
 // Close deletes the exchanges, even if ctx has ended.
-func (e *ReplayExchanges) Close(ctx context.Context) {
+func (e *ReplayExchanges) Close(ctx context.Context, on *session.Session) {
 	for _, name := range e.byQueue {
 		if name != "" {
-			e.delete(ctx, name)
+			deleteExchange(ctx, on, name)
 		}
 	}
 }
 
-func (e *ReplayExchanges) delete(ctx context.Context, name string) {
+func deleteExchange(ctx context.Context, on *session.Session, name string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	// Nothing is published to an exchange that stays behind.
-	_ = e.Session.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
+	_ = on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -18,15 +19,16 @@ type Reach struct {
 	routes *topic.Routes // nil if unknown
 	// queues has the names of bound queues by the address of their entry, which may be a hash.
 	queues map[string]string
+	behind map[string]string // the consumer's queue of each entry queue
 }
 
 // ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
 func ReachOf(ctx context.Context, at *site.Site) (*Reach, error) {
-	r := &Reach{ladder: at.Ladder, queues: map[string]string{}}
+	r := &Reach{ladder: at.Ladder, queues: map[string]string{}, behind: map[string]string{}}
 	if at.Management == nil {
 		return r, nil
 	}
-	bindings, err := liveBindings(ctx, at)
+	bindings, err := r.liveBindings(ctx, at)
 	if err != nil {
 		if !site.CanContinueWithoutAPI(ctx, err) {
 			return nil, err
@@ -42,7 +44,7 @@ func ReachOf(ctx context.Context, at *site.Site) (*Reach, error) {
 
 // liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
 // no queue.
-func liveBindings(ctx context.Context, at *site.Site) ([]management.Binding, error) {
+func (r *Reach) liveBindings(ctx context.Context, at *site.Site) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
 	if _, err := at.Management.Exchange(ctx, at.VHost, at.Ladder.DeliveryExchange()); err != nil {
@@ -63,8 +65,37 @@ func liveBindings(ctx context.Context, at *site.Site) ([]management.Binding, err
 	}
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
 		names, ok := entryIn(at.Ladder.String(), b)
+		if ok {
+			r.behind[b.Destination] = s.Behind(names)
+		}
 		return ok && s.Behind(names) == ""
 	}), nil
+}
+
+// Queues returns the queues that messages for a destination reach. sure is false if there may be
+// others.
+func (r *Reach) Queues(destination string) (queues []string, sure bool) {
+	if r.routes == nil {
+		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
+			return []string{queue}, true
+		}
+		return nil, false
+	}
+	sure = true
+	for _, route := range r.routes.To(destination) {
+		for _, b := range route.Bindings {
+			switch {
+			case r.behind[b.Destination] != "":
+				queues = append(queues, r.behind[b.Destination])
+			case b.DestinationType == "queue":
+				queues = append(queues, b.Destination)
+			default:
+				sure = false
+			}
+		}
+	}
+	slices.Sort(queues)
+	return slices.Compact(queues), sure
 }
 
 // LearnQueues takes the names of queues from another ladder, if this one's are unknown.

@@ -106,7 +106,8 @@ func TestParkedByAnEntryReturnsToItsQueueAlone(t *testing.T) {
 			}
 			result, err := o.ReplayParked(ctx, nil, nil)
 			require.NoError(t, err)
-			require.Equal(t, ops.Result{Done: 2}, result)
+			assert.Equal(t, c.direct, len(result.Unseen) > 0, "only the API shows policies")
+			require.Equal(t, ops.Result{Done: 2, Unseen: result.Unseen}, result)
 			s.receives(c.queue, exchange, map[string]int{"first": 1, "retry": 3})
 			assert.Equal(t, 1, s.depth(boundQueue), "the other queue already had it")
 		})

@@ -1,0 +1,159 @@
+package operating_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// backlog is more messages than a reader prefetches.
+const backlog = 600
+
+// prioritized are failed queues with priorities. Quorum queues have them from RabbitMQ 4.
+var prioritized = map[string]amqp.Table{
+	"classic": {"x-queue-type": "classic", "x-max-priority": 9},
+	"quorum":  {"x-queue-type": "quorum"},
+}
+
+// urgent returns a failed message with a priority. It has no time of failure if at is zero.
+func urgent(id any, priority int, at time.Time) amqp.Publishing {
+	m := failedIn(boundQueue, id)
+	m.Body, m.Priority = nil, uint8(priority)
+	if !at.IsZero() {
+		m.Headers[ladder.HeaderFailureLast] = at.UnixMilli()
+	}
+	return m
+}
+
+func assertEachOnce(t *testing.T, seen map[string]int) {
+	t.Helper()
+	for i := range backlog {
+		require.Equal(t, 1, seen[fmt.Sprint(i)], "message %d", i)
+	}
+}
+
+func TestReplayTakesNoMessageThatFailsAgain(t *testing.T) {
+	t.Parallel()
+	for kind, arguments := range prioritized {
+		for _, skew := range []time.Duration{0, -time.Hour} {
+			t.Run(fmt.Sprint(kind, " with a clock off by ", skew), func(t *testing.T) {
+				t.Parallel()
+				s := newSmallSite(t)
+				s.durableQueue(failedQueue, arguments)
+				s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, i%2*9, time.Now().Add(skew)) })
+				seen := map[string]int{}
+				var first []string
+				result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, func(d *ladder.Delivery) bool {
+					seen[d.MessageId]++
+					if len(first) < 50 && d.Priority > 0 {
+						first = append(first, d.MessageId)
+					}
+					if len(seen) == 210 && seen[d.MessageId] == 1 {
+						s.put(failedQueue, 50, func(i int) amqp.Publishing { return urgent(first[i], 9, time.Now().Add(skew)) })
+					}
+					return true
+				})
+				require.NoError(t, err)
+				assert.Equal(t, ops.Result{Done: backlog}, result)
+				assertEachOnce(t, seen)
+				s.waitForDepth(failedQueue, 50)
+			})
+		}
+	}
+}
+
+func TestDropSparesNewcomersThatOvertake(t *testing.T) {
+	t.Parallel()
+	for kind, arguments := range prioritized {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			s.durableQueue(failedQueue, arguments)
+			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, i%3, time.Now()) })
+			seen := map[string]int{}
+			result, err := s.operator.DropFailed(patience.Context(t), boundQueue, "a test", func(d *ladder.Delivery) bool {
+				if seen[d.MessageId]++; len(seen) == 1 {
+					s.put(failedQueue, 250, func(i int) amqp.Publishing {
+						return urgent(fmt.Sprint("new ", i), i%2*9, time.Now().Add(time.Millisecond))
+					})
+				}
+				return true
+			})
+			require.NoError(t, err)
+			assert.Equal(t, ops.Result{Done: backlog}, result)
+			assertEachOnce(t, seen)
+			s.waitForDepth(failedQueue, 250)
+		})
+	}
+}
+
+func TestScanMissesNothingBehindUndatedNewcomers(t *testing.T) {
+	t.Parallel()
+	for kind, arguments := range prioritized {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			s.durableQueue(failedQueue, arguments)
+			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, 0, time.Time{}) })
+			seen := map[string]int{}
+			scan, err := s.operator.ScanFailed(patience.Context(t), boundQueue, func(d *ladder.Delivery) bool {
+				if seen[d.MessageId]++; len(seen) == 1 {
+					s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(fmt.Sprint("new ", i), 9, time.Time{}) })
+				}
+				return true
+			})
+			require.NoError(t, err)
+			assert.Equal(t, ops.Scan{Read: len(seen)}, scan)
+			assertEachOnce(t, seen)
+			s.waitForDepth(failedQueue, 2*backlog)
+		})
+	}
+}
+
+func TestReplayTakesTwins(t *testing.T) {
+	t.Parallel()
+	for kind, arguments := range prioritized {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			s.durableQueue(failedQueue, arguments)
+			s.put(failedQueue, backlog, func(int) amqp.Publishing { return urgent("", 5, time.Now().Add(time.Second)) })
+			result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+			require.NoError(t, err)
+			assert.Equal(t, ops.Result{Done: backlog}, result)
+			s.waitForDepth(boundQueue, backlog)
+			s.waitForDepth(failedQueue, 0)
+		})
+	}
+}
+
+func TestRealignTakesEachPriorityOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour})
+	route, err := s.ladder.Route(time.Hour, boundDestination)
+	require.NoError(t, err)
+	due := time.Now().Add(30 * time.Minute).UnixMilli()
+	s.putThrough(route.Exchange, route.Key, backlog, func(i int) amqp.Publishing {
+		return amqp.Publishing{MessageId: fmt.Sprint(i), Priority: uint8(i % 2 * 9), Headers: amqp.Table{ladder.HeaderNotBefore: due}}
+	})
+	result, err := s.operator.Realign(patience.Context(t), nil)
+	require.NoError(t, err)
+	assert.Equal(t, ops.Result{Done: backlog}, result)
+	s.waitForDepth(s.ladder.Level(0), backlog)
+	seen := map[string]int{}
+	for _, d := range s.take(s.ladder.Level(0)) {
+		if !d.Timestamp.IsZero() { // republishing adds it
+			seen[d.MessageId]++
+		}
+	}
+	assertEachOnce(t, seen)
+}

@@ -1,0 +1,235 @@
+package operating_test
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// newSmallSite returns a site that is quick to declare.
+func newSmallSite(t *testing.T, change ...func(*ops.Config)) *site {
+	t.Helper()
+	return newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Second}, change...)
+}
+
+func (s *site) durableQueue(name string, arguments amqp.Table) {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare(name, true, false, false, false, arguments)
+		return err
+	})
+}
+
+// put publishes n messages into a queue, and waits for their confirms.
+func (s *site) put(queue string, n int, message func(i int) amqp.Publishing) {
+	s.Helper()
+	s.putThrough("", queue, n, message)
+}
+
+// putThrough is put for any exchange.
+func (s *site) putThrough(exchange, key string, n int, message func(i int) amqp.Publishing) {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) (err error) {
+		require.NoError(s, ch.Confirm(false))
+		confirms := make([]*amqp.DeferredConfirmation, n)
+		for i := range confirms {
+			confirms[i], err = ch.PublishWithDeferredConfirm(exchange, key, true, false, message(i))
+			require.NoError(s, err)
+		}
+		for _, confirm := range confirms {
+			ack, err := confirm.WaitContext(patience.Context(s))
+			require.NoError(s, err)
+			require.True(s, ack)
+		}
+		return nil
+	})
+}
+
+// failedIn returns a message with a body of 1,000 bytes that has failed in a queue.
+func failedIn(queue string, id any) amqp.Publishing {
+	return amqp.Publishing{MessageId: fmt.Sprint(id), Body: bytes.Repeat([]byte("x"), 1000), Headers: amqp.Table{
+		ladder.HeaderDestination: "welcome", ladder.HeaderFailureQueue: queue, ladder.HeaderFailureReason: "it failed",
+	}}
+}
+
+// failIn declares a queue, and a failed queue with n messages.
+func (s *site) failIn(queue string, arguments amqp.Table, n int) {
+	s.Helper()
+	s.durableQueue(queue, arguments)
+	s.durableQueue(ladder.FailedQueue(queue), nil)
+	s.put(ladder.FailedQueue(queue), n, func(i int) amqp.Publishing { return failedIn(queue, i) })
+}
+
+// consumeSlowly takes one message at a time. The returned function waits for n different ones.
+func (s *site) consumeSlowly(queue string) (waitFor func(n int)) {
+	s.Helper()
+	ch := rig.ChannelOn(s, s.conn)
+	require.NoError(s, ch.Qos(1, 0, false))
+	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
+	require.NoError(s, err)
+	arrivals := make(chan string, 1000)
+	go func() {
+		for d := range deliveries {
+			time.Sleep(5 * time.Millisecond) // the handler's work
+			arrivals <- d.MessageId
+			_ = d.Ack(false)
+		}
+	}()
+	return func(n int) {
+		s.Helper()
+		for seen := map[string]bool{}; len(seen) < n; {
+			select {
+			case id := <-arrivals:
+				seen[id] = true
+			case <-time.After(patience.Limit):
+				require.Fail(s, brokertest.LostOrEarly, "%d of %d arrived", len(seen), n)
+			}
+		}
+	}
+}
+
+func TestReplayKeepsPaceWithALimit(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	for key, limit := range map[string]int64{"max-length": 10, "max-length-bytes": 10_000} {
+		for _, kind := range []string{"classic", "quorum"} {
+			for _, source := range []string{"argument", "rejecting", "policy", "operator"} {
+				queue := key + "." + kind + "." + source
+				arguments, o := amqp.Table{"x-queue-type": kind, "x-" + key: limit}, s.operator
+				switch source {
+				case "argument":
+					o = s.newOperator(withoutAPI)
+				case "rejecting":
+					arguments["x-overflow"] = "reject-publish"
+				default:
+					delete(arguments, "x-"+key)
+					require.NoError(t, s.broker.SetPolicy(patience.Context(t), s.vhost, queue, brokertest.Policy{
+						Pattern: "^" + queue + "$", ApplyTo: "queues", Operator: source == "operator", Definition: map[string]any{key: limit},
+					}))
+				}
+				t.Run(queue, func(t *testing.T) {
+					t.Parallel()
+					s := *s
+					s.TB = t
+					s.failIn(queue, arguments, 40)
+					waitFor := s.consumeSlowly(queue)
+					result, err := o.ReplayFailed(patience.Context(t), queue, nil)
+					require.NoError(t, err)
+					require.Equal(t, 40, result.Done, "%+v", result)
+					assert.Equal(t, source == "argument", len(result.Unseen) > 0, "%v", result.Unseen)
+					waitFor(40)
+				})
+			}
+		}
+	}
+}
+
+func TestReplayWithoutAConsumerTakesOnlyWhatFits(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	s.failIn("jobs", amqp.Table{"x-max-length": 10}, 14)
+	for _, o := range []*ops.Operator{s.operator.DryRun(), s.operator} {
+		result, err := o.ReplayFailed(patience.Context(t), "jobs", nil)
+		require.NoError(t, err)
+		assert.Equal(t, []int{5, 9}, []int{result.Done, result.Kept})
+		require.Len(t, result.Errors, 1)
+		require.ErrorIs(t, result.Errors[0], ops.ErrNoRoom)
+		require.ErrorContains(t, result.Errors[0], "jobs has max-length 10")
+	}
+	s.waitForDepth("jobs.failed", 9)
+	assert.Len(t, s.take("jobs"), 5)
+
+	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	require.NoError(t, err)
+	assert.Equal(t, ops.Result{Done: 9}, result)
+	s.waitForDepth("jobs", 9)
+}
+
+func TestReplayGuessesNoSizes(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t, withoutAPI)
+	s.failIn("jobs", amqp.Table{"x-max-length-bytes": 5000}, 1)
+	all := func(*ladder.Delivery) bool { return true }
+	result, err := s.operator.CorrectFailed(patience.Context(t), "jobs", all, make([]byte, 5001))
+	require.NoError(t, err)
+	require.Len(t, result.Errors, 1)
+	require.ErrorIs(t, result.Errors[0], ops.ErrNoRoom)
+
+	s.publish("", "jobs", amqp.Publishing{MessageId: "large", Body: make([]byte, 4500)})
+	result, err = s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	require.NoError(t, err)
+	require.Len(t, result.Errors, 1)
+	require.ErrorContains(t, result.Errors[0], "unknown size")
+	assert.Equal(t, "large", s.take("jobs")[0].MessageId, brokertest.LostOrEarly)
+}
+
+func TestReplayParkedKeepsPaceWithALimit(t *testing.T) {
+	t.Parallel()
+	for _, isolated := range []bool{false, true} {
+		t.Run(fmt.Sprint("isolated ", isolated), func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			s.park(30, "late")
+			s.durableQueue("jobs", amqp.Table{"x-max-length": 20})
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "jobs", "late") })
+			if isolated {
+				_, err := s.operator.Isolate(rig.Unhurried(t), ops.IsolateConfig{Queues: []string{"jobs"}})
+				require.NoError(t, err)
+			}
+			waitFor := s.consumeSlowly("jobs")
+			result, err := s.operator.ReplayParked(patience.Context(t), nil, nil)
+			require.NoError(t, err)
+			require.Equal(t, ops.Result{Done: 30}, result)
+			waitFor(30)
+		})
+	}
+}
+
+func TestReplayToARenamedQueue(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	s.durableQueue("old.failed", nil)
+	s.put("old.failed", 6, func(i int) amqp.Publishing { return failedIn("old", i) })
+	for _, o := range []*ops.Operator{s.operator, s.operator.DryRun(), s.operator.To("typo")} {
+		result, err := o.ReplayFailed(patience.Context(t), "old", nil)
+		require.NoError(t, err)
+		require.Equal(t, 6, result.Kept)
+		require.ErrorIs(t, result.Errors[0], ladder.ErrUnroutable)
+	}
+	for _, o := range []*ops.Operator{
+		s.operator.To("old.failed"), s.operator.To(s.ladder.Level(0)), s.operator.To(s.ladder.ParkingQueue()), s.operator.Rate(-1), s.operator.Rate(math.NaN()),
+	} {
+		_, err := o.ReplayFailed(patience.Context(t), "old", nil)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+	}
+	result, err := s.operator.DryRun().DropFailed(patience.Context(t), "old", "a test", nil)
+	require.NoError(t, err)
+	require.Equal(t, ops.Result{Done: 6}, result)
+
+	began := time.Now()
+	result, err = s.operator.To(boundQueue).Rate(10).ReplayFailed(patience.Context(t), "old", nil)
+	require.NoError(t, err)
+	require.Equal(t, ops.Result{Done: 6}, result)
+	assert.GreaterOrEqual(t, time.Since(began), 500*time.Millisecond)
+
+	// Messages that wait for their consumer have not failed.
+	result, err = s.operator.To("old").ReplayFailed(patience.Context(t), boundQueue, nil)
+	require.NoError(t, err)
+	require.ErrorIs(t, result.Errors[0], ladder.ErrInvalidMessage)
+	s.waitForDepth(boundQueue, 6)
+	for _, d := range s.take(boundQueue) {
+		assert.Equal(t, "welcome", d.Destination)
+	}
+}

@@ -1,0 +1,92 @@
+package content
+
+import (
+	"bytes"
+	"compress/flate"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+const document = `{"name": "Müller"}`
+
+func packed(t *testing.T, compression string, body []byte) []byte {
+	t.Helper()
+	if compression == "raw" {
+		var out bytes.Buffer
+		w, err := flate.NewWriter(&out, flate.BestSpeed)
+		require.NoError(t, err)
+		_, err = w.Write(body)
+		require.NoError(t, err)
+		require.NoError(t, w.Close())
+		return out.Bytes()
+	}
+	body, err := compress(compression, []byte("damaged"), body)
+	require.NoError(t, err)
+	return body
+}
+
+func TestSearchable(t *testing.T) {
+	t.Parallel()
+	plain := []byte(document)
+	gzipped, deflated := packed(t, "gzip", plain), packed(t, "deflate", plain)
+	for encoding, body := range map[string][]byte{
+		"": gzipped, "identity": plain, "UTF-8": plain, "binary": deflated, "GZIP": gzipped, "x-gzip": gzipped, "gzip:UTF-8": gzipped,
+		"deflate": deflated, "deflate, utf-8": packed(t, "raw", plain),
+	} {
+		got, err := Searchable(encoding, body)
+		require.NoError(t, err, encoding)
+		assert.Equal(t, plain, got, encoding)
+	}
+	bomb := packed(t, "gzip", make([]byte, MaxBytes+1))
+	for encoding, body := range map[string][]byte{
+		"br": plain, "gzip": gzipped[:len(gzipped)-3], "x-gzip": bomb, "": bomb, "deflate": plain, "gzip, gzip": gzipped, "ISO-8859-1": []byte("M\xfcller"),
+	} {
+		got, err := Searchable(encoding, body)
+		require.Error(t, err, encoding)
+		assert.Equal(t, body, got, encoding)
+	}
+}
+
+func TestReplaceKeepsTheCompression(t *testing.T) {
+	t.Parallel()
+	for compression, encoding := range map[string]string{"gzip": "gzip", "deflate": "deflate", "raw": "deflate"} {
+		old := packed(t, compression, []byte("{}"))
+		for _, body := range [][]byte{[]byte("\ufeff" + document), packed(t, compression, []byte(document))} {
+			got, err := Replace("application/json", encoding, old, body)
+			require.NoError(t, err)
+			assert.Equal(t, sniff(old), sniff(got))
+			got, err = Decode(encoding, got)
+			require.NoError(t, err)
+			assert.JSONEq(t, document, string(got))
+		}
+	}
+}
+
+func TestReplace(t *testing.T) {
+	t.Parallel()
+	const json = "application/json"
+	for _, c := range []struct{ kind, encoding, old, body, want, err string }{
+		{kind: json, old: "{", body: "\xff\xfe{\x00}\x00", want: "{}"},
+		{kind: json, old: "{", body: "\x00{\x00}", want: "{}"},
+		{old: "{", body: "\ufeff{}", want: "{}"},
+		{old: "{", body: "{\x00}\x00", want: "{}"},
+		{old: "\x00\x01", body: "\xff\xfe\x01", want: "\xff\xfe\x01"},
+		{kind: json + "; charset=utf-16", old: "{\x00", body: "{\x00}\x00", want: "{\x00}\x00"},
+		{encoding: "br", old: "\xff", body: "\xfe", want: "\xfe"},
+		{encoding: "br", old: "\xff", body: "{}", err: `"br"`},
+		{encoding: "gzip", body: "\x1f\x8b\x08\x00", err: "plain or gzip"},
+		{kind: json, old: "{}", body: "\n\"M\xfcller\"", err: "line 2: the text is neither"},
+		{kind: json, old: "{}", body: "{\n,}", err: "line 2 of the new body is not JSON"},
+		{old: "{}", body: "\ufeff", err: "no text"},
+	} {
+		got, err := Replace(c.kind, c.encoding, []byte(c.old), []byte(c.body))
+		if c.err != "" {
+			require.ErrorContains(t, err, c.err, "%+q", c)
+			continue
+		}
+		require.NoError(t, err, "%+q", c)
+		assert.Equal(t, c.want, string(got), "%+q", c)
+	}
+}

@@ -1,0 +1,119 @@
+// Package content reads and replaces the bodies of messages, according to their content encoding.
+package content
+
+import (
+	"bytes"
+	"compress/flate"
+	"compress/gzip"
+	"compress/zlib"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// MaxBytes is the largest decoded body. A few kilobytes of gzip can stand for gigabytes.
+const MaxBytes = 16 << 20
+
+var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>>20)
+
+// A label is what a content encoding says. Many programs put a character set there, and Spring
+// writes both, as in "gzip:UTF-8".
+type label struct {
+	compression string // "gzip", "deflate" or ""
+	legacy      bool   // a character set that agrees with UTF-8 only in ASCII
+	unknown     bool
+}
+
+func parseLabel(encoding string) (l label) {
+	for _, word := range strings.FieldsFunc(strings.ToLower(encoding), func(r rune) bool { return strings.ContainsRune(",:; ", r) }) {
+		switch word = strings.TrimPrefix(word, "x-"); {
+		case slices.Contains([]string{"identity", "utf-8", "utf8", "ascii", "us-ascii", "binary", "7bit", "8bit"}, word):
+		case strings.HasPrefix(word, "iso-8859-") || strings.HasPrefix(word, "windows-125") || word == "latin1":
+			l.legacy = true
+		case word == "gzip" && l.compression == "":
+			l.compression = "gzip"
+		case (word == "deflate" || word == "zlib") && l.compression == "":
+			l.compression = "deflate"
+		default:
+			l.unknown = true
+		}
+	}
+	return l
+}
+
+// Decode returns a body without its compression. With an error, it returns the body as it is.
+func Decode(encoding string, body []byte) ([]byte, error) {
+	l := parseLabel(encoding)
+	if l.unknown {
+		return body, fmt.Errorf("its content encoding is %q, and only gzip and deflate can be decoded", encoding)
+	}
+	if l.compression == "" || len(body) == 0 {
+		return body, nil
+	}
+	decoded, err := decompress(l.compression, body)
+	if err != nil {
+		return body, fmt.Errorf("its content encoding is %q, but %w", encoding, err)
+	}
+	return decoded, nil
+}
+
+// Searchable is Decode for a search in UTF-8. It also decodes a body that is compressed without
+// saying so, as Celery's are.
+func Searchable(encoding string, body []byte) ([]byte, error) {
+	body, err := Decode(encoding, body)
+	if err != nil {
+		return body, err
+	}
+	if compression := sniff(body); compression != "" {
+		decoded, err := decompress(compression, body)
+		if err == nil {
+			body = decoded
+		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // text can begin like zlib
+			return body, fmt.Errorf("it is compressed with %s, but %w", compression, err)
+		}
+	}
+	if parseLabel(encoding).legacy && !utf8.Valid(body) {
+		return body, fmt.Errorf("its content encoding is %q, and only UTF-8 can be searched", encoding)
+	}
+	return body, nil
+}
+
+// sniff returns the compression whose header a body begins with, or "".
+func sniff(body []byte) string {
+	switch {
+	case bytes.HasPrefix(body, []byte{0x1f, 0x8b, 8}):
+		return "gzip"
+	case len(body) > 2 && body[0]&0x8f == 8 && (int(body[0])<<8|int(body[1]))%31 == 0:
+		return "deflate"
+	}
+	return ""
+}
+
+// decompress decodes a whole body. Programs write deflate with or without the header of zlib.
+func decompress(compression string, body []byte) (decoded []byte, err error) {
+	in := bytes.NewReader(body)
+	var r io.Reader
+	switch {
+	case compression == "gzip":
+		r, err = gzip.NewReader(in)
+	case sniff(body) == "deflate":
+		r, err = zlib.NewReader(in)
+	default:
+		r = flate.NewReader(in)
+	}
+	if err == nil {
+		decoded, err = io.ReadAll(io.LimitReader(r, MaxBytes+1))
+	}
+	switch {
+	case len(decoded) > MaxBytes:
+		return nil, errTooLarge
+	case err != nil:
+		return nil, fmt.Errorf("it cannot be decoded: %w", err)
+	case in.Len() > 0:
+		return nil, errors.New("other data follows its end")
+	}
+	return decoded, nil
+}

@@ -1,0 +1,43 @@
+package ladderui_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+)
+
+func TestCompressedBodies(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 2, func(i int, m *amqp.Publishing) {
+		var body bytes.Buffer
+		w := gzip.NewWriter(&body)
+		fmt.Fprintf(w, `{"to": "customer-%d"}`, i)
+		require.NoError(t, w.Close())
+		m.Body, m.ContentEncoding = body.Bytes(), []string{"gzip", "br"}[i]
+	})
+	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&except=customer-1", nil)
+	assert.Contains(t, text, "1 message could not be searched")
+	assert.Contains(t, text, "customer-0")
+	keys := found(text, `name="id" value="([^"]+)"`)
+	require.Len(t, keys, 1)
+
+	_, text = s.ask(http.MethodPost, "message?queue=mailer.failed&id="+keys[0], url.Values{"body": {`{"to": "corrected"}`}})
+	require.Contains(t, text, "was corrected")
+	unpacked, err := gzip.NewReader(strings.NewReader(rig.Receive(t, s.arrived)))
+	require.NoError(t, err)
+	body, err := io.ReadAll(unpacked)
+	require.NoError(t, err)
+	assert.JSONEq(t, `{"to": "corrected"}`, string(body))
+}

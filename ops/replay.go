@@ -1,0 +1,178 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/pace"
+	"github.com/rabbitladder/ladder/ops/internal/reader"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// ErrNoRoom means that messages were not replayed because their queue would drop or reject some.
+// Result.Errors has it once for each queue and reason.
+//
+// A replay fills a queue to half of its max-length or max-length-bytes, which leaves room for other
+// publishers. Then it waits for the consumers, and gives up after 30 seconds without progress. It
+// uses the other half only if the queue has no consumer and all remaining messages fit.
+//
+// Only the management API shows a limit that a policy sets. Without it, a replay needs configure
+// permission for the queue to learn its arguments. Result.Unseen names what could not be checked.
+var ErrNoRoom = errors.New("ladder: the queue has no room")
+
+// A replay republishes failed or parked messages, as fast as their queues can take them.
+type replay struct {
+	from      *Operator
+	publisher *ladder.Publisher
+	gate      *pace.Gate
+	exchanges site.ReplayExchanges
+	progress  func(Result) // can be nil
+	strict    bool         // as for settleAll
+	result    Result
+	reported  map[pace.FullError]bool
+}
+
+// A replayed message has the queues that it will reach.
+type replayed struct {
+	wire.Republished
+	queues []string
+}
+
+// replaying calls f with a replay into a ladder, and returns its result.
+func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) error) (result Result, err error) {
+	if o.rate != 0 && (o.rate < pace.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
+		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, pace.LeastRate)
+	}
+	p := &replay{from: o, gate: &pace.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry}, reported: map[pace.FullError]bool{}}
+	p.exchanges.Site = &to.site
+	if p.publisher, err = to.publisher(ctx); err != nil {
+		return result, err
+	}
+	defer func() { // also if a function of the user panics
+		p.exchanges.Close(ctx, p.gate.Session())
+		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.gate.Close(context.WithoutCancel(ctx)))
+	}()
+	err = f(p)
+	p.result.Unseen = p.gate.Unseen
+	return p.result, err
+}
+
+// read replays the messages of a queue. A message stays if prepare returns nil for it.
+func (p *replay) read(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayed, error)) error {
+	return p.from.readQueue(ctx, queue, &p.result.Shared, func(r *reader.Reader) error {
+		return r.Batches(ctx, func(batch []amqp.Delivery) error {
+			var going []*replayed
+			for _, raw := range batch {
+				switch m, err := prepare(raw); {
+				case err != nil:
+					r.Keep(raw)
+					p.result.fail(err)
+				case m == nil:
+					r.Keep(raw)
+					p.result.Kept++
+				default:
+					going = append(going, m)
+				}
+			}
+			err := p.sendPaced(ctx, r, going)
+			if p.progress != nil {
+				p.progress(p.result)
+			}
+			return cmp.Or(err, ctx.Err())
+		})
+	})
+}
+
+// sendPaced sends messages in the portions that the gate lets through.
+func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*replayed) error {
+	loads := make([]pace.Load, len(going))
+	for i, m := range going {
+		loads[i] = pace.LoadOf(m.Delivery, m.queues)
+	}
+	for len(going) > 0 {
+		n, err := p.gate.Admit(ctx, loads, r.Left())
+		if err == nil {
+			err = p.send(ctx, r, going[:n])
+			p.gate.Sent()
+		} else {
+			n, err = 1, p.refuse(r, going[0], err)
+		}
+		if err != nil {
+			return err
+		}
+		going, loads = going[n:], loads[n:]
+	}
+	return nil
+}
+
+// refuse keeps a message that the gate has refused. It returns an error that ends the replay.
+func (p *replay) refuse(r *reader.Reader, m *replayed, err error) error {
+	full, isFull := errors.AsType[pace.FullError](err)
+	switch {
+	case isFull && p.reported[full]:
+		p.result.Kept++
+	case isFull:
+		p.reported[full] = true
+		p.result.fail(fmt.Errorf("%w: %w", ErrNoRoom, full))
+	case errors.Is(err, ladder.ErrUnroutable):
+		p.result.fail(p.explain(err, m.Republished))
+	default:
+		return err
+	}
+	r.Keep(*m.Delivery)
+	return nil
+}
+
+// send publishes messages and settles them.
+func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) error {
+	messages := make([]wire.Republished, len(going))
+	for i, m := range going {
+		messages[i] = m.Republished
+	}
+	if p.from.dry {
+		for _, m := range messages {
+			r.Keep(*m.Delivery)
+		}
+		p.result.Done += len(messages)
+		return nil
+	}
+	for i, m := range messages {
+		// Earlier versions take the key from such an exchange for the destination.
+		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && m.Delivery.Exchange != "" && key == m.Destination && key != m.Queue {
+			var err error
+			if messages[i].Exchange, err = p.exchanges.For(ctx, p.gate.Session(), m.Queue); err != nil {
+				return err
+			}
+		}
+	}
+	errs := site.Internals.Republish(ctx, p.publisher, messages)
+	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Way == wire.ToQueue }) {
+		return settleAll(r, messages, errs, &p.result, p.strict)
+	}
+	for i, m := range messages {
+		if err := settle(r, *m.Delivery, p.explain(errs[i], m), &p.result); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// explain adds advice to the error of a message whose queue is missing.
+func (p *replay) explain(err error, m wire.Republished) error {
+	switch {
+	case !errors.Is(err, ladder.ErrUnroutable):
+		return err
+	case p.from.to != "":
+		return fmt.Errorf("%w: message %s cannot go to queue %s, which does not exist", err, m.Delivery.MessageId, m.Queue)
+	}
+	return fmt.Errorf("%w: message %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",
+		err, m.Delivery.MessageId, m.Queue)
+}
