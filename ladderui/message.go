@@ -15,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -29,6 +30,7 @@ type message struct {
 	First, Last            time.Time
 	Size                   int
 	ContentType, Encoding  string
+	Origin                 sheet.Origin // of a failed message
 
 	headers    amqp.Table
 	body       []byte // as in the message; see decoded
@@ -75,7 +77,7 @@ func general(reason string) string {
 func failed(d *ladder.Delivery) message {
 	m := message{
 		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: d.Timestamp, Last: d.Timestamp,
-		ContentType: d.ContentType, Encoding: d.ContentEncoding, headers: d.Headers, body: d.Body,
+		ContentType: d.ContentType, Encoding: d.ContentEncoding, Origin: sheet.OriginOf(d), headers: d.Headers, body: d.Body,
 	}
 	if d.Failure != nil {
 		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
 
 // editedBytes is the largest body that the page shows whole.
@@ -84,7 +85,7 @@ func (p *singlePage) show(m *message) {
 		if text, ok := value.([]byte); ok {
 			value = string(text)
 		}
-		if !strings.HasPrefix(name, "ladder-") { // the page says those in words
+		if !sheet.IsOurs(name) { // the page says those in words
 			p.Headers = append(p.Headers, [2]string{shorten(name, 255), shorten(fmt.Sprint(value), previewBytes)})
 		}
 	}

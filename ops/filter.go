@@ -17,6 +17,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // A Filter selects failed or parked messages. Its zero value selects all. Its methods can be passed
@@ -24,7 +25,7 @@ import (
 type Filter struct {
 	// Text must occur in a message, and Except must not. The filter searches the body, message ID,
 	// correlation ID, destination and failure reason. It also searches each header as "name: value",
-	// except those that start with "ladder-". A match never spans two of these fields.
+	// except the ladder's own. A match never spans two of these fields.
 	//
 	// Both are literal text in any letter case. All runs of white space are equal, and white space
 	// next to one of :,{}[] is optional. JSON escapes such as \u00fc also match the character that
@@ -128,7 +129,7 @@ func (s *search) inMessage(text string, body []byte, headers amqp.Table, fields 
 		}
 	}
 	for name, value := range headers {
-		if !strings.HasPrefix(name, "ladder-") && s.inHeader(name, value) {
+		if !wire.IsReserved(name) && s.inHeader(name, value) {
 			return true
 		}
 	}

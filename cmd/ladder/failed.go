@@ -72,7 +72,14 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 				reason += "..."
 			}
 		}
-		return []any{d.MessageId, d.Destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentEncoding, d.Body)}
+		destination, origin := d.Destination, sheet.OriginOf(d)
+		if origin.Exchange != "" {
+			destination += " from " + origin.Exchange
+		}
+		if d.Failure == nil && len(origin.Deaths) > 0 {
+			queue, reason = origin.Deaths[0].Queue, origin.Deaths[0].Reason
+		}
+		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentEncoding, d.Body)}
 	})
 }
 
@@ -85,11 +92,13 @@ type failedInJSON struct {
 	First       time.Time  `json:"first_failure,omitzero"`
 	Last        time.Time  `json:"last_failure,omitzero"`
 	Headers     amqp.Table `json:"headers"`
+	sheet.Origin
 	bodyInJSON
 }
 
 func newFailedInJSON(d *ladder.Delivery) failedInJSON {
 	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.ContentEncoding, d.Body)}
+	s.Origin = sheet.OriginOf(d)
 	if f := d.Failure; f != nil {
 		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
 	}

@@ -3,6 +3,8 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -65,4 +67,33 @@ func TestCompressedBodies(t *testing.T) {
 	body, err := io.ReadAll(unpacked)
 	require.NoError(t, err)
 	assert.Equal(t, "{}", string(body))
+}
+
+func TestListsShowWhereAMessageCameFrom(t *testing.T) {
+	t.Parallel()
+	s := newFailedSite(t, 0, nil)
+	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{Headers: amqp.Table{
+		ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: "busy", ladder.HeaderDestination: "order.created",
+		"ladder.origin": amqp.Table{
+			"destination": "order.created", "exchange": "shop", "routing-key": "order.created", "user": "alice", "proof": "0017",
+			"deaths": []any{amqp.Table{"queue": "shipping", "reason": "expired", "count": int64(2)}},
+		},
+	}}))
+	s.await("mailer.failed", 1)
+	assert.Contains(t, s.do("failed", "list", "mailer").out, "order.created from shop")
+	var listed []struct {
+		Exchange string `json:"exchange"`
+		Key      string `json:"routing_key"`
+		User     string `json:"claimed_user"`
+		Deaths   []struct {
+			Queue string `json:"queue"`
+			Count int    `json:"count"`
+		} `json:"deaths"`
+	}
+	require.NoError(t, json.Unmarshal([]byte(s.do("failed", "list", "mailer", "-o", "json").out), &listed))
+	assert.Equal(t, "[{shop order.created alice [{shipping 2}]}]", fmt.Sprint(listed))
+	row := rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv"))[0]
+	assert.Equal(t, []string{"shop", "order.created", "alice", "shipping (expired)", "{}"},
+		[]string{row["exchange"], row["routing_key"], row["claimed_user"], row["dead_lettered_by"], row["headers"]})
+	assert.Contains(t, s.do("failed", "list", "mailer", "--search=0017").out, "No failed message matches")
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,17 +28,19 @@ func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
 		"message_id", "correlation_id", "destination", "queue", "attempts",
 		"first_failure", "first_failure_zone", "last_failure", "last_failure_zone", "reason",
 	}
-	return New(w, append(heading, contentHeading...), func(d *ladder.Delivery) []string {
+	heading = slices.Concat(heading, contentHeading, []string{"exchange", "routing_key", "claimed_user", "dead_lettered_by"})
+	return New(w, heading, func(d *ladder.Delivery) []string {
 		var f ladder.Failure
 		if d.Failure != nil {
 			f = *d.Failure
 		}
 		first, firstZone := Time(f.First, zone)
 		last, lastZone := Time(f.Last, zone)
-		return append([]string{
+		o := OriginOf(d)
+		return slices.Concat([]string{
 			d.MessageId, d.CorrelationId, d.Destination, f.Queue, strconv.Itoa(d.Attempt),
 			first, firstZone, last, lastZone, f.Reason,
-		}, contentCells(d.Headers, d.ContentEncoding, d.Body)...)
+		}, contentCells(d.Headers, d.ContentEncoding, d.Body), []string{o.Exchange, o.RoutingKey, o.User, o.Died()})
 	})
 }
 
@@ -68,7 +71,7 @@ func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\
 // headersCell returns the user's headers as JSON. The ladder's headers have columns.
 func headersCell(headers amqp.Table) string {
 	shown := table.ForJSON(headers)
-	maps.DeleteFunc(shown, func(name string, _ any) bool { return strings.HasPrefix(name, "ladder-") })
+	maps.DeleteFunc(shown, func(name string, _ any) bool { return IsOurs(name) })
 	if len(shown) == 0 {
 		return "{}"
 	}

@@ -81,9 +81,9 @@ func TestFailed(t *testing.T) {
 	require.NoError(t, w.Close())
 	assert.Equal(t, []string{
 		"\ufeffmessage_id,correlation_id,destination,queue,attempts,first_failure,first_failure_zone,last_failure,last_failure_zone," +
-			"reason,bytes,headers,body_encoding,body",
-		`a,,mail,mailer,3,2026-10-25 02:30:00,UTC+02:00,2026-10-25 02:30:00,UTC+01:00,down,7,"{""<n>"":""NaN""}",text,Grüße`,
-		"b,,,,1,,,,,,1,{},base64,gA==", "",
+			"reason,bytes,headers,body_encoding,body,exchange,routing_key,claimed_user,dead_lettered_by",
+		`a,,mail,mailer,3,2026-10-25 02:30:00,UTC+02:00,2026-10-25 02:30:00,UTC+01:00,down,7,"{""<n>"":""NaN""}",text,Grüße,,,,`,
+		"b,,,,1,,,,,,1,{},base64,gA==,,,,", "",
 	}, strings.Split(out.String(), "\r\n"))
 }
 

@@ -1,0 +1,52 @@
+package sheet
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// An Origin is where a failed message came from, as lists show it.
+type Origin struct {
+	// Exchange and RoutingKey are empty for a message that was published to a destination.
+	Exchange   string `json:"exchange,omitempty"`
+	RoutingKey string `json:"routing_key,omitempty"`
+	// User may come from a header. Only a consumer can check that.
+	User   string  `json:"claimed_user,omitempty"`
+	Deaths []Death `json:"deaths,omitempty"`
+}
+
+// A Death is a queue that has dead-lettered the message.
+type Death struct {
+	Queue  string `json:"queue"`
+	Reason string `json:"reason"`
+	Count  int    `json:"count"`
+}
+
+// OriginOf returns the origin of a failed message.
+func OriginOf(d *ladder.Delivery) Origin {
+	stored, _ := wire.OriginIn(d.Headers, d.Destination)
+	o := Origin{User: cmp.Or(d.UserId, stored.User)}
+	if stored.Routed || d.RoutingKey == d.Destination {
+		o.Exchange, o.RoutingKey = d.Exchange, d.RoutingKey
+	}
+	for _, death := range d.Deaths {
+		o.Deaths = append(o.Deaths, Death{death.Queue, death.Reason, death.Count})
+	}
+	return o
+}
+
+// Died lists the deaths, such as "billing (expired), shipping (rejected)".
+func (o Origin) Died() string {
+	all := make([]string, len(o.Deaths))
+	for i, death := range o.Deaths {
+		all[i] = fmt.Sprintf("%s (%s)", death.Queue, death.Reason)
+	}
+	return strings.Join(all, ", ")
+}
+
+// IsOurs reports whether a header is the ladder's. Lists show those in their own columns.
+func IsOurs(header string) bool { return wire.IsReserved(header) }
