@@ -71,7 +71,12 @@ func (p *replay) read(ctx context.Context, queue string, prepare func(amqp.Deliv
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			var going []*replayed
 			for _, raw := range batch {
-				switch m, err := prepare(raw); {
+				m, err := prepare(raw)
+				if m != nil && p.from.dry { // otherwise publishing checks that
+					reason, _ := m.Delivery.Headers[ladder.HeaderFailureReason].(string)
+					err = m.CheckWhole(reason)
+				}
+				switch {
 				case err != nil:
 					r.Keep(raw)
 					p.result.fail(err)

@@ -116,6 +116,8 @@ type failedReplayCommand struct {
 	replayFlags
 	To   *string `help:"Send them to this queue instead of the one that they failed in, for example after it was renamed." placeholder:"QUEUE"`
 	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. It is compressed if the message says so. The old body is lost." placeholder:"FILE"`
+
+	Incomplete bool `help:"Also replay messages with unreadable headers. Their handlers get them without those headers."`
 }
 
 // Help is what kong adds to the command's help.
@@ -151,10 +153,13 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 	return finished(with, flags, verb, filter.explain(result), err)
 }
 
-// replaying is replayFlags.apply with --to.
+// replaying is replayFlags.apply with --to and --incomplete.
 func (c *failedReplayCommand) replaying(o *ops.Operator) (_ *ops.Operator, verb string) {
 	if c.To != nil {
 		o = o.To(*c.To)
+	}
+	if c.Incomplete {
+		o = o.Incomplete()
 	}
 	return c.apply(o)
 }

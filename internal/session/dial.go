@@ -127,8 +127,17 @@ func (e *dialError) Unwrap() []error { return e.errs }
 func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, *transport, error) {
 	ctx, cancel := context.WithTimeout(ctx, config.DialTimeout)
 	defer cancel()
+	uri, err := amqp.ParseURI(url)
+	if err != nil {
+		return nil, nil, err
+	}
+	secure, err := tlsFor(uri, config.TLS)
+	if err != nil {
+		return nil, nil, err
+	}
 	var (
 		socket       *transport
+		frames       *guard
 		stopWatching = func() bool { return true }
 	)
 	// Nothing is reused between dials, because amqp091-go modifies its arguments.
@@ -137,25 +146,28 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	amqpConfig := amqp.Config{
 		Heartbeat:  config.Heartbeat,
 		Properties: properties,
-		Dial: func(network, addr string) (net.Conn, error) {
-			conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
+		Dial: func(network, _ string) (net.Conn, error) {
+			conn, err := (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)))
 			if err != nil {
 				return nil, err
 			}
 			// The handshakes that follow take no context.
 			stopWatching = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			socket = newTransport(conn, config.WriteTimeout)
-			return socket, nil
+			if secure == nil {
+				frames = newGuard(socket)
+				return frames, nil
+			}
+			client := tls.Client(socket, secure)
+			frames = newGuard(client)
+			return frames, client.HandshakeContext(ctx)
 		},
 	}
-	if config.TLS != nil {
-		amqpConfig.TLSClientConfig = config.TLS.Clone()
-	}
-	var err error
 	if amqpConfig.SASL, err = logins(ctx, config, url, properties); err != nil {
 		return nil, nil, fmt.Errorf("credentials: %w", err)
 	}
-	conn, err := amqp.DialConfig(url, amqpConfig)
+	// With the scheme amqps, amqp091-go would add TLS again. Dial uses the port of the real scheme.
+	conn, err := amqp.DialConfig("amqp"+url[len(uri.Scheme):], amqpConfig)
 	if !stopWatching() && err == nil {
 		err = context.DeadlineExceeded // the socket is closed already
 	}
@@ -173,5 +185,6 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 		_ = conn.CloseDeadline(time.Now().Add(config.WriteTimeout))
 		return nil, nil, err
 	}
+	frames.frameSize.Store(int64(conn.Config.FrameSize))
 	return conn, socket, nil
 }

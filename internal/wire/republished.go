@@ -22,6 +22,8 @@ type Republished struct {
 	// Exchange, if not "", is a fanout exchange that leads to the queue. The message then keeps the
 	// routing key of Delivery.
 	Exchange string
+	// Incomplete lets it go without headers that could not be read.
+	Incomplete bool
 }
 
 // ReplayInfix follows the ladder's name in the Exchange of a Republished message.

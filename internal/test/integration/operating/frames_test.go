@@ -58,6 +58,28 @@ func TestFaultSmallFrames(t *testing.T) {
 	}
 }
 
+// TestFaultUnreadableInSmallFrames checks that a stand-in with the longest properties leaves room
+// for the reason.
+func TestFaultUnreadableInSmallFrames(t *testing.T) {
+	broker := brokertest.Controlled(t)
+	frame := smallFrames(t, broker)
+	s := newSite(t, broker, ladder.Config{Levels: 2})
+	long, headers := strings.Repeat("x", 255), amqp.Table{}
+	for i := range (frame - 1700) / 100 {
+		headers[fmt.Sprintf("%094d", i)] = int32(i)
+	}
+	s.do(func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare(long, true, false, false, false, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": boundQueue})
+		return err
+	})
+	s.publish("", long, amqp.Publishing{Headers: headers, ContentType: long, CorrelationId: long, ReplyTo: long, MessageId: long, Type: long, AppId: long})
+	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: boundQueue}, func(context.Context, *ladder.Delivery) error { return nil })
+	d := rig.FailedMessages(t, s.ladder, s.url, ladder.FailedQueue(boundQueue), 1)[0]
+	require.NotNil(t, d.Failure)
+	assert.Contains(t, d.Failure.Reason, "unreadable headers")
+	assert.Equal(t, long, d.AppId)
+}
+
 // TestFaultLargestHeadersInSmallFrames publishes the largest headers that the publisher accepts.
 // amqp091-go must be able to read them after all hops, and little more.
 func TestFaultLargestHeadersInSmallFrames(t *testing.T) {

@@ -355,6 +355,18 @@ func TestTLS(t *testing.T) {
 	assert.Equal(t, uint64(1), s.Generation)
 	assert.Empty(t, c.TLS.ServerName, "the caller's configuration is not changed")
 
+	// A message that amqp091-go cannot read leaves the connection open.
+	require.NoError(t, s.Do(patience.Context(t), func(ch *amqp.Channel) error {
+		q, err := ch.QueueDeclare("", false, false, true, false, nil)
+		require.NoError(t, err)
+		deliveries, err := ch.Consume(q.Name, "", true, false, false, false, nil)
+		require.NoError(t, err)
+		require.NoError(t, ch.Publish("", q.Name, false, false, amqp.Publishing{Headers: amqp.Table{"many": make([]any, 9000)}}))
+		_, cut := session.Cut(rig.Receive(t, deliveries).Headers)
+		assert.True(t, cut)
+		return nil
+	}))
+
 	// An untrusted certificate.
 	c.TLS = nil
 	err = failure(t, c)

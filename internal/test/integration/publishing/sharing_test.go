@@ -2,8 +2,12 @@ package publishing_test
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"net"
+	neturl "net/url"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -112,14 +116,60 @@ func TestLostChannel(t *testing.T) {
 	assert.Equal(t, []string{"up", "up"}, events)
 }
 
-// TestPoisonEndsTheSharedConnectionOnce puts a message that amqp091-go can't read into the queue of
-// one consumer. The message ends that consumer's connection repeatedly, but interrupts its
-// neighbour only once.
+// garbling puts a proxy in front of a broker, and returns its URL. The proxy claims a huge size for
+// each frame from the broker that has this payload.
+func garbling(t *testing.T, target, payload string) string {
+	t.Helper()
+	u, err := neturl.Parse(target)
+	require.NoError(t, err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	var serving sync.WaitGroup
+	t.Cleanup(func() {
+		assert.NoError(t, listener.Close())
+		serving.Wait()
+	})
+	broker := u.Host
+	serving.Go(func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			serving.Go(func() { passBetween(&garbler{Conn: client, payload: payload}, broker) })
+		}
+	})
+	u.Host = listener.Addr().String()
+	return u.String()
+}
+
+type garbler struct {
+	net.Conn
+	payload string
+	pending []byte
+}
+
+func (g *garbler) Write(b []byte) (int, error) {
+	for g.pending = append(g.pending, b...); len(g.pending) >= 7; {
+		end := 8 + int(binary.BigEndian.Uint32(g.pending[3:]))
+		if len(g.pending) < end {
+			break
+		}
+		if string(g.pending[7:end-1]) == g.payload {
+			g.pending[3] = 1
+		}
+		if _, err := g.Conn.Write(g.pending[:end]); err != nil {
+			return 0, err
+		}
+		g.pending = g.pending[end:]
+	}
+	return len(b), nil
+}
+
+// TestPoisonEndsTheSharedConnectionOnce garbles each delivery of a message in the queue of one
+// consumer. That ends the consumer's connection repeatedly, but interrupts its neighbour only once.
+// Unreadable headers end no connection.
 func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 	t.Parallel()
 	l, url := rig.Small(t), brokertest.VHost(t)
 	o := &rig.Outcomes{}
-	shared := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
+	shared := brokertest.Steered(&ladder.Connection{URLs: []string{garbling(t, url, "poison")}, Observer: o})
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	begun := make(chan context.Context, 1000)
 	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
@@ -145,6 +195,10 @@ func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 		deep = amqp.Table{"deeper": deep}
 	}
 	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: deep}))
+	rig.WaitForCount(t, url, "work.failed", 1)
+	require.Zero(t, losses())
+
+	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Body: []byte("poison")}))
 	again := rig.Receive(t, begun)
 	before := losses()
 	require.Eventually(t, func() bool { return losses() >= before+2 }, patience.Limit, time.Millisecond)

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+)
+
+// TestReplayIncomplete runs the command that Healthy names for a message with unreadable headers.
+func TestReplayIncomplete(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	c, err := ladder.NewConsumer(rig.Small(t), ladder.ConsumerConfig{Connection: rig.ConnectionTo(address), Queue: "mailer"})
+	require.NoError(t, err)
+	handled := make(chan string, 1)
+	rig.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error { handled <- d.MessageId; return nil })
+	require.NoError(t, channel(t, address).Publish("", "mailer", false, false, amqp.Publishing{MessageId: "m1", Headers: amqp.Table{"list": make([]any, 9000)}}))
+	rig.WaitForCount(t, address, "mailer.failed", 1)
+	connection := flags[4:] // without the geometry
+	advice := strings.Fields(strings.Split(c.Healthy().Error(), "`")[1])[1:]
+
+	r := command(t, slices.Concat(advice[:len(advice)-2], connection, []string{"mailer"})...)
+	assert.Equal(t, 1, r.code)
+	assert.Contains(t, r.out+r.err, "--incomplete")
+	r = command(t, slices.Concat(advice, connection)...)
+	require.Zero(t, r.code, r.err)
+	assert.Equal(t, "m1", rig.Receive(t, handled))
+}

@@ -1,0 +1,24 @@
+package ladder
+
+import (
+	"fmt"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// checkReadable returns a permanent error for a stand-in, which a session delivers in place of a
+// message that amqp091-go cannot read. It lacks headers, so the handler must not get it. The error
+// is also kept for Healthy.
+func (w *worker) checkReadable(headers amqp.Table) error {
+	what, cut := session.Cut(headers)
+	if !cut {
+		return nil
+	}
+	err := fmt.Errorf("%s%s; %w: it goes to the failed queue unhandled: repair its publisher, then send it again or run `%s`",
+		wire.CutReason, what, ErrInvalidMessage, w.failedCommand("replay --incomplete"))
+	w.unreadable.note(err)
+	return Permanent(err)
+}
