@@ -57,7 +57,8 @@ const (
 	// PolicyTTL is a policy that shortens the wait of a level or makes parked or failed messages
 	// expire. In a holding queue, it removes the protection against wrong clocks.
 	PolicyTTL Code = "policy-ttl"
-	// PolicyExpires is a policy that deletes unused failed queues or queues of the ladder.
+	// PolicyExpires is a policy that deletes unused failed queues or queues of the ladder. It is
+	// also reported if the failed queue is gone.
 	PolicyExpires Code = "policy-expires"
 	// PolicyMaxLength is a policy that limits the length of failed queues or queues of the ladder.
 	PolicyMaxLength Code = "policy-max-length"
@@ -75,6 +76,8 @@ const (
 	// PolicyAlternateExchange is a policy that sets an alternate exchange for exchanges of the
 	// ladder.
 	PolicyAlternateExchange Code = "policy-alternate-exchange"
+	// PolicyFederation is a policy that federates exchanges or queues of the ladder, or failed queues.
+	PolicyFederation Code = "policy-federation"
 	// ManagementUnreachable is a management API at Config.ManagementURL that does not answer or
 	// refuses the user.
 	ManagementUnreachable Code = "management-unreachable"

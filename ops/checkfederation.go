@@ -1,0 +1,115 @@
+package ops
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops/internal/policy"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// federationKeys are the keys with which a policy federates an object.
+var federationKeys = []string{"federation-upstream", "federation-upstream-set"}
+
+// federated has the objects that one policy federates.
+type federated struct {
+	exchanges, queues, failed []string
+}
+
+// checkFederation finds policies that federate objects of the ladder, or failed queues.
+func (d *diagnosis) checkFederation() {
+	s, found := d.snapshot, map[string]*federated{}
+	by := func(title string) *federated {
+		if found[title] == nil {
+			found[title] = &federated{}
+		}
+		return found[title]
+	}
+	prefixes, failed := d.prefixes(), map[string]bool{}
+	owned := func(name string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	}
+	for name := range s.Exchange {
+		if p := s.ExchangePolicy(name); owned(name) && federates(p) {
+			by(p.Title).exchanges = append(by(p.Title).exchanges, name)
+		}
+	}
+	for _, q := range s.Failed.Queues {
+		failed[q.Queue] = true
+	}
+	for name, q := range s.Queue {
+		switch values := slices.Concat(s.PolicyValues(q, federationKeys[0]), s.PolicyValues(q, federationKeys[1])); {
+		case len(values) == 0:
+		case failed[name]:
+			by(values[0].Source).failed = append(by(values[0].Source).failed, name)
+		case owned(name):
+			by(values[0].Source).queues = append(by(values[0].Source).queues, name)
+		}
+	}
+	for title, f := range found {
+		severity, problem := f.describe()
+		d.add(severity, PolicyFederation, title, problem, d.unfederate(title, f.failed))
+	}
+}
+
+func federates(p *policy.Policy) bool {
+	return p != nil && slices.ContainsFunc(federationKeys, func(key string) bool { return p.Definition[key] != nil })
+}
+
+func (f *federated) describe() (Severity, string) {
+	var sentences []string
+	say := func(names []string, format string) {
+		if slices.Sort(names); len(names) > 0 {
+			sentences = append(sentences, fmt.Sprintf(format, site.Some(names)))
+		}
+	}
+	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")
+	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes the upstream's, which then can be late or early.")
+	say(f.failed, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes the upstream's.")
+	if len(f.exchanges)+len(f.queues) > 0 {
+		return Error, strings.Join(sentences, " ")
+	}
+	return Warning, strings.Join(sentences, " ")
+}
+
+// prefixes returns how the names of the ladder's objects begin. Other formats have two beginnings,
+// because the objects that park messages keep our names.
+func (d *diagnosis) prefixes() []string {
+	ours, theirs := d.ladder.String()+".", d.ladder.DeliveryExchange()
+	for !strings.HasPrefix(d.ladder.Level(0), theirs) {
+		theirs = theirs[:len(theirs)-1]
+	}
+	if theirs == ours || theirs == "" {
+		return []string{ours}
+	}
+	return []string{ours, theirs}
+}
+
+// unfederate returns the remedy for a policy that federates the ladder or these failed queues.
+func (d *diagnosis) unfederate(title string, failed []string) string {
+	const advice = "Federate only your own exchanges and queues: change the policy's pattern"
+	var all []*policy.Policy
+	if d.snapshot.Policies.Seen() {
+		all = d.snapshot.Policies.Regular.All
+	}
+	i := slices.IndexFunc(all, func(p *policy.Policy) bool { return p.Title == title })
+	if i < 0 {
+		return advice + " so that it does not match these."
+	}
+	var except []string
+	for _, prefix := range d.prefixes() {
+		except = append(except, regexp.QuoteMeta(prefix))
+	}
+	for _, name := range failed {
+		if isFailedQueue(name) {
+			except = append(except, ".*"+regexp.QuoteMeta(ladder.FailedQueue(""))+"$")
+		} else {
+			except = append(except, regexp.QuoteMeta(name)+"$")
+		}
+	}
+	slices.Sort(except)
+	return advice + " to " + policy.Except(all[i].Pattern, slices.Compact(except)) + " here, and at each site that has it. Copies that wait already are still delivered."
+}

@@ -1,0 +1,23 @@
+package policy
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestExcept(t *testing.T) {
+	t.Parallel()
+	for _, pattern := range []string{``, `.*`, `^(?!amq\.)`, `orders`, `^orders|level`, `^(orders|ladder)`, `[|o]rders`} {
+		matches := compilePattern(Except(pattern, []string{`ladder\.`, `.*\.failed$`}))
+		require.NotNil(t, matches, pattern)
+		for name, want := range map[string]bool{"orders": true, "orders.failed": false, "ladder.level-entry.orders": false} {
+			assert.Equal(t, want, matches(name), "%s, %s", pattern, name)
+		}
+		assert.Equal(t, compilePattern(pattern)("amq.topic"), matches("amq.topic"), pattern)
+	}
+	for _, pattern := range []string{`^(?!a)b|(c)`, `^(?!a)(?!b)c|(d)`} {
+		assert.Nil(t, compilePattern(pattern), "the exception does not reach the alternative of %s", pattern)
+	}
+}
