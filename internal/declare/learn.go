@@ -2,6 +2,7 @@ package declare
 
 import (
 	"context"
+	"maps"
 	"strconv"
 	"strings"
 	"unicode"
@@ -31,19 +32,24 @@ func Learn(ctx context.Context, on *session.Session, queue string, arguments map
 	if !isASCII(queue) {
 		return facts, false
 	}
+	var life lifetime
 	for range 32 { // a queue has fewer arguments
-		arguments[onlyForStreams] = true
-		err := on.Do(ctx, func(ch *amqp.Channel) error { return durableQueue(ch, queue, arguments) })
-		delete(arguments, onlyForStreams)
+		err := on.Do(ctx, func(ch *amqp.Channel) error { return compare(ch, queue, arguments, life) })
 		if err == nil {
-			return Facts{Arguments: arguments, Temporary: arguments["x-expires"] != nil}, false
+			return Facts{Arguments: arguments, Temporary: facts.Temporary || arguments["x-expires"] != nil}, false
 		}
 		argument, _, got, ok := Difference(err)
 		switch {
 		case !ok:
 			return facts, true // whatever it was, the consumer can do without
+		case argument == "durable":
+			life.transient, facts.Temporary = true, true
+			continue
+		case argument == "auto_delete":
+			life.autoDelete, facts.Temporary = true, true
+			continue
 		case got == "" || !strings.HasPrefix(argument, "x-"):
-			return Facts{Temporary: argument == "auto_delete" || argument == "durable"}, false
+			return facts, false
 		case argument == "x-queue-type":
 			arguments = map[string]any{} // the other arguments may be invalid for this type
 		}
@@ -54,6 +60,14 @@ func Learn(ctx context.Context, on *session.Session, queue string, arguments map
 		}
 	}
 	return facts, false
+}
+
+// compare declares a queue in a way that cannot create it.
+func compare(ch *amqp.Channel, queue string, arguments map[string]any, life lifetime) error {
+	invalid := map[string]any{}
+	maps.Copy(invalid, arguments)
+	invalid[onlyForStreams] = true
+	return declareQueue(ch, queue, invalid, life)
 }
 
 func isASCII(s string) bool {
