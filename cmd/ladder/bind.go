@@ -16,8 +16,8 @@ type bindCommand struct{ bindArguments }
 // Help is what kong adds to the command's help.
 func (bindCommand) Help() string {
 	return `Consumers of this library bind their queues themselves. Use this command for other consumers, and for repairs.
-After "ladder isolate --all", it also isolates a queue that has no bindings and no consumers yet. That needs the
-management API.
+With the management API, it isolates a queue that is not bound yet, if that has a length limit and reject-publish.
+After "ladder isolate --all", it also isolates any other such queue that has no consumers.
 
 Examples:
   ladder bind mailer email.delivery email.digest`
@@ -25,7 +25,7 @@ Examples:
 
 // Run runs the command.
 func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	o, _, err := flags.operator()
+	o, _, err := flags.operator(logTo(with.err))
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 
 type isolateCommand struct {
 	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
-	All    bool     `help:"All bound queues, and later those that consumers create or ladder bind adds."`
+	All    bool     `help:"All bound queues except temporary ones, and later those that consumers create or ladder bind adds."`
 	Force  bool     `xor:"how" help:"Accept any consumers. They must never bind the queue to the ladder."`
 	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
 }

@@ -112,6 +112,11 @@ func (s *Snapshot) Rejects(q management.Queue) bool {
 	return strings.HasPrefix(overflow, "reject-publish")
 }
 
+// IsTemporary tells whether the broker deletes a queue by itself.
+func (s *Snapshot) IsTemporary(q management.Queue) bool {
+	return q.Exclusive || q.AutoDelete || !q.Durable || s.Setting(q, "expires") != nil
+}
+
 // CanBeFull tells whether a queue has a limit at which it rejects messages.
 func (s *Snapshot) CanBeFull(q management.Queue) bool {
 	return s.Rejects(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)

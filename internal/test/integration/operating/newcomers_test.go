@@ -143,7 +143,7 @@ func TestRealignTakesEachPriorityOnce(t *testing.T) {
 	require.NoError(t, err)
 	due := time.Now().Add(30 * time.Minute).UnixMilli()
 	s.putThrough(route.Exchange, route.Key, backlog, func(i int) amqp.Publishing {
-		return amqp.Publishing{MessageId: fmt.Sprint(i), Priority: uint8(i % 2 * 9), Headers: amqp.Table{ladder.HeaderNotBefore: due}}
+		return amqp.Publishing{MessageId: fmt.Sprint(i), Priority: uint8(i % 2 * 9), Headers: amqp.Table{ladder.HeaderNotBefore: due, "CC": []any{}}}
 	})
 	result, err := s.operator.Realign(patience.Context(t), nil)
 	require.NoError(t, err)
@@ -151,7 +151,7 @@ func TestRealignTakesEachPriorityOnce(t *testing.T) {
 	s.waitForDepth(s.ladder.Level(0), backlog)
 	seen := map[string]int{}
 	for _, d := range s.take(s.ladder.Level(0)) {
-		if !d.Timestamp.IsZero() { // republishing adds it
+		if _, original := d.Headers["CC"]; !original { // republishing drops it
 			seen[d.MessageId]++
 		}
 	}

@@ -1,0 +1,93 @@
+package operating_test
+
+import (
+	"log/slog"
+	"slices"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// ruleQueues sets a policy for the queues with a prefix.
+func (s *site) ruleQueues(prefix string, operator bool, definition map[string]any) {
+	s.Helper()
+	require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, prefix,
+		brokertest.Policy{Pattern: "^" + prefix + "[^.]*$", ApplyTo: "queues", Operator: operator, Definition: definition}))
+}
+
+func (s *site) isIsolated(queue string) bool {
+	s.Helper()
+	return slices.Contains(s.exchanges(), string(entry.Of(s.ladder.String(), queue).Isolated()))
+}
+
+func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	s.ruleQueues("policy", false, map[string]any{"max-length-bytes": 1000, "overflow": "reject-publish"})
+	full := amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish-dlx"}
+	for queue, arguments := range map[string]amqp.Table{
+		"full": full, "consumed": full, "bound": full, "no-api": full, "policy-old": nil,
+		"drops": {"x-max-length": int64(1)}, "unlimited": {"x-overflow": "reject-publish"},
+	} {
+		s.addQueue(queue, false, arguments)
+	}
+	s.addQueue("temporary", true, full)
+	require.NoError(t, l.Bind(ctx, ch, "bound", "other"))
+	rig.Collect(t, ch, l, "consumed")
+
+	for _, queue := range []string{"full", "bound", "drops", "unlimited", "temporary"} {
+		require.NoError(t, s.operator.Bind(ctx, queue, queue))
+	}
+	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "policy-old"}, ops.ConsumerObjects{Queue: "policy-new"},
+		ops.ConsumerObjects{Queue: "consumed"}, ops.ConsumerObjects{Queue: "ordinary"}))
+	var log rig.LockedBuffer
+	require.NoError(t, s.newOperator(withoutAPI, func(c *ops.Config) {
+		c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	}).Bind(ctx, "no-api", "no-api"))
+	assert.Contains(t, log.String(), "isolate no-api")
+	for queue, want := range map[string]bool{
+		"full": true, "consumed": true, "policy-old": true, "policy-new": true,
+		"bound": false, "drops": false, "unlimited": false, "temporary": false, "ordinary": false, "no-api": false,
+	} {
+		assert.Equal(t, want, s.isIsolated(queue), queue)
+	}
+
+	got := s.collect()
+	sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, 50, "full", boundDestination)
+	assert.Zero(t, rig.AllArrived(t, 50, got))
+}
+
+func TestIsolateAllSkipsQueuesThatAPolicyExpires(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	expires := map[string]any{"expires": 3_600_000}
+	s.ruleQueues("user", false, expires)
+	s.ruleQueues("operator", true, expires)
+	for queue, arguments := range map[string]amqp.Table{"user": nil, "operator": nil, "argument": {"x-expires": int64(3_600_000)}, "auto": nil} {
+		s.addQueue(queue, queue == "auto", arguments)
+		require.NoError(t, s.ladder.Bind(ctx, ch, queue, "news"))
+	}
+	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{All: true})
+	require.NoError(t, err)
+	assert.Equal(t, []string{boundQueue}, queues)
+	require.ErrorIs(t, isolate(ctx, s.operator, checked, "user"), ladder.ErrInvalidConfig)
+	s.addQueue("user-later", false, nil)
+	require.NoError(t, s.operator.Bind(ctx, "user-later", "news"))
+	assert.False(t, s.isIsolated("user-later"))
+
+	s.ruleQueues(boundQueue, false, expires)
+	queues, err = s.operator.Isolate(ctx, ops.IsolateConfig{All: true, Undo: true})
+	require.NoError(t, err)
+	assert.Equal(t, []string{boundQueue}, queues, "it was isolated before its policy")
+}

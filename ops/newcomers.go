@@ -1,0 +1,114 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/intake"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+)
+
+// isolateNewcomers isolates the queues that are not bound yet, if they can refuse messages or if
+// the ladder isolates all queues. Call it before binding them: no message is then on its way. It
+// only logs a failure, and leaves time for the binding.
+func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, queues ...string) {
+	queues = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), o.site.OwnsQueue)
+	if !site.HasEntries(o.site.Ladder) || len(queues) == 0 {
+		return
+	}
+	if o.site.Management == nil {
+		o.warnNotIsolated(ctx, o.rejectingByArguments(ctx, s, queues), errors.New("the management URL is missing"))
+		return
+	}
+	// A user who may not look for the mark could not isolate a queue either.
+	all, _ := entry.AllIsolated(o.site.Ladder.String()).Exists(ctx, s, false)
+	if end, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
+		defer cancel()
+	}
+	rejecting, ordinary, err := o.newcomers(ctx, queues)
+	if err != nil {
+		o.warnNotIsolated(ctx, queues, err)
+		return
+	}
+	// A consumer that binds its queue would have done so by now. It could still do so later, which
+	// is worth the risk only for a queue that can stop all others.
+	if len(rejecting) > 0 {
+		_, err = o.Isolate(ctx, IsolateConfig{Queues: rejecting, Force: true})
+		o.warnNotIsolated(ctx, rejecting, err)
+	}
+	if all && len(ordinary) > 0 {
+		_, err = o.Isolate(ctx, IsolateConfig{Queues: ordinary})
+		o.warnNotIsolated(ctx, ordinary, err)
+	}
+}
+
+func (o *Operator) warnNotIsolated(ctx context.Context, queues []string, err error) {
+	if err != nil && len(queues) > 0 {
+		o.site.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
+			"queues", site.Some(queues), "error", err, suggest.Key, suggest.Program{Flags: commandline.Flags(o.site.Ladder)}.Command("isolate", queues...))
+	}
+}
+
+// newcomers returns the queues that exist, can be isolated and have no binding to the ladder.
+func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, ordinary []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/4)
+	defer cancel()
+	bindings, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, o.site.Ladder.DeliveryExchange())
+	if errors.Is(err, management.ErrNotFound) {
+		return nil, nil, nil // binding reports that
+	} else if err != nil {
+		return nil, nil, err
+	}
+	bound := map[string]bool{} // an isolated queue is still bound to its RetryDestination
+	for _, b := range bindings {
+		bound[b.Destination] = bound[b.Destination] || b.DestinationType == string(ladder.ToQueue)
+	}
+	unbound := slices.DeleteFunc(slices.Clone(queues), func(name string) bool { return bound[name] })
+	if len(unbound) == 0 {
+		return nil, nil, nil
+	}
+	s, err := survey.LookAtSettings(ctx, &o.site, unbound)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, name := range unbound {
+		switch q, exists := s.Queue[name]; {
+		case !exists || s.IsTemporary(q):
+		case s.CanBeFull(q):
+			rejecting = append(rejecting, name)
+		default:
+			ordinary = append(ordinary, name)
+		}
+	}
+	return rejecting, ordinary, nil
+}
+
+// rejectingByArguments returns the queues that are not isolated although AMQP shows that they can
+// refuse messages. It shows neither policies nor bindings.
+func (o *Operator) rejectingByArguments(ctx context.Context, s *session.Session, queues []string) []string {
+	return slices.DeleteFunc(queues, func(queue string) bool {
+		facts, _ := declare.Learn(ctx, s, queue, declare.ConsumerArguments(string(ladder.Quorum), nil))
+		return facts.Temporary || !intake.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
+	})
+}
+
+// isMarked reports whether the user can see that a queue is marked as isolated.
+func (o *Operator) isMarked(ctx context.Context, s *session.Session, queue string) bool {
+	if !site.HasEntries(o.site.Ladder) {
+		return false
+	}
+	marked, _ := entry.Of(o.site.Ladder.String(), queue).Isolated().Exists(ctx, s, false)
+	return marked
+}
