@@ -104,6 +104,9 @@ const (
 	IsolationInterrupted Code = "isolation-interrupted"
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
 	DestinationDoubled Code = "destination-doubled"
+	// Leftovers are entry queues, marks and empty failed queues of queues that do not exist; see
+	// [Operator.Clean].
+	Leftovers Code = "leftovers"
 	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from
 	// a clock that is behind, or stalled on its way to the broker.
 	HoldingBlocked Code = "holding-blocked"

@@ -69,6 +69,7 @@ type commandLine struct {
 	Bind        bindCommand        `cmd:"" help:"Bind a queue to destinations."`
 	Unbind      unbindCommand      `cmd:"" help:"Remove bindings of a queue to destinations."`
 	Isolate     isolateCommand     `cmd:"" help:"Keep a queue that is full or down from delaying other queues."`
+	Clean       cleanCommand       `cmd:"" help:"Delete the empty entry and failed queues of queues that are gone."`
 	Pause       pauseCommand       `cmd:"" help:"Make all consumers of a queue stop taking messages."`
 	Resume      resumeCommand      `cmd:"" help:"End the pause of a queue."`
 	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`

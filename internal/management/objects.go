@@ -222,7 +222,7 @@ func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Bi
 	return get[[]Binding](ctx, c, path+"/bindings/source", needsManagement)
 }
 
-// BindingsTo lists the bindings that lead to a queue.
+// BindingsTo lists the bindings that lead to a queue, including that of the default exchange.
 func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
 	path, err := object("queues", vhost, queue)
 	if err != nil {

@@ -46,7 +46,7 @@ func lookManaged(ctx context.Context, at *site.Site, s *Snapshot) error {
 		Optional("which nodes run, and since when", LookAtNodes),
 		Optional("policies", LookAtPolicies),
 		Optional("where the consumers' queues dead-letter", lookAtDeadLetterRoutes),
-		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues,
+		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues, lookAtLeftovers,
 		Optional("quorum queues without a leader", lookAtLeaders),
 		lookAtDeadLetters, lookForCrashes, sampleDeadLetters,
 	)

@@ -1,0 +1,55 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/rabbitladder/ladder/ops/internal/change"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// Cleaned names the objects that [Operator.Clean] has deleted.
+type Cleaned struct {
+	Queues    []string `json:"queues"`
+	Exchanges []string `json:"exchanges"`
+}
+
+// Clean deletes the [Leftovers] of queues that do not exist: their entry queues with their bindings
+// and marks, and their failed queues. It keeps queues that hold messages, and failed queues that
+// have a consumer or a binding, that a queue dead-letters to, or that Config.FailedQueues names.
+// Retries that still wait for such a queue are parked when they fall due.
+//
+// Clean takes 15 seconds if there are leftovers, and spares those whose queue comes back meanwhile.
+// It needs the management API, [OperatorPermissions], and configure and read permission for the
+// failed queues. With an error, it also returns the objects that it has deleted before.
+func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
+	c := &change.Cleanup{Site: &o.site, Queues: []string{}, Exchanges: []string{}}
+	err := change.RequireStatistics(ctx, &o.site)
+	if err == nil {
+		err = c.Run(ctx)
+	}
+	return Cleaned{Queues: c.Queues, Exchanges: c.Exchanges}, err
+}
+
+// checkLeftovers reports the objects of queues that are gone. They share one finding, because each
+// pod of a service can leave some.
+func (d *diagnosis) checkLeftovers() {
+	var names []string
+	for _, e := range d.snapshot.Leftovers.Entries {
+		if e.Queue.Name == "" {
+			names = append(names, e.Exchanges...)
+		} else if e.Counted() {
+			names = append(names, e.Queue.Name)
+		}
+	}
+	for _, q := range d.snapshot.Leftovers.Failed {
+		if q.Messages != nil {
+			names = append(names, q.Name)
+		}
+	}
+	if len(names) > 0 {
+		d.add(Warning, Leftovers, "ladder "+d.ladder.String(),
+			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", site.Some(names)),
+			"If those queues are gone for good, run `ladder clean`. It deletes no messages.")
+	}
+}
