@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 const anHour = int64(3_600_000)
@@ -21,19 +22,23 @@ const anHour = int64(3_600_000)
 func TestTemporaryQueueGetsObjectsWhenNeeded(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		ours, owners amqp.Table
-		autoDelete   bool
+		ours, owners          amqp.Table
+		autoDelete, transient bool
 	}{
 		"our x-expires":       {ours: amqp.Table{"x-queue-type": "classic", "x-expires": anHour, "x-max-length": 99, "x-overflow": "reject-publish"}},
 		"the owner's expires": {owners: amqp.Table{"x-queue-type": "quorum", "x-expires": anHour}},
 		"auto-delete":         {owners: amqp.Table{"x-queue-type": "classic", "x-dead-letter-exchange": "amq.fanout"}, autoDelete: true},
+		"transient":           {owners: amqp.Table{"x-queue-type": "classic"}, transient: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if test.transient && !version.Before(brokertest.For(t).Broker.Version(), 4, 3, 0) {
+				t.Skip("the broker refuses transient queues")
+			}
 			l, url := twoLevels(t), brokertest.VHost(t)
 			if test.owners != nil {
 				rig.Declaring(t, url, func(ch *amqp.Channel) error {
-					_, err := ch.QueueDeclare("pod-1", true, test.autoDelete, false, false, test.owners)
+					_, err := ch.QueueDeclare("pod-1", !test.transient, test.autoDelete, false, false, test.owners)
 					return err
 				})
 			}

@@ -82,7 +82,8 @@ func TestFindingsOfEntries(t *testing.T) {
 	deleteQueue("orders")(s)
 	assert.Contains(t, s.findsSaying(ops.BindingMissing, entry, "no queue").Remedy, "unbind orders order`")
 	require.NoError(t, s.operator.Unbind(patience.Context(t), "orders", "order"))
-	s.healthy()
+	_, report := s.reports(ops.Leftovers, "", "level-entry.orders")
+	assert.Len(t, report.Findings, 1)
 }
 
 // The remedies must work long before the broker's next retry.

@@ -71,4 +71,8 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)})
 	require.NoError(t, p.PublishDelayed(ctx, entry.Of(l.String(), "gone").Address(), 100*time.Millisecond, amqp.Publishing{}))
 	rig.WaitForCount(t, s.url, l.ParkingQueue(), 1)
+	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "gone"}))
+	_, err = s.operator.ReplayParked(ctx, nil, nil)
+	require.NoError(t, err)
+	rig.WaitForCount(t, s.url, "gone", 1)
 }
