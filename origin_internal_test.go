@@ -19,7 +19,7 @@ import (
 // double it.
 func TestKeptKeysMatchNoBinding(t *testing.T) {
 	t.Parallel()
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // seeded
+	r := rand.New(rand.NewPCG(1, 2))
 	kept := 0
 	for range 3000 {
 		l, err := New(Config{Levels: 1 + r.IntN(6)})

@@ -122,5 +122,5 @@ func (d *diagnosis) giveDeadLetterKey(queue string, q survey.KeyedQueue, e surve
 		p.Priority = present.Priority + 1
 	}
 	p.Definition["dead-letter-routing-key"] = withoutWildcards(binding.Key, "dead")
-	return fmt.Sprintf("%s. This policy sends them to %s %s: `%s`", advice, binding.DestinationType, binding.Destination, policy.Command(d.snapshot.VHost, p))
+	return advice + ". This policy sends them to " + binding.DestinationType + " " + binding.Destination + ": `" + policy.Command(d.snapshot.VHost, p) + "`"
 }

@@ -62,7 +62,8 @@ func federates(p *policy.Policy) bool {
 func (f *federated) describe() (Severity, string) {
 	var sentences []string
 	say := func(names []string, format string) {
-		if slices.Sort(names); len(names) > 0 {
+		slices.Sort(names)
+		if len(names) > 0 {
 			sentences = append(sentences, fmt.Sprintf(format, site.Some(names)))
 		}
 	}

@@ -18,5 +18,5 @@ func Passes(key string, levels, level int) bool {
 
 // PassesUsually is Passes for all delays up to an hour, which covers the usual retries.
 func PassesUsually(key string, levels int, unit time.Duration) bool {
-	return Passes(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1) //nolint:gosec // a unit is positive
+	return Passes(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1)
 }

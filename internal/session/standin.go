@@ -73,7 +73,7 @@ func standIn(frame []byte, frameSize int) []byte {
 }
 
 func appendLong(b, value []byte) []byte {
-	return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...) //nolint:gosec // it fits into a frame
+	return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
 }
 
 // flawlessEntries returns the entries of a table that amqp091-go can read, and notes the others.

@@ -60,7 +60,7 @@ type queue struct {
 // measure finds out how much room the queue has. loads and more are the remaining messages.
 func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	if q.refusal != nil {
-		return nil
+		return nil //nolint:nilerr // takes returns the refusal
 	}
 	if !q.asked.IsZero() && time.Since(q.asked) > askAgain && q.ask(ctx) != nil {
 		q.asked, q.reported = time.Time{}, nil // the limits that are known still apply

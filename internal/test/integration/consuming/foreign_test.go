@@ -140,7 +140,7 @@ func TestExclusiveConsumerIsAwaited(t *testing.T) {
 			other, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: "other"})
 			require.NoError(t, err)
 			handled, ended := make(chan string, 10), make(chan error, 1)
-			handle := func(_ context.Context, d *ladder.Delivery) error { handled <- d.Queue; return nil }
+			handle := ladder.Handler(func(_ context.Context, d *ladder.Delivery) error { handled <- d.Queue; return nil })
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			go func() { ended <- ladder.Run(ctx, waiting.With(handle), other.With(handle)) }()

@@ -81,7 +81,8 @@ func TestDropSparesNewcomersThatOvertake(t *testing.T) {
 			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, i%3, time.Now()) })
 			seen := map[string]int{}
 			result, err := s.operator.DropFailed(patience.Context(t), boundQueue, "a test", func(d *ladder.Delivery) bool {
-				if seen[d.MessageId]++; len(seen) == 1 {
+				seen[d.MessageId]++
+				if len(seen) == 1 {
 					s.put(failedQueue, 250, func(i int) amqp.Publishing {
 						return urgent(fmt.Sprint("new ", i), i%2*9, time.Now().Add(time.Millisecond))
 					})
@@ -106,7 +107,8 @@ func TestScanMissesNothingBehindUndatedNewcomers(t *testing.T) {
 			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, 0, time.Time{}) })
 			seen := map[string]int{}
 			scan, err := s.operator.ScanFailed(patience.Context(t), boundQueue, func(d *ladder.Delivery) bool {
-				if seen[d.MessageId]++; len(seen) == 1 {
+				seen[d.MessageId]++
+				if len(seen) == 1 {
 					s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(fmt.Sprint("new ", i), 9, time.Time{}) })
 				}
 				return true

@@ -111,9 +111,9 @@ func randomText(r *rand.Rand) string {
 
 func randomValue(r *rand.Rand, depth int) any {
 	values := []any{
-		nil, r.IntN(2) == 0, int8(-3), byte(200), int16(-300), r.Int32(), r.Int64(), r.Float32(), r.Float64(), randomText(r), []byte{0, 1, 255},
-		time.Unix(r.Int64N(1<<32), 0), amqp.Decimal{Scale: 2, Value: r.Int32()},
+		nil, r.IntN(2) == 0, int8(-3), byte(200), int16(-300), r.Int32(), r.Int64(), r.Float32(), r.Float64(), randomText(r),
 	}
+	values = append(values, []byte{0, 1, 255}, time.Unix(r.Int64N(1<<32), 0), amqp.Decimal{Scale: 2, Value: r.Int32()})
 	if depth > 0 {
 		values = append(values, []any{randomValue(r, depth-1), randomValue(r, depth-1)}, amqp.Table{"inner": randomValue(r, depth-1)})
 	}
@@ -125,7 +125,7 @@ func randomMessage(r *rand.Rand, number int, user string) amqp.Publishing {
 	msg := amqp.Publishing{
 		Headers: amqp.Table{}, Body: []byte(strconv.Itoa(number)), ContentType: randomText(r), ContentEncoding: randomText(r),
 		CorrelationId: randomText(r), ReplyTo: randomText(r), MessageId: randomText(r), Type: randomText(r), AppId: randomText(r),
-		UserId: pick("", user), Expiration: pick("", "3600000"), Priority: uint8(r.IntN(3) * 5), DeliveryMode: uint8(r.IntN(3)), //nolint:gosec // small
+		UserId: pick("", user), Expiration: pick("", "3600000"), Priority: uint8(r.IntN(3) * 5), DeliveryMode: uint8(r.IntN(3)),
 	}
 	if r.IntN(2) == 0 {
 		msg.Timestamp = time.Unix(1+r.Int64N(1<<32), 0)
@@ -148,7 +148,7 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 	s.routeTo("early", "fanout", "", "waiting", amqp.Table{"x-message-ttl": int64(0), "x-dead-letter-exchange": "shop"})
 	_, url := s.as("consumer", "")
 	seen, _ := s.failing(t, "billing", rig.ConnectionTo(url))
-	r, ch := rand.New(rand.NewPCG(seed, 0)), rig.ChannelOn(t, s.conn) //nolint:gosec // seeded
+	r, ch := rand.New(rand.NewPCG(seed, 0)), rig.ChannelOn(t, s.conn)
 	for number := range n {
 		keys := []string{"order.created", "", "billing", "inbox", "1.0.1.0." + boundDestination, "order.1", "größe.*", strings.Repeat("k", 255)}
 		exchange, key := []string{"shop", "shop", "early", ""}[r.IntN(4)], keys[r.IntN(len(keys))]
