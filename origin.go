@@ -37,18 +37,18 @@ func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination str
 	_, republished := parsed[HeaderDestination]
 	if len(deaths) == 0 {
 		if !republished && !l.isLadders(exchange) {
-			origin.Routed, origin.Exchange, origin.RoutingKey = true, exchange, key
+			origin.Route(exchange, key, raw.Headers)
 		}
 		return origin
 	}
-	// A queue has dead-lettered the message since it was published. Show what its first attempt
-	// would have shown after the same way.
+	// A queue has dead-lettered the message since it was published. Show the exchange and keys that
+	// it would have if it had never been retried.
 	if first := &deaths[len(deaths)-1]; origin.Routed && len(first.RoutingKeys) > 0 {
 		ours := first.RoutingKeys[0]
 		first.Exchange = origin.Exchange
 		for i, death := range deaths {
 			if slices.Contains(death.RoutingKeys, ours) {
-				deaths[i].RoutingKeys = []string{origin.RoutingKey}
+				deaths[i].RoutingKeys = origin.Keys()
 			}
 		}
 		if key == ours {
@@ -56,7 +56,7 @@ func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination str
 		}
 	}
 	if !l.isLadders(exchange) {
-		origin.Routed, origin.Exchange, origin.RoutingKey = true, exchange, key
+		origin.Route(exchange, key, raw.Headers)
 	}
 	origin.AddDeaths(deaths)
 	return origin
@@ -101,7 +101,7 @@ func (w *worker) receive(raw amqp.Delivery) *received {
 		} else {
 			w.unproven.Do(func() {
 				w.logger.Warn("ladder: a message comes back without its UserId, because nothing proves it: it was forged, corrected, "+
-					"or stored under another password; give consumers that have no common password the tag impersonator",
+					"stored under another password, or moved to the failed queue by RabbitMQ; users with the tag impersonator keep it",
 					"queue", d.Queue, "message_id", d.MessageId)
 			})
 		}

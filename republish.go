@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,17 +18,21 @@ import (
 // The broker and other programs don't read the header of origin.go. This file keeps the routing key
 // and the user of a republished message where they see them, as far as the broker allows it.
 
-// keptKey returns the routing key that the message gets as its BCC header, if any. The user's
-// queue dead-letters a message with all its keys, so the dead-letter exchange finds this one too.
+// keptKeys returns the routing keys that the message gets as its BCC header. The user's queue
+// dead-letters a message with all its keys, so the dead-letter exchange finds these too.
 //
-// RabbitMQ also matches all keys at each hop, so this one must match no binding on the way. Ladders
-// of other formats bind destinations with "#", and a key that ends in one would match.
-func (out *outgoing) keptKey() (string, bool) {
+// RabbitMQ also matches all keys at each hop, so they must match no binding on the way. Ladders of
+// other formats bind destinations with "#", and a key that ends in one would match.
+func (out *outgoing) keptKeys() []string {
 	l := out.ladder
-	if out.firstKey == nil || out.queue != "" || out.parked || !l.format.exact {
-		return "", false
+	switch {
+	case out.via != "":
+		return out.firstKeys[1:] // it is published with the first
+	case len(out.firstKeys) == 0 || out.parked || !l.format.exact:
+		return nil
 	}
-	return *out.firstKey, pattern.Passes(*out.firstKey, l.config.Levels, slices.Index(l.levels, out.Exchange))
+	level := slices.Index(l.levels, out.Exchange)
+	return slices.DeleteFunc(slices.Clone(out.firstKeys), func(key string) bool { return !pattern.Passes(key, l.config.Levels, level) })
 }
 
 // noteQueue learns whether the worker's queue dead-letters messages with their routing keys, and
@@ -58,43 +63,57 @@ func (w *worker) warnOfKeys(reason string) {
 	})
 }
 
-// grants are what a publisher has learned about its user's rights. AMQP reveals them only by
+// A grant is what a publisher has learned about one right of its user. AMQP reveals that only by
 // refusing a message.
+type grant struct{ accepted, refused atomic.Bool }
+
+// grants are the rights that republished messages can do without.
 type grants struct {
-	impersonates, refusedUser atomic.Bool // about the UserId of another user
-	refusedKey                atomic.Bool // about the key in a BCC header
+	keys  grant    // for the keys in a BCC header
+	users sync.Map // *grant, for a UserId that may be another user's
 }
 
-// fitUser keeps another user's UserId in a republished message unless the broker has refused one.
-func (out *outgoing) fitUser(own string) {
+// fitGrants removes another user's UserId if the broker has refused it. A message that tries a right
+// for the first time goes alone: a refusal closes the channel, and others on it would be sent twice.
+func (out *outgoing) fitGrants(ownUser string) {
 	msg := &out.Publishing
-	out.impersonates = msg.UserId != "" && msg.UserId != own
-	if out.impersonates && out.grants.refusedUser.Load() {
-		msg.UserId, out.impersonates = "", false
+	out.other = nil
+	if msg.UserId != "" && msg.UserId != ownUser {
+		user := "" // the tag impersonator is for all users
+		if ownUser == "" {
+			user = msg.UserId // it may be our own
+		}
+		known, _ := out.grants.users.LoadOrStore(user, new(grant))
+		if out.other, _ = known.(*grant); out.other.refused.Load() {
+			msg.UserId, out.other = "", nil
+		}
 	}
-	// A refusal closes the channel, and other messages on it would be sent twice.
-	out.Alone = out.Alone || out.impersonates && !out.grants.impersonates.Load()
+	triesKeys := len(out.firstKeys) > 0 && out.queue == "" && out.ladder.format.exact && !out.grants.keys.accepted.Load()
+	out.Alone = out.Alone || triesKeys || out.other != nil && !out.other.accepted.Load()
 }
 
 // learn notes the outcome of sending a message. It returns true if the broker may have refused
 // something that the message can do without: send it again.
 func (g *grants) learn(out *outgoing, err error, logger *slog.Logger) (again bool) {
 	if err == nil {
-		if out.impersonates {
-			g.impersonates.Store(true)
+		if out.other != nil {
+			out.other.accepted.Store(true)
 		}
-		if out.keyRefusal != nil && !g.refusedKey.Swap(true) {
+		if len(out.firstKeys) > 0 && out.queue == "" {
+			g.keys.accepted.Store(true)
+		}
+		if out.keyRefusal != nil && !g.keys.refused.Swap(true) {
 			logger.Warn("ladder: a topic permission keeps retries from carrying their first routing key, so the dead-letter exchange "+
 				"of their queue may drop them; allow these keys, or give the queue a dead-letter routing key", "error", out.keyRefusal)
 		}
 		return false
 	}
-	if refused, ok := errors.AsType[*amqp.Error](err); ok && out.impersonates && strings.Contains(refused.Reason, "user_id") {
-		g.refusedUser.Store(true)
+	if refused, ok := errors.AsType[*amqp.Error](err); ok && out.other != nil && strings.Contains(refused.Reason, "user_id") {
+		out.other.refused.Store(true)
 		return true
 	}
-	if _, kept := out.keptKey(); kept && errors.Is(err, ErrAccessRefused) {
-		out.firstKey, out.keyRefusal = nil, err
+	if out.queue == "" && len(out.keptKeys()) > 0 && errors.Is(err, ErrAccessRefused) {
+		out.firstKeys, out.keyRefusal = nil, err
 		return true
 	}
 	return false

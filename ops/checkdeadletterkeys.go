@@ -73,9 +73,13 @@ func (d *diagnosis) whyKeysAreLost(queue string, q survey.KeyedQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
+	ladders := map[string]bool{} // during a migration there are two
+	for _, b := range q.Sources {
+		ladders[b.Source] = ladders[b.Source] || entry.IsRetry(strings.TrimLeft(b.Key, "*#."))
+	}
 	keys := []string{queue}
 	for _, b := range q.Sources {
-		if b.Source != d.ladder.DeliveryExchange() {
+		if !ladders[b.Source] {
 			keys = append(keys, withoutWildcards(b.Key, "1"))
 		}
 	}

@@ -142,7 +142,7 @@ const (
 	// isolated.
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
-	// another destination.
+	// another destination, or retries of another queue.
 	DestinationOverlap Code = "destination-overlap"
 	// DeadLetterKeyLost is a consumer's queue that dead-letters messages with their routing keys,
 	// to an exchange that has no route for those of a retry.

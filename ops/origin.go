@@ -38,7 +38,9 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 		}
 	}
 	origin := ""
-	if named == "" || named == last {
+	// A handler of another queue may have forwarded the message with that queue's headers.
+	_, forwarded := raw.Headers[wire.HeaderHandledIn]
+	if named == "" || named == last || forwarded && last != "" {
 		origin = last // the queue itself dead-lettered it, for example because of its delivery limit
 	} else if stored {
 		origin = named

@@ -52,7 +52,9 @@ func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) 
 		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, pace.LeastRate)
 	}
 	p := &replay{from: o, gate: &pace.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry}, reported: map[pace.FullError]bool{}}
-	p.exchanges.Site = &to.site
+	p.exchanges = site.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
+		p.gate.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
+	}}
 	if p.publisher, err = to.publisher(ctx); err != nil {
 		return result, err
 	}
@@ -151,7 +153,7 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 	}
 	for i, m := range messages {
 		// Earlier versions take the key from such an exchange for the destination.
-		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && m.Delivery.Exchange != "" && key == m.Destination && key != m.Queue {
+		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && key == m.Destination && needsExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.gate.Session(), m.Queue); err != nil {
 				return err
@@ -168,6 +170,12 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 		}
 	}
 	return nil
+}
+
+// needsExchange reports whether the default exchange would take routing keys from a message.
+func needsExchange(m *wire.Republished) bool {
+	origin, _ := wire.OriginIn(m.Delivery.Headers, m.Destination)
+	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }
 
 // explain adds advice to the error of a message whose queue is missing.

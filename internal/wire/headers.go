@@ -10,6 +10,10 @@ import (
 // int64, milliseconds since 1970 UTC.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
+// HeaderHandledIn is the queue of the handler that got a message's other headers. It is on the broker
+// only if that handler has forwarded them.
+const HeaderHandledIn = "ladder-handled-in"
+
 // IsReserved reports whether only this library may set a header.
 func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }
 

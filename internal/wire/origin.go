@@ -22,7 +22,9 @@ type Origin struct {
 	// Routed is true if the message came from an exchange that is not a ladder's.
 	Routed               bool
 	Exchange, RoutingKey string
-	Priority             uint8
+	// CC has the further routing keys of a routed message. RabbitMQ hides those of BCC.
+	CC       []string
+	Priority uint8
 	// User is only a claim, until a Signer has checked Proof.
 	User, Proof string
 	Deaths      []Death // the latest first
@@ -36,8 +38,43 @@ type Death struct {
 	Time                    time.Time
 }
 
-// maxDeaths limits the deaths of an Origin, so that its header stays small.
-const maxDeaths = 16
+// maxListed limits the deaths and the CC keys of an Origin, so that its header stays small.
+const maxListed = 16
+
+// Route notes the exchange and the routing keys that a message has come with.
+func (o *Origin) Route(exchange, key string, headers amqp.Table) {
+	o.Routed, o.Exchange, o.RoutingKey = true, exchange, key
+	if cc := keysIn(headers["CC"]); cc != nil {
+		o.CC = cc
+	}
+}
+
+// Keys returns all routing keys of a routed message, and nil for any other.
+func (o *Origin) Keys() []string {
+	if !o.Routed {
+		return nil
+	}
+	return append([]string{o.RoutingKey}, o.CC...)
+}
+
+func keysIn(value any) (keys []string) {
+	list, _ := value.([]any)
+	for _, key := range list[:min(len(list), maxListed)] {
+		if key, ok := shortString(key); ok {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// Array returns routing keys as the value of a header.
+func Array(keys []string) []any {
+	array := make([]any, len(keys))
+	for i, key := range keys {
+		array[i] = key
+	}
+	return array
+}
 
 // AddDeaths adds later deaths. Like RabbitMQ, it keeps one entry for each queue and reason.
 func (o *Origin) AddDeaths(later []Death) {
@@ -50,7 +87,7 @@ func (o *Origin) AddDeaths(later []Death) {
 			all[i].Count = min(all[i].Count, math.MaxInt32-old.Count) + old.Count
 		}
 	}
-	o.Deaths = all[:min(len(all), maxDeaths)]
+	o.Deaths = all[:min(len(all), maxListed)]
 }
 
 // AddTo adds the header of the origin, unless there is nothing to keep.
@@ -58,6 +95,9 @@ func (o *Origin) AddTo(headers amqp.Table) {
 	t := amqp.Table{}
 	if o.Routed {
 		t["exchange"], t["routing-key"] = o.Exchange, o.RoutingKey
+	}
+	if len(o.CC) > 0 {
+		t["cc"] = Array(o.CC)
 	}
 	if o.Priority > 0 {
 		t["priority"] = int64(o.Priority)
@@ -88,6 +128,7 @@ func OriginIn(headers amqp.Table, destination string) (Origin, bool) {
 	o := Origin{Destination: destination}
 	o.Exchange, _ = shortString(t["exchange"])
 	o.RoutingKey, o.Routed = shortString(t["routing-key"])
+	o.CC = keysIn(t["cc"])
 	o.User, _ = shortString(t["user"])
 	o.Proof, _ = shortString(t["proof"])
 	if priority, _ := table.Integer(t["priority"]); priority > 0 && priority <= math.MaxUint8 {
@@ -122,23 +163,14 @@ func deathsIn(value any) []Death {
 		d.Reason, _ = shortString(t["reason"])
 		d.Exchange, _ = shortString(t["exchange"])
 		d.Time, _ = t["time"].(time.Time)
-		keys, _ := t["routing-keys"].([]any)
-		for _, key := range keys {
-			if key, ok := shortString(key); ok {
-				d.RoutingKeys = append(d.RoutingKeys, key)
-			}
-		}
+		d.RoutingKeys = keysIn(t["routing-keys"])
 		deaths = append(deaths, d)
 	}
 	return deaths
 }
 
 func (d Death) table() amqp.Table {
-	keys := make([]any, len(d.RoutingKeys))
-	for i, key := range d.RoutingKeys {
-		keys[i] = key
-	}
-	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": keys, "count": int64(d.Count)}
+	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": Array(d.RoutingKeys), "count": int64(d.Count)}
 	if !d.Time.IsZero() {
 		t["time"] = d.Time
 	}

@@ -18,7 +18,8 @@ import (
 // exchange might then route the message nowhere.
 type ReplayExchanges struct {
 	Site    *Site
-	byQueue map[string]string // "" if the broker has refused the exchange
+	Refused func(queue string, err error) // is called if the user lacks a permission
+	byQueue map[string]string             // "" if the broker has refused the exchange
 }
 
 // For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
@@ -45,8 +46,7 @@ func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue st
 	deleteExchange(ctx, on, name)
 	e.byQueue[queue] = ""
 	if errors.Is(err, session.ErrAccessRefused) {
-		e.Site.Logger.WarnContext(ctx, "ladder: replayed messages get the queue's name as their routing key on the broker, "+
-			"so its dead-letter exchange may drop them", "queue", queue, "error", err)
+		e.Refused(queue, err)
 	}
 	return "", nil
 }

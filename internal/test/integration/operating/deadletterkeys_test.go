@@ -101,6 +101,53 @@ func TestRetriesAndReplaysReachTheDeadLetterQueue(t *testing.T) {
 	}
 }
 
+func TestRetriesAndReplaysKeepTheirCCKeys(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "shop.dead"})
+	s.routeTo("shop.dead", "direct", "order.created", "dead", nil)
+	for _, body := range []string{"retried", "final"} {
+		s.leaveRetry(t, s.url, nil, func() {
+			s.publish("shop", "billing", amqp.Publishing{Headers: amqp.Table{"CC": []any{"order.created"}}, Body: []byte(body)})
+		})
+		if body == "final" {
+			s.replayAll("billing", 1)
+		}
+		s.kill()
+		assert.Equal(t, body, string(s.take("dead")[0].Body))
+	}
+}
+
+func TestReplayThatCannotKeepTheKeySaysSo(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, nil)
+	s.leaveRetry(t, s.url, nil, func() { s.publish("shop", "order.created", amqp.Publishing{Body: []byte("final")}) })
+	rig.WaitForCount(t, s.url, "billing.failed", 1)
+	url := rig.AsUser(t, s.url, "^billing", `^amq\.default$`, "^billing")
+	result, err := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).ReplayFailed(patience.Context(t), "billing", nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	assert.Contains(t, strings.Join(result.Unseen, "\n"), "dead-letter exchange of queue billing")
+	assert.Equal(t, "order.created", s.ladder.ParseDelivery(s.next(rig.ChannelOn(t, s.conn), "billing")).RoutingKey)
+}
+
+func TestBindingsThatCatchOrKeepKeys(t *testing.T) {
+	t.Parallel()
+	// No retry within an hour waits in a level of this ladder, so it can carry "order.1".
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2, Unit: 2 * time.Hour})
+	s.routeTo("shop", "topic", "order.*", "billing", amqp.Table{"x-dead-letter-exchange": "shop.dead"})
+	s.routeTo("shop.dead", "topic", "order.*", "dead", nil)
+	for _, at := range []*site{s, s.beside(ladder.Config{Name: "other", Levels: 3})} {
+		require.NoError(t, at.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "billing"}))
+	}
+	s.do(func(ch *amqp.Channel) error {
+		return ch.QueueBind(boundQueue, "#.created", s.ladder.DeliveryExchange(), false, nil)
+	})
+	_, report := s.reports(ops.DestinationOverlap, "", "another queue's retry")
+	for _, found := range report.Findings {
+		assert.NotEqual(t, ops.DeadLetterKeyLost, found.Code, found.Problem)
+	}
+}
+
 var setsPolicy = regexp.MustCompile(`rabbitmqctl set_policy -p \S+ --priority (\d+) --apply-to queues (\S+) '(.+?)' '(.+)'`)
 
 func TestRetryWithoutItsKeyIsReported(t *testing.T) {

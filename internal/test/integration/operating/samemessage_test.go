@@ -321,3 +321,13 @@ func TestForwardedHeadersStartAnew(t *testing.T) {
 	assert.Nil(t, d.Failure)
 	assert.Equal(t, 2, rig.Receive(t, seen).Attempt)
 }
+
+func TestForwardedMessageIsReplayedWhereItFailed(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "billing.failed"})
+	s.durableQueue("billing.failed", nil)
+	s.publish("", "billing", amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: boundQueue, "ladder-handled-in": boundQueue}})
+	require.NoError(t, s.next(rig.ChannelOn(t, s.conn), "billing").Reject(false))
+	s.replayAll("billing", 1)
+	rig.WaitForCount(t, s.url, "billing", 1)
+}
