@@ -1,6 +1,10 @@
 package ops
 
 import (
+	"fmt"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
@@ -26,5 +30,19 @@ func (d *diagnosis) checkFailedMessages() {
 				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
 					". To delete them, run "+commandline.For("failed drop --note WHY", name)+".")
 		}
+	}
+}
+
+// checkDeadLetterTargets finds queues that dead-letter into a missing queue. A temporary queue has
+// no failed queue before its first failure, and its consumer cannot see a policy that needs one.
+func (d *diagnosis) checkDeadLetterTargets() {
+	for queue, target := range d.snapshot.DeadLetterTargets.Missing {
+		remedy := fmt.Sprintf("Declare a durable queue %q, or correct the dead-letter routing key.", target)
+		if target == ladder.FailedQueue(queue) {
+			remedy = "Run `" + suggest.Program{Queue: queue}.Declare() + "`, which declares its failed queue."
+		}
+		d.add(Error, DeadLetterQueueMissing, "queue "+queue,
+			fmt.Sprintf("It dead-letters into queue %q, which does not exist. Messages that expire, overflow or reach a delivery limit are lost, "+
+				"or stay hidden in it if it dead-letters at least once.", target), remedy)
 	}
 }

@@ -147,6 +147,9 @@ const (
 	// DeadLetterKeyLost is a consumer's queue that dead-letters messages with their routing keys,
 	// to an exchange that has no route for those of a retry.
 	DeadLetterKeyLost Code = "dead-letter-key-lost"
+	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
+	// into a queue that does not exist.
+	DeadLetterQueueMissing Code = "dead-letter-queue-missing"
 	// NoMajority is a quorum queue with half of its members or more down. It is a queue of the
 	// ladder, or bound to it.
 	NoMajority Code = "no-majority"

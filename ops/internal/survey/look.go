@@ -47,6 +47,7 @@ func lookManaged(ctx context.Context, at *site.Site, s *Snapshot) error {
 		Optional("policies", LookAtPolicies),
 		Optional("where the consumers' queues dead-letter", lookAtDeadLetterRoutes),
 		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues, lookAtLeftovers,
+		Optional("whether dead-letter queues exist", lookAtDeadLetterTargets),
 		Optional("quorum queues without a leader", lookAtLeaders),
 		lookAtDeadLetters, lookForCrashes, sampleDeadLetters,
 	)
