@@ -15,9 +15,13 @@ type Cleaned struct {
 }
 
 // Clean deletes the [Leftovers] of queues that do not exist: their entry queues with their bindings
-// and marks, and their failed queues. It keeps queues that hold messages, and failed queues that
-// have a consumer or a binding, that a queue dead-letters to, or that Config.FailedQueues names.
-// Retries that still wait for such a queue are parked when they fall due.
+// and marks, and the failed queues of those entries. It keeps queues that hold messages, and failed
+// queues that have a consumer or a binding, that a queue dead-letters to, or that
+// Config.FailedQueues names. Retries that still wait for such a queue are parked when they fall
+// due.
+//
+// It also deletes the exchanges that interrupted replays have left. A replay that runs meanwhile
+// then reports errors, and its remaining messages stay in the failed queue.
 //
 // Clean takes 15 seconds if there are leftovers, and spares those whose queue comes back meanwhile.
 // It needs the management API, [OperatorPermissions], and configure and read permission for the
@@ -41,9 +45,7 @@ func (d *diagnosis) checkLeftovers() {
 		} else if e.Counted() {
 			names = append(names, e.Queue.Name)
 		}
-	}
-	for _, q := range d.snapshot.Leftovers.Failed {
-		if q.Messages != nil {
+		if q := d.snapshot.Leftovers.Failed[e.Names]; q.Messages != nil {
 			names = append(names, q.Name)
 		}
 	}

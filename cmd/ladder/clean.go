@@ -13,8 +13,9 @@ func (cleanCommand) Help() string {
 	return `Deletes the entry queues, marks and empty failed queues of queues that do not exist, such as the temporary queues of
 earlier pods. Queues that hold messages stay. Retries that still wait are parked when they fall due.
 
-It needs the management API and takes 15 seconds. Name a failed queue that several queues share in --failed-queues,
-and it stays, too.`
+It also deletes the exchanges of interrupted replays. A replay that is running then keeps its remaining messages.
+
+It needs the management API and takes 15 seconds. Failed queues that you name in --failed-queues stay.`
 }
 
 // Run runs the command.

@@ -20,8 +20,8 @@ func TestFaultCleanEndsTheFinding(t *testing.T) {
 
 	r := do("clean")
 	require.Equal(t, exitFine, r.code, r.err)
-	assert.Equal(t, `queue ladder.5x100ms.level-entry.pod-1 is deleted
-queue pod-1.failed is deleted
+	assert.Equal(t, `queue pod-1.failed is deleted
+queue ladder.5x100ms.level-entry.pod-1 is deleted
 exchange ladder.5x100ms.level-entry.pod-1 is deleted
 `, r.out)
 	r = do("verify")

@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
-	"strings"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
@@ -28,12 +30,18 @@ type Cleanup struct {
 	Queues, Exchanges []string // those that Run has deleted
 
 	fenced map[string][]management.Binding // the bindings that it has removed, by entry queue
+
+	listed   map[entry.Names]bool // the queues that existed at listedAt
+	listedAt time.Time
 }
 
 // Run deletes the leftovers. It binds the entries again that stay, even if ctx ends.
 func (c *Cleanup) Run(ctx context.Context) (err error) {
 	before, err := c.look(ctx)
-	if err != nil || len(before.Leftovers.Entries)+len(before.Leftovers.Failed) == 0 {
+	if err == nil {
+		err = c.deleteReplayExchanges(ctx)
+	}
+	if err != nil || len(before.Leftovers.Entries) == 0 {
 		return err
 	}
 	c.fenced = map[string][]management.Binding{}
@@ -48,12 +56,17 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return c.Connected(ctx, func(s *session.Session) error {
-		if err := c.deleteEntries(ctx, s, after); err != nil {
-			return err
-		}
-		return c.deleteFailed(ctx, s, before, after)
-	})
+	return c.Connected(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
+}
+
+// deleteReplayExchanges cannot tell whether a replay runs. One that does keeps the messages that it
+// cannot publish.
+func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
+	names, err := c.Management.Names(ctx, "exchanges", c.VHost, regexp.MustCompile("^"+regexp.QuoteMeta(c.Ladder.String()+wire.ReplayInfix)))
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	return c.Connected(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
 }
 
 func (c *Cleanup) look(ctx context.Context) (*survey.Snapshot, error) {
@@ -64,12 +77,15 @@ func (c *Cleanup) look(ctx context.Context) (*survey.Snapshot, error) {
 	return s, s.Failure
 }
 
-// inlets returns the bindings of the delivery exchange to queues, by queue.
+// inlets returns the bindings of the delivery exchange to entries, by entry queue. The bypass of an
+// interrupted switch leads to its entry, too.
 func (c *Cleanup) inlets(s *survey.Snapshot) map[string][]management.Binding {
 	inlets := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
 		if b.DestinationType == string(ladder.ToQueue) {
 			inlets[b.Destination] = append(inlets[b.Destination], b)
+		} else if names, ok := entry.Owner(c.Ladder.String(), b.Destination); ok && b.Destination == names.Bypass() {
+			inlets[names.Queue()] = append(inlets[names.Queue()], b)
 		}
 	}
 	return inlets
@@ -80,50 +96,70 @@ func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *survey.
 	inlets := c.inlets(before)
 	for _, e := range before.Leftovers.Entries {
 		name := e.Names.Queue()
-		if c.isBack(ctx, s, e.Names) {
+		if back, err := c.isBack(ctx, s, e.Names); err != nil {
+			return err
+		} else if back {
 			continue
 		}
 		c.fenced[name] = inlets[name]
 		for _, b := range inlets[name] {
-			if err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.QueueUnbind(name, b.Key, b.Source, amqp.Table(b.Arguments)) }); err != nil {
-				return site.During(ctx, "unbind queue "+name, session.Explain(err))
+			if err := s.Do(ctx, func(ch *amqp.Channel) error { return unbind(ch, b) }); err != nil {
+				return site.During(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 			}
 		}
-		if bypass := e.Names.Bypass(); slices.Contains(e.Exchanges, bypass) { // an interrupted switch leads to the entry, too
-			if err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(bypass, false, false) }); err != nil {
-				return site.During(ctx, "delete exchange "+bypass, session.Explain(err))
-			}
-			c.Exchanges = append(c.Exchanges, bypass)
+	}
+	c.listedAt = time.Time{}
+	for _, e := range before.Leftovers.Entries {
+		back, err := c.isBack(ctx, s, e.Names)
+		if back { // its consumer may just have made these bindings
+			err = c.unfence(ctx, s, e.Names.Queue())
 		}
-		if c.isBack(ctx, s, e.Names) { // its consumer may just have made these bindings
-			if err := c.unfence(ctx, s, name); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// isBack reports whether AMQP shows an entry's queue, which the last snapshot lacked.
-func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Names) bool {
-	return c.exists(ctx, s, names.Target())
+func bind(ch *amqp.Channel, b management.Binding) error {
+	if b.DestinationType == string(ladder.ToExchange) {
+		return ch.ExchangeBind(b.Destination, b.Key, b.Source, false, amqp.Table(b.Arguments))
+	}
+	return ch.QueueBind(b.Destination, b.Key, b.Source, false, amqp.Table(b.Arguments))
 }
 
-func (c *Cleanup) exists(ctx context.Context, s *session.Session, queue string) bool {
-	if queue == "" || !entry.CanLookFor(queue, c.VHost) {
-		return false
+func unbind(ch *amqp.Channel, b management.Binding) error {
+	if b.DestinationType == string(ladder.ToExchange) {
+		return ch.ExchangeUnbind(b.Destination, b.Key, b.Source, false, amqp.Table(b.Arguments))
 	}
-	_, err := site.DepthOf(ctx, s, queue)
-	return err == nil
+	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
+}
+
+// isBack reports whether an entry's queue exists, which the last snapshot lacked. AMQP cannot look
+// for a hash. One listing serves such entries for a second, because there can be many.
+func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
+	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
+		_, err := site.DepthOf(ctx, s, queue)
+		refused, _ := site.Refusal(err)
+		return err == nil || refused != nil && refused.Code == amqp.ResourceLocked, nil
+	}
+	if time.Since(c.listedAt) > time.Second {
+		queues, err := c.Management.Names(ctx, "queues", c.VHost, regexp.MustCompile("."))
+		if err != nil {
+			return false, err
+		}
+		c.listed, c.listedAt = map[entry.Names]bool{}, time.Now()
+		for _, queue := range queues {
+			c.listed[entry.Of(names.Ladder, queue)] = true
+		}
+	}
+	return c.listed[names], nil
 }
 
 func (c *Cleanup) unfence(ctx context.Context, s *session.Session, name string) error {
 	for _, b := range c.fenced[name] {
-		err := s.Do(ctx, func(ch *amqp.Channel) error {
-			return ch.QueueBind(name, b.Key, b.Source, false, amqp.Table(b.Arguments))
-		})
-		if err != nil && !site.IsNotFound(err) {
-			return site.During(ctx, "bind queue "+name, session.Explain(err))
+		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !site.IsNotFound(err) {
+			return site.During(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 		}
 	}
 	delete(c.fenced, name)
@@ -146,54 +182,65 @@ func (c *Cleanup) unfenceAll(ctx context.Context) error {
 	})
 }
 
-func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, after *survey.Snapshot) error {
+func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before, after *survey.Snapshot) error {
 	inlets := c.inlets(after)
 	for _, e := range after.Leftovers.Entries {
 		name := e.Names.Queue()
-		if _, fenced := c.fenced[name]; !fenced || len(inlets[name]) > 0 || !e.Counted() || c.isBack(ctx, s, e.Names) {
+		if _, fenced := c.fenced[name]; !fenced || len(inlets[name]) > 0 || !e.Counted() {
 			continue
 		}
-		if err := c.deleteEntry(ctx, s, e); err != nil {
+		failed := after.Leftovers.Failed[e.Names]
+		if _, wasIdle := before.Leftovers.Failed[e.Names]; !wasIdle || failed.Messages == nil {
+			failed.Name = ""
+		}
+		back, err := c.isBack(ctx, s, e.Names)
+		if err == nil && !back {
+			err = c.deleteEntry(ctx, s, e, failed.Name)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deleteEntry deletes the marks first, because consumers set none while the entry exists.
-func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e survey.LeftEntry) error {
+// deleteEntry deletes an entry, and its failed queue unless that is "". It begins with the only
+// step that the broker refuses for an entry in use. The entry queue goes last, so that the next run
+// finds what a failure has left.
+func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e survey.LeftEntry, failed string) error {
 	name := e.Names.Queue()
-	delete(c.fenced, name) // without its mark, a binding could double messages
-	for _, exchange := range []string{string(e.Names.Switching()), string(e.Names.Isolated()), name} {
-		if !slices.Contains(e.Exchanges, exchange) {
+	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
+	if refused, ok := site.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
+		return c.unfence(ctx, s, name) // it leads to a queue again
+	} else if err != nil {
+		return site.During(ctx, "delete exchange "+name, session.Explain(err))
+	}
+	delete(c.fenced, name) // without its exchange, the entry would keep its messages
+	if slices.Contains(e.Exchanges, name) {
+		c.Exchanges = append(c.Exchanges, name)
+	}
+	others := slices.DeleteFunc([]string{e.Names.Bypass(), string(e.Names.Switching()), string(e.Names.Isolated())},
+		func(exchange string) bool { return !slices.Contains(e.Exchanges, exchange) })
+	if err := c.deleteExchanges(ctx, s, others); err != nil {
+		return err
+	}
+	for _, queue := range []string{failed, e.Queue.Name} {
+		if queue == "" {
 			continue
 		}
-		err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(exchange, exchange == name, false) })
-		if refused, ok := site.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
-			return nil // it leads to a queue again
-		} else if err != nil {
-			return site.During(ctx, "delete exchange "+exchange, session.Explain(err))
-		}
-		c.Exchanges = append(c.Exchanges, exchange)
-	}
-	if e.Queue.Name == "" {
-		return nil
-	}
-	return c.deleteIfEmpty(ctx, s, name)
-}
-
-func (c *Cleanup) deleteFailed(ctx context.Context, s *session.Session, before, after *survey.Snapshot) error {
-	idle := map[string]bool{}
-	for _, q := range before.Leftovers.Failed {
-		idle[q.Name] = true
-	}
-	for _, q := range after.Leftovers.Failed {
-		if !idle[q.Name] || q.Messages == nil || c.exists(ctx, s, strings.TrimSuffix(q.Name, ladder.FailedQueue(""))) {
-			continue
-		}
-		if err := c.deleteIfEmpty(ctx, s, q.Name); err != nil {
+		if err := c.deleteIfEmpty(ctx, s, queue); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (c *Cleanup) deleteExchanges(ctx context.Context, s *session.Session, names []string) error {
+	for _, name := range names {
+		if err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) }); err != nil {
+			return site.During(ctx, "delete exchange "+name, session.Explain(err))
+		}
+		c.Exchanges = append(c.Exchanges, name)
 	}
 	return nil
 }

@@ -18,8 +18,10 @@ import (
 // Leftovers are the objects of consumers' queues that do not exist. Queues with messages are not
 // among them, nor are the marks of a pause.
 type Leftovers struct {
-	Entries []LeftEntry        // sorted by name
-	Failed  []management.Queue // sorted by name
+	Entries []LeftEntry // sorted by name
+	// Failed has the failed queues of those entries. A name alone proves nothing: "payments.failed"
+	// can serve a queue "payments-v2".
+	Failed map[entry.Names]management.Queue
 }
 
 // A LeftEntry has the parts of an entry that exist.
@@ -55,7 +57,7 @@ func lookAtLeftovers(ctx context.Context, at *site.Site, s *Snapshot) error {
 	for q := range maps.Values(s.Queue) {
 		spare(q)
 	}
-	if len(entries)+len(failed) == 0 {
+	if len(entries) == 0 {
 		return nil
 	}
 	all, err := at.Management.Queues(ctx, at.VHost, ".")
@@ -65,15 +67,38 @@ func lookAtLeftovers(ctx context.Context, at *site.Site, s *Snapshot) error {
 	for _, q := range all {
 		spare(q)
 	}
-	if s.Leftovers.Failed, err = withoutBound(ctx, at, slices.Collect(maps.Values(failed))); err != nil {
-		return err
-	}
 	s.Leftovers.Entries = slices.DeleteFunc(slices.Collect(maps.Values(entries)), func(e LeftEntry) bool {
 		return !isIdle(e.Queue) || len(s.Bindings[e.Names.Queue()]) > 0
 	})
 	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
-	slices.SortFunc(s.Leftovers.Failed, func(a, b management.Queue) int { return strings.Compare(a.Name, b.Name) })
-	return nil
+	left, err := withoutBound(ctx, at, s.failedOfLeftEntries(at.Ladder, failed))
+	s.Leftovers.Failed = map[entry.Names]management.Queue{}
+	for _, q := range left {
+		s.Leftovers.Failed[entry.Of(at.Ladder.String(), consumedBy(q.Name))] = q
+	}
+	return err
+}
+
+func consumedBy(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
+
+// failedOfLeftEntries returns the failed queues whose entries are leftovers. It omits those that a
+// successor may have kept: a lasting queue with a longer name and no failed queue of that name.
+func (s *Snapshot) failedOfLeftEntries(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
+	gone := map[entry.Names]bool{}
+	for _, e := range s.Leftovers.Entries {
+		gone[e.Names] = true
+	}
+	successors := slices.DeleteFunc(slices.Clone(s.Consumers.Queues), func(q management.Queue) bool {
+		_, hasOwn := s.Queue[ladder.FailedQueue(q.Name)]
+		return hasOwn || s.IsTemporary(q)
+	})
+	for name, q := range failed {
+		queue := consumedBy(name)
+		if gone[entry.Of(l.String(), queue)] && !slices.ContainsFunc(successors, func(q management.Queue) bool { return strings.Contains(q.Name, queue) }) {
+			left = append(left, q)
+		}
+	}
+	return left
 }
 
 // isIdle tells whether the statistics show neither messages nor consumers, nor that a queue is down.

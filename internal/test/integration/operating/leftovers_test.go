@@ -1,8 +1,10 @@
 package operating_test
 
 import (
+	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -75,4 +78,113 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	_, err = s.operator.ReplayParked(ctx, nil, nil)
 	require.NoError(t, err)
 	rig.WaitForCount(t, s.url, "gone", 1)
+}
+
+func TestFailedQueueWithAnotherNameIsNoLeftover(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	require.NoError(t, s.operator.Declare(rig.Unhurried(t),
+		ops.ConsumerObjects{Queue: "billing", FailedQueue: "shared.failed"},
+		ops.ConsumerObjects{Queue: "payments"}, ops.ConsumerObjects{Queue: "payments-v2", FailedQueue: "payments.failed"},
+		ops.ConsumerObjects{Queue: "pod"}))
+	for _, queue := range []string{"payments", "pod"} {
+		_, err := rig.ChannelOn(t, s.conn).QueueDelete(queue, false, false, false)
+		require.NoError(t, err)
+	}
+	found := s.findsSaying(ops.Leftovers, "", "pod.failed")
+	assert.NotRegexp(t, `payments\.failed|shared|more`, found.Problem)
+}
+
+// TestFaultCleanUndoesAllForQueuesThatComeBack has them come back after the second look.
+func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	const hashed = "pod with spaces"
+	for _, queue := range []string{"relinked", hashed, "switching"} {
+		require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: queue, Arguments: refusing(), Destinations: []string{"for." + queue[:3]}}))
+		_, err := ch.QueueDelete(queue, false, false, false)
+		require.NoError(t, err)
+	}
+	bypass := entry.Of(l.String(), "switching").Bypass()
+	require.NoError(t, ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, nil))
+	require.NoError(t, ch.ExchangeBind(bypass, "*.bypassed", l.DeliveryExchange(), false, nil))
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	require.NoError(t, err)
+	defer api.Close()
+	bindings, err := api.BindingsFrom(ctx, s.vhost, l.DeliveryExchange())
+	require.NoError(t, err)
+	exchanges := s.exchanges()
+
+	var looks atomic.Int64
+	address, on := doctored(t, s.broker, rewrite{"/api/queues/" + s.vhost + "/relinked.failed/bindings", func(answer any) any {
+		if looks.Add(1) == 2 {
+			assert.NoError(t, ch.QueueBind(boundQueue, "", l.EntryQueue("relinked"), false, nil))
+			for _, queue := range []string{hashed, "switching"} {
+				_, err := ch.QueueDeclare(queue, true, false, false, false, nil)
+				assert.NoError(t, err)
+			}
+		}
+		return answer
+	}})
+	on.Store(true)
+	cleaned, err := s.newOperator(func(c *ops.Config) { c.ManagementURL = address }).Clean(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 2, looks.Load())
+	assert.Empty(t, slices.Concat(cleaned.Queues, cleaned.Exchanges))
+	assert.ElementsMatch(t, exchanges, s.exchanges())
+	after, err := api.BindingsFrom(ctx, s.vhost, l.DeliveryExchange())
+	require.NoError(t, err)
+	assert.ElementsMatch(t, bindings, after)
+}
+
+func TestCleanAndRemoveDeleteTheExchangesOfReplays(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	name, other := s.ladder.String()+wire.ReplayInfix+"ABCDEFGHIJ", "other.1x1s"+wire.ReplayInfix+"ABCDEFGHIJ"
+	interrupt := func(name string) {
+		require.NoError(t, ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil))
+		require.NoError(t, ch.QueueBind(boundQueue, "", name, false, nil))
+	}
+	interrupt(name)
+	interrupt(other)
+	assert.Empty(t, s.inspect().Findings)
+	cleaned, err := s.operator.Clean(ctx)
+	require.NoError(t, err)
+	assert.Equal(t, []string{name}, cleaned.Exchanges)
+
+	interrupt(name)
+	require.NoError(t, s.operator.RemoveByForce(ctx))
+	assert.NotContains(t, s.exchanges(), name)
+	assert.Contains(t, s.exchanges(), other)
+}
+
+func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	const n = 20
+	stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "orders", Retry: ladder.NoRetry{}},
+		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
+	require.NoError(t, ch.QueueBind("orders", "order.*", "amq.topic", false, nil))
+	s.putThrough("amq.topic", "order.created", n, func(int) amqp.Publishing { return amqp.Publishing{} })
+	rig.WaitForCount(t, s.url, "orders.failed", n)
+	require.NoError(t, stop())
+
+	var result ops.Result
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = s.operator.Rate(4).ReplayFailed(ctx, "orders", nil)
+		done <- err
+	}()
+	s.until("the replay runs", func() bool { return rig.MessageCount(t, s.url, "orders") > 0 })
+	_, err := s.operator.Clean(ctx)
+	require.NoError(t, err)
+	if err := rig.Receive(t, done); err == nil && result.Done < n {
+		assert.NotEmpty(t, result.Errors)
+	}
+	rig.WaitForCount(t, s.url, "orders", result.Done)
+	rig.WaitForCount(t, s.url, "orders.failed", n-result.Done)
 }
