@@ -27,6 +27,7 @@ func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, que
 		return
 	}
 	if o.site.Management == nil {
+		// AMQP shows no bindings. If a program binds the queue itself, isolating doubles messages.
 		o.warnNotIsolated(ctx, o.rejectingByArguments(ctx, s, queues), errors.New("the management URL is missing"))
 		return
 	}
@@ -56,8 +57,12 @@ func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, que
 
 func (o *Operator) warnNotIsolated(ctx context.Context, queues []string, err error) {
 	if err != nil && len(queues) > 0 {
+		program := suggest.Program{Flags: commandline.Flags(o.site.Ladder)}
+		if o.site.Management == nil {
+			program.Flags += "--management-url <URL> "
+		}
 		o.site.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
-			"queues", site.Some(queues), "error", err, suggest.Key, suggest.Program{Flags: commandline.Flags(o.site.Ladder)}.Command("isolate", queues...))
+			"queues", site.Some(queues), "error", err, suggest.Key, program.Command("isolate", queues...))
 	}
 }
 
@@ -85,10 +90,10 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 	}
 	for _, name := range unbound {
 		switch q, exists := s.Queue[name]; {
-		case !exists || s.IsTemporary(q):
+		case !exists:
 		case s.CanBeFull(q):
 			rejecting = append(rejecting, name)
-		default:
+		case !s.IsTemporary(q):
 			ordinary = append(ordinary, name)
 		}
 	}
@@ -100,7 +105,7 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 func (o *Operator) rejectingByArguments(ctx context.Context, s *session.Session, queues []string) []string {
 	return slices.DeleteFunc(queues, func(queue string) bool {
 		facts, _ := declare.Learn(ctx, s, queue, declare.ConsumerArguments(string(ladder.Quorum), nil))
-		return facts.Temporary || !intake.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
+		return !intake.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
 	})
 }
 

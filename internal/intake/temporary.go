@@ -5,7 +5,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // An entry would outlast a temporary queue, so such a queue gets none before its first retry.
@@ -26,6 +28,17 @@ func (in *Intake) Defer(ctx context.Context, on *session.Session, temporary bool
 		return nil // Bind reports a lack of permission
 	}
 	return err
+}
+
+// WarnIfExposed warns about a temporary queue that can stop all others. Its consumer does not
+// isolate it, because each queue that is gone would then park messages. Call it after Bind.
+func (in *Intake) WarnIfExposed(facts declare.Facts) {
+	if in.hasEntries() && facts.Temporary && Rejects(facts.Arguments) && !in.isolated.Load() {
+		in.exposure.Do(func() {
+			in.logger.Warn("ladder: temporary queue is not isolated, and delays all others while it is full: remove reject-publish, or isolate it",
+				"queue", in.queue, suggest.Key, in.program.Command("isolate", in.queue))
+		})
+	}
 }
 
 // IsDeferred reports whether the entry waits for the first retry.

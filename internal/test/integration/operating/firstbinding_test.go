@@ -56,8 +56,8 @@ func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
 	}).Bind(ctx, "no-api", "no-api"))
 	assert.Contains(t, log.String(), "isolate no-api")
 	for queue, want := range map[string]bool{
-		"full": true, "consumed": true, "policy-old": true, "policy-new": true,
-		"bound": false, "drops": false, "unlimited": false, "temporary": false, "ordinary": false, "no-api": false,
+		"full": true, "consumed": true, "policy-old": true, "policy-new": true, "temporary": true,
+		"bound": false, "drops": false, "unlimited": false, "ordinary": false, "no-api": false,
 	} {
 		assert.Equal(t, want, s.isIsolated(queue), queue)
 	}
