@@ -152,7 +152,7 @@ func TestTraceAcrossRetries(t *testing.T) {
 	})
 	result, err := operator.ReplayFailed(patience.Context(t), "mailer", nil)
 	require.NoError(t, err)
-	require.Equal(t, ops.Result{Done: 1}, result)
+	require.Equal(t, ops.Result{Done: 1, Unseen: result.Unseen}, result)
 	spans = o.ended(t, 6)
 	requireLinked(t, spans["process"][4], publish)
 	assert.Equal(t, "1", attributesOf(spans["process"][4])["ladder.attempt"])

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -114,12 +113,10 @@ func (m message) Name() string { return cmp.Or(shorten(m.MessageID, 255), "messa
 // decoded returns the body without its compression, or as it is with an error.
 func (m message) decoded() ([]byte, error) { return content.Decode(m.Encoding, m.body) }
 
-func isText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
-
 // preview returns the body's first bytes, with JSON indented.
 func (m message) preview(most int) string {
-	text, err := m.decoded()
-	if !isText(text) {
+	text, err := content.Text(m.ContentType, m.Encoding, m.body)
+	if !content.IsText(text) {
 		if err != nil {
 			return "(The body cannot be shown: " + shorten(err.Error(), most) + ".)"
 		}

@@ -2,7 +2,6 @@ package ladderui
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
 
@@ -77,7 +77,8 @@ func (h *handler) find(r *request, q queue) (found *message, err error) {
 func (p *singlePage) show(m *message) {
 	p.Message, p.Body = m, m.preview(editedBytes)
 	body, _ := m.decoded()
-	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && isText(body) && len(body) <= editedBytes; p.Editable {
+	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // the form cannot send UTF-16
+	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= editedBytes; p.Editable {
 		p.Body = string(body)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
@@ -100,8 +101,8 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	if typed == "" {
 		return errors.New("nothing was sent: the body is empty")
 	}
-	if err := checkJSON(m.ContentType, old, []byte(typed)); err != nil {
-		return err
+	if err := content.CheckJSON(m.ContentType, old, []byte(typed)); err != nil {
+		return fmt.Errorf("nothing was sent: %w", err)
 	}
 	ctx, cancel := r.lasting()
 	defer cancel()
@@ -114,18 +115,4 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 		return errors.New("nothing was sent: another reader has taken the message")
 	}
 	return err
-}
-
-// checkJSON returns an error if a message is meant to be JSON, and its new body is not.
-func checkJSON(contentType string, old, body []byte) error {
-	kind, _, _ := strings.Cut(strings.ToLower(contentType), ";")
-	declared := kind == "application/json" || strings.HasSuffix(kind, "+json")
-	if !declared && (depth(old) == 0 || !json.Valid(old)) {
-		return nil
-	}
-	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
-		line := 1 + bytes.Count(body[:wrong.Offset], []byte("\n"))
-		return fmt.Errorf("nothing was sent: the body must be JSON, but line %d has an error: %w", line, wrong)
-	}
-	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -31,8 +33,8 @@ type Filter struct {
 	// next to one of :,{}[] is optional. JSON escapes such as \u00fc also match the character that
 	// they stand for. If Text or Except has only white space, the filter selects no message.
 	//
-	// Compressed bodies are searched after decoding. Except never selects a message whose body cannot
-	// be searched; see [ErrUnsearchable].
+	// Compressed bodies and UTF-16 are searched after decoding. Except never selects a message that
+	// cannot be searched; see [ErrUnsearchable].
 	Text, Except string
 	// Since and Until select the times t with Since <= t < Until. A zero time sets no limit. If
 	// either is set, a message without a time is not selected.
@@ -40,7 +42,9 @@ type Filter struct {
 }
 
 // ErrUnsearchable means that a [Filter] cannot decide about a message because of its body. That has
-// another ContentEncoding than gzip or deflate, is damaged, or has over 16 MiB after decoding.
+// another ContentEncoding than gzip or deflate, is damaged, has over 16 MiB after decoding, or has
+// another character set than UTF-8 or UTF-16. Except also cannot decide about a message whose
+// unreadable headers were cut.
 var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
 
 // Failed reports whether the filter selects a failed message. The time of the message is that of
@@ -63,7 +67,7 @@ func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 	if !f.covers(at) {
 		return false, nil
 	}
-	return f.finds(d.ContentEncoding, d.Body, d.Headers, d.MessageId, d.CorrelationId, d.Destination, reason)
+	return f.finds(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination)
 }
 
 // Parked reports whether the filter selects a parked message. The time of the message is NotBefore.
@@ -79,7 +83,7 @@ func (f Filter) CheckParked(p Parked) (selected bool, err error) {
 	}
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
-	return f.finds(m.ContentEncoding, m.Body, m.Headers, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor, reason)
+	return f.finds(m.ContentType, m.ContentEncoding, m.Body, m.Headers, reason, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor)
 }
 
 func (f Filter) covers(t time.Time) bool {
@@ -89,24 +93,39 @@ func (f Filter) covers(t time.Time) bool {
 	return (f.Since.IsZero() || !t.Before(f.Since)) && (f.Until.IsZero() || t.Before(f.Until))
 }
 
-func (f Filter) finds(encoding string, body []byte, headers amqp.Table, fields ...string) (bool, error) {
+func (f Filter) finds(contentType, encoding string, body []byte, headers amqp.Table, reason string, fields ...string) (bool, error) {
 	if isBlank(f.Text) || isBlank(f.Except) {
 		return false, nil
 	}
 	if f.Text == "" && f.Except == "" {
 		return true, nil
 	}
-	body, unsearchable := content.Searchable(encoding, body)
+	forms, unsearchable := content.Searchable(contentType, encoding, body)
+	if unsearchable == nil {
+		unsearchable = f.doubt(forms[0], headers, reason)
+	}
+	fields = append(fields, reason)
 	s, _ := searches.Get().(*search)
 	defer searches.Put(s)
-	if f.Except != "" && s.inMessage(f.Except, body, headers, fields) {
+	if f.Except != "" && s.inMessage(f.Except, forms, headers, fields) {
 		return false, nil
 	}
-	found := f.Text == "" || s.inMessage(f.Text, body, headers, fields)
+	found := f.Text == "" || s.inMessage(f.Text, forms, headers, fields)
 	if unsearchable != nil && (!found || f.Except != "") {
 		return false, fmt.Errorf("%w: %w", ErrUnsearchable, unsearchable)
 	}
 	return found, nil
+}
+
+// doubt returns why a message with a decoded body can have a text that the search does not find.
+func (f Filter) doubt(body []byte, headers amqp.Table, reason string) error {
+	if _, cut := session.Cut(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.CutReason)) {
+		return errors.New("it lacks headers that could not be read")
+	}
+	if strings.ContainsFunc(f.Text+f.Except, func(r rune) bool { return r > unicode.MaxASCII }) && !utf8.Valid(body) {
+		return errors.New("it is not UTF-8, so only ASCII text can be found in it")
+	}
+	return nil
 }
 
 func isBlank(text string) bool { return text != "" && strings.TrimSpace(text) == "" }
@@ -116,7 +135,7 @@ type search struct{ wanted, plain, field, unescaped, folded []byte }
 
 var searches = sync.Pool{New: func() any { return new(search) }}
 
-func (s *search) inMessage(text string, body []byte, headers amqp.Table, fields []string) bool {
+func (s *search) inMessage(text string, forms [][]byte, headers amqp.Table, fields []string) bool {
 	s.field = append(s.field[:0], text...)
 	s.wanted, s.plain = appendFolded(s.wanted[:0], s.field), s.plain[:0]
 	if strings.Contains(text, `\"`) { // it may be copied from a list that quotes bodies
@@ -133,7 +152,7 @@ func (s *search) inMessage(text string, body []byte, headers amqp.Table, fields 
 			return true
 		}
 	}
-	return s.in(body)
+	return slices.ContainsFunc(forms, s.in)
 }
 
 func (s *search) inHeader(name string, value any) bool {

@@ -1,6 +1,7 @@
 package ops_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -80,5 +82,36 @@ func BenchmarkFilter(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		ops.Filter{Text: `"customer": 18`}.Failed(d)
+	}
+}
+
+func TestExceptSparesWhatItCannotSearch(t *testing.T) {
+	t.Parallel()
+	const little, big = "M\x00\xfc\x00l\x00l\x00", "\x00M\x00\xfc\x00l\x00l"
+	for _, c := range []struct {
+		kind, encoding, body, reason string
+		found                        bool
+	}{
+		{kind: "application/json; charset=utf-16", body: "\xff\xfe" + little, found: true},
+		{body: "\xfe\xff" + big, found: true},
+		{kind: `text/plain; charset="UTF-16BE"`, body: big, found: true},
+		{encoding: "utf-16le", body: little, found: true},
+		{body: "{\x00\"\x00" + little, found: true},
+		{kind: "text/plain; charset=utf-16le", body: "Müll!", found: true},
+		{kind: "text/plain; charset=utf-16", body: little},
+		{body: "\xff\xfe\x00\x00M\x00\x00\x00"},
+		{body: "{\x00\x00\x00M\x00\x00\x00"},
+		{kind: "text/plain; charset=iso-8859-1", body: "M\xfcll"},
+		{kind: "text/plain; charset=utf-7", body: "M+APw-ll"},
+		{body: "M\xfcll"},
+		{reason: wire.CutReason + "customer"},
+	} {
+		d := &ladder.Delivery{Failure: &ladder.Failure{Reason: c.reason}}
+		d.ContentType, d.ContentEncoding, d.Body = c.kind, c.encoding, []byte(c.body)
+		assert.Equal(t, c.found, ops.Filter{Text: "müll"}.Failed(d), "%+v", c)
+		selected, err := ops.Filter{Except: "müll"}.CheckFailed(d)
+		assert.False(t, selected, "%+v", c)
+		assert.Equal(t, !c.found, errors.Is(err, ops.ErrUnsearchable), "%+v", c)
+		assert.Equal(t, c.found, ops.Filter{Except: "öther"}.Failed(d), "%+v", c)
 	}
 }

@@ -51,7 +51,7 @@ func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue st
 	if err := o.requireReadable(ctx, s, queue); err != nil {
 		return err
 	}
-	r := &reader.Reader{Session: s, Queue: queue, Most: o.most, Idle: reader.IdleInLevels}
+	r := &reader.Reader{Session: s, Queue: queue, Most: o.most, Idle: reader.IdleInLevels, Poll: o.poll}
 	defer r.Abandon(ctx)
 	err := f(r)
 	if err == nil {

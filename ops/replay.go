@@ -17,15 +17,20 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
-// ErrNoRoom means that messages were not replayed because their queue would drop or reject some.
-// Result.Errors has it once for each queue and reason.
+// ErrNoRoom means that messages were not replayed because their queue would drop or reject some, or
+// let them expire. Result.Errors has it once for each queue and reason.
 //
 // A replay fills a queue to half of its max-length or max-length-bytes, which leaves room for other
 // publishers. Then it waits for the consumers, and gives up after 30 seconds without progress. It
 // uses the other half only if the queue has no consumer and all remaining messages fit.
 //
+// Under a message TTL, a replay lets only a few messages wait, and gives up if consumers take none
+// within half of the TTL. Those few can expire. It sends nothing to such a queue without a consumer
+// or a dead-letter exchange.
+//
 // Only the management API shows a limit that a policy sets. Without it, a replay needs configure
-// permission for the queue to learn its arguments. Result.Unseen names what could not be checked.
+// permission for the queue to learn its arguments. It sends small portions, and gives up if a queue
+// without consumers does not grow by each. Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
 // A replay republishes failed or parked messages, as fast as their queues can take them.
@@ -51,7 +56,7 @@ func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) 
 	if o.rate != 0 && (o.rate < pace.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
 		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, pace.LeastRate)
 	}
-	p := &replay{from: o, gate: &pace.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry}, reported: map[pace.FullError]bool{}}
+	p := &replay{from: o, gate: &pace.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[pace.FullError]bool{}}
 	p.exchanges = site.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
 		p.gate.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}
@@ -107,8 +112,10 @@ func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*repla
 	for len(going) > 0 {
 		n, err := p.gate.Admit(ctx, loads, r.Left())
 		if err == nil {
-			err = p.send(ctx, r, going[:n])
-			p.gate.Sent()
+			kept := p.result.Kept
+			if err = p.send(ctx, r, going[:n]); err == nil {
+				err = p.follow(ctx, p.result.Kept-kept)
+			}
 		} else {
 			n, err = 1, p.refuse(r, going[0], err)
 		}
@@ -118,6 +125,16 @@ func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*repla
 		going, loads = going[n:], loads[n:]
 	}
 	return nil
+}
+
+// follow tells the gate that a portion was sent, and reports the queues that may have lost some of it.
+func (p *replay) follow(ctx context.Context, failed int) error {
+	endangered, err := p.gate.Sent(ctx, failed)
+	for _, full := range endangered {
+		p.reported[full] = true
+		p.result.Errors = append(p.result.Errors, fmt.Errorf("%w: %w", ErrNoRoom, full))
+	}
+	return err
 }
 
 // refuse keeps a message that the gate has refused. It returns an error that ends the replay.
@@ -184,8 +201,8 @@ func (p *replay) explain(err error, m wire.Republished) error {
 	case !errors.Is(err, ladder.ErrUnroutable):
 		return err
 	case p.from.to != "":
-		return fmt.Errorf("%w: message %s cannot go to queue %s, which does not exist", err, m.Delivery.MessageId, m.Queue)
+		return fmt.Errorf("%w: %s cannot go to queue %s, which does not exist", err, wire.Named(m.Delivery.MessageId), m.Queue)
 	}
-	return fmt.Errorf("%w: message %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",
-		err, m.Delivery.MessageId, m.Queue)
+	return fmt.Errorf("%w: %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",
+		err, wire.Named(m.Delivery.MessageId), m.Queue)
 }

@@ -53,7 +53,7 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 			continue
 		}
 		if err != nil {
-			err = fmt.Errorf("message %s: %w", sent[i].Delivery.MessageId, err)
+			err = fmt.Errorf("%s: %w", wire.Named(sent[i].Delivery.MessageId), err)
 		}
 		if err := settle(r, *sent[i].Delivery, err, result); err != nil {
 			return err

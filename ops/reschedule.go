@@ -80,7 +80,7 @@ func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader,
 		}
 		if err != nil {
 			queue.Keep(raw)
-			r.result.fail(fmt.Errorf("message %s: %w", raw.MessageId, err))
+			r.result.fail(fmt.Errorf("%s: %w", wire.Named(raw.MessageId), err))
 			continue
 		}
 		going = append(going, next)

@@ -79,7 +79,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		if d.Failure == nil && len(origin.Deaths) > 0 {
 			queue, reason = origin.Deaths[0].Queue, origin.Deaths[0].Reason
 		}
-		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentEncoding, d.Body)}
+		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentType, d.ContentEncoding, d.Body)}
 	})
 }
 
@@ -97,7 +97,7 @@ type failedInJSON struct {
 }
 
 func newFailedInJSON(d *ladder.Delivery) failedInJSON {
-	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.ContentEncoding, d.Body)}
+	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.ContentType, d.ContentEncoding, d.Body)}
 	s.Origin = sheet.OriginOf(d)
 	if f := d.Failure; f != nil {
 		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
@@ -122,8 +122,8 @@ type failedReplayCommand struct {
 
 // Help is what kong adds to the command's help.
 func (failedReplayCommand) Help() string {
-	return `If the queue has a length limit, the command fills half of it and then keeps pace with the consumers. Only --management-url shows a
-limit that a policy sets.
+	return `If the queue has a length limit, the command fills half of it and then keeps pace with the consumers. If it has a message TTL, the
+command lets only a few messages wait. Only --management-url shows a limit or a TTL that a policy sets.
 
 Examples:
   ladder failed replay mailer --since 2h --except "no such mailbox" --dry-run
@@ -148,20 +148,20 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 		return err
 	}
 	defer o.Close()
-	o, verb := c.replaying(o)
+	o, verb := c.replaying(o, with)
 	result, err := o.ReplayFailed(ctx, c.Queue, filter.failed)
 	return finished(with, flags, verb, filter.explain(result), err)
 }
 
 // replaying is replayFlags.apply with --to and --incomplete.
-func (c *failedReplayCommand) replaying(o *ops.Operator) (_ *ops.Operator, verb string) {
+func (c *failedReplayCommand) replaying(o *ops.Operator, with streams) (_ *ops.Operator, verb string) {
 	if c.To != nil {
 		o = o.To(*c.To)
 	}
 	if c.Incomplete {
 		o = o.Incomplete()
 	}
-	return c.apply(o)
+	return c.apply(o, with)
 }
 
 type failedDropCommand struct {

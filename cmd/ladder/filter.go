@@ -45,7 +45,9 @@ func (u *unsearched) err() error {
 	if u.messages == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s could not be searched, and so not selected: use --message-id for those. The first is %s", countOf(u.messages, "message"), u.first)
+	//nolint:staticcheck // the command prints these sentences as they are
+	return fmt.Errorf("The command skipped %s because the body could not be searched. To select one, use --message-id without --search or --except. The first is %s",
+		countOf(u.messages, "message"), u.first)
 }
 
 // explain adds the messages that could not be searched to the errors of a result.

@@ -20,19 +20,19 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// isText tells whether a body is printable text.
-func isText(body []byte) bool {
+// isPrintable tells whether a body is printable text.
+func isPrintable(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
 // quoted returns the first 80 characters of a decoded body in quotes, or "" if it is not text.
-func quoted(encoding string, body []byte) string {
+func quoted(contentType, encoding string, body []byte) string {
 	const most = 80
-	body, err := content.Decode(encoding, body)
+	body, err := content.Text(contentType, encoding, body)
 	switch {
-	case err != nil && !isText(body):
+	case err != nil && !isPrintable(body):
 		return fmt.Sprintf("(not decoded: %.40q)", encoding)
-	case len(body) == 0 || !isText(body):
+	case len(body) == 0 || !isPrintable(body):
 		return ""
 	case utf8.RuneCount(body) > most:
 		return fmt.Sprintf("%.*q...", most, body)
@@ -46,9 +46,9 @@ type bodyInJSON struct {
 	Body     []byte `json:"body,omitempty"` // as in the message, if that differs from Text
 }
 
-func newBodyInJSON(encoding string, body []byte) bodyInJSON {
+func newBodyInJSON(contentType, encoding string, body []byte) bodyInJSON {
 	shown := bodyInJSON{Encoding: encoding}
-	if decoded, _ := content.Decode(encoding, body); isText(decoded) {
+	if decoded, _ := content.Text(contentType, encoding, body); isPrintable(decoded) {
 		shown.Text = string(decoded)
 	}
 	if shown.Text != string(body) {
@@ -64,7 +64,8 @@ type replayFlags struct {
 }
 
 // apply returns an operator that replays as the flags say, and the verb for its result.
-func (f replayFlags) apply(o *ops.Operator) (_ *ops.Operator, verb string) {
+func (f replayFlags) apply(o *ops.Operator, with streams) (_ *ops.Operator, verb string) {
+	o = o.OnUnseen(func(line string) { fmt.Fprintln(with.err, "ladder:", harmless(line, "")) })
 	if f.Rate != nil {
 		o = o.Rate(*f.Rate)
 	}

@@ -58,7 +58,7 @@ func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.
 	switch {
 	case flags.json():
 		return writeJSONList(out, list, func(p ops.Parked) parkedInJSON {
-			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.ContentEncoding, p.Message.Body)}
+			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 		})
 	case flags.csv():
 		return writeCSV(sheet.Parked(raw(out), time.Local), list)
@@ -91,7 +91,7 @@ func parkedRow(p ops.Parked) []any {
 	if !p.NotBefore.IsZero() {
 		due = p.NotBefore.Format(time.DateTime)
 	}
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.ContentEncoding, p.Message.Body)}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 }
 
 type parkingReplayCommand struct {
@@ -126,7 +126,7 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with
 		return err
 	}
 	defer o.Close()
-	o, verb := c.apply(o)
+	o, verb := c.apply(o, with)
 	takes := c.takes(filter)
 	show, end := progress(with.err, verb)
 	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {

@@ -47,13 +47,13 @@ func TestCompressedBodies(t *testing.T) {
 	s.await("mailer.failed", 3)
 	r := s.do("failed", "list", "mailer", "--search=customer-42")
 	assert.Contains(t, r.out, "customer-42")
-	assert.Contains(t, r.err, "1 message could not be searched")
+	assert.Contains(t, r.err, "The command skipped 1 message because the body could not be searched.")
 	assert.Contains(t, s.do("failed", "list", "mailer", "-o", "json").out, `"text": "\"customer-41\""`)
 	assert.Equal(t, `"customer-41"`, rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv"))[0]["body"])
 
 	r = s.do("failed", "drop", "mailer", "--except=customer-42", "--yes", "--note=a test")
 	assert.Equal(t, exitFindings, r.code)
-	assert.Regexp(t, `^dropped 1, kept 2\n +1 message could not be searched.*"43".*"br"`, r.out)
+	assert.Regexp(t, `^dropped 1, kept 2\n +The command skipped 1 message.*"43".*"br"`, r.out)
 
 	file := filepath.Join(t.TempDir(), "corrected.json")
 	require.NoError(t, os.WriteFile(file, []byte("\ufeff{}"), 0o600))

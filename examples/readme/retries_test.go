@@ -310,7 +310,7 @@ func TestDeliveryLimit(t *testing.T) {
 			failed = listed[0]
 			replayed, err := operator.ReplayFailed(ctx, "mailer", nil)
 			require.NoError(t, err)
-			assert.Equal(t, ops.Result{Done: 1}, replayed)
+			assert.Equal(t, ops.Result{Done: 1, Unseen: replayed.Unseen}, replayed)
 			again, found, err := ch.Get("mailer", true)
 			require.NoError(t, err)
 			require.True(t, found)

@@ -21,13 +21,13 @@ func (m *Republished) CheckWhole(reason string) error {
 	case m.Incomplete:
 		return nil
 	case cut && m.Way == ToQueue:
-		return fmt.Errorf("%w: message %s would lose headers that cannot be read: %s; `ladder failed replay --incomplete` sends it without them",
-			confirm.ErrInvalidMessage, m.Delivery.MessageId, what)
+		return fmt.Errorf("%w: %s would lose headers that cannot be read: %s; `ladder failed replay --incomplete` sends it without them",
+			confirm.ErrInvalidMessage, Named(m.Delivery.MessageId), what)
 	case cut:
 		return fmt.Errorf("%w: it would lose headers that cannot be read: %s", confirm.ErrInvalidMessage, what)
 	case m.Way == ToQueue && strings.HasPrefix(reason, CutReason):
-		return fmt.Errorf("%w: message %s lacks headers that could not be read; `ladder failed replay --incomplete` sends it without them",
-			confirm.ErrInvalidMessage, m.Delivery.MessageId)
+		return fmt.Errorf("%w: %s lacks headers that could not be read; `ladder failed replay --incomplete` sends it without them",
+			confirm.ErrInvalidMessage, Named(m.Delivery.MessageId))
 	}
 	return nil
 }

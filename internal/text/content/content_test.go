@@ -35,17 +35,17 @@ func TestSearchable(t *testing.T) {
 		"": gzipped, "identity": plain, "UTF-8": plain, "binary": deflated, "GZIP": gzipped, "x-gzip": gzipped, "gzip:UTF-8": gzipped,
 		"deflate": deflated, "deflate, utf-8": packed(t, "raw", plain),
 	} {
-		got, err := Searchable(encoding, body)
+		got, err := Searchable("", encoding, body)
 		require.NoError(t, err, encoding)
-		assert.Equal(t, plain, got, encoding)
+		assert.Equal(t, [][]byte{plain}, got, encoding)
 	}
 	bomb := packed(t, "gzip", make([]byte, MaxBytes+1))
 	for encoding, body := range map[string][]byte{
 		"br": plain, "gzip": gzipped[:len(gzipped)-3], "x-gzip": bomb, "": bomb, "deflate": plain, "gzip, gzip": gzipped, "ISO-8859-1": []byte("M\xfcller"),
 	} {
-		got, err := Searchable(encoding, body)
+		got, err := Searchable("", encoding, body)
 		require.Error(t, err, encoding)
-		assert.Equal(t, body, got, encoding)
+		assert.Equal(t, [][]byte{body}, got, encoding)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestReplace(t *testing.T) {
 		{encoding: "br", old: "\xff", body: "{}", err: `"br"`},
 		{encoding: "gzip", body: "\x1f\x8b\x08\x00", err: "plain or gzip"},
 		{kind: json, old: "{}", body: "\n\"M\xfcller\"", err: "line 2: the text is neither"},
-		{kind: json, old: "{}", body: "{\n,}", err: "line 2 of the new body is not JSON"},
+		{kind: json, old: "{}", body: "{\n,}", err: "must be JSON, but line 2"},
 		{old: "{}", body: "\ufeff", err: "no text"},
 	} {
 		got, err := Replace(c.kind, c.encoding, []byte(c.old), []byte(c.body))
@@ -89,4 +89,11 @@ func TestReplace(t *testing.T) {
 		require.NoError(t, err, "%+q", c)
 		assert.Equal(t, c.want, string(got), "%+q", c)
 	}
+}
+
+func TestTextConvertsUTF16(t *testing.T) {
+	t.Parallel()
+	got, err := Text("application/json; charset=utf-16", "gzip", packed(t, "gzip", []byte("\xff\xfe{\x00}\x00")))
+	require.NoError(t, err)
+	assert.Equal(t, "{}", string(got))
 }

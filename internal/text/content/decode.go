@@ -11,7 +11,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // MaxBytes is the largest decoded body. A few kilobytes of gzip can stand for gigabytes.
@@ -24,6 +23,8 @@ var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>
 type label struct {
 	compression string // "gzip", "deflate" or ""
 	legacy      bool   // a character set that agrees with UTF-8 only in ASCII
+	utf16       bool
+	mark        string // the byte-order mark of UTF-16, if the label names the order
 	unknown     bool
 }
 
@@ -33,6 +34,12 @@ func parseLabel(encoding string) (l label) {
 		case slices.Contains([]string{"identity", "utf-8", "utf8", "ascii", "us-ascii", "binary", "7bit", "8bit"}, word):
 		case strings.HasPrefix(word, "iso-8859-") || strings.HasPrefix(word, "windows-125") || word == "latin1":
 			l.legacy = true
+		case word == "utf-16" || word == "utf16":
+			l.utf16 = true
+		case word == "utf-16le" || word == "utf16le":
+			l.utf16, l.mark = true, "\xff\xfe"
+		case word == "utf-16be" || word == "utf16be":
+			l.utf16, l.mark = true, "\xfe\xff"
 		case word == "gzip" && l.compression == "":
 			l.compression = "gzip"
 		case (word == "deflate" || word == "zlib") && l.compression == "":
@@ -60,25 +67,26 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 	return decoded, nil
 }
 
-// Searchable is Decode for a search in UTF-8. It also decodes a body that is compressed without
-// saying so, as Celery's are.
-func Searchable(encoding string, body []byte) ([]byte, error) {
-	body, err := Decode(encoding, body)
-	if err != nil {
-		return body, err
+// Searchable is [Text] for a search. It also decodes a body that is compressed without saying so, as
+// Celery's are. It returns each form in which the body must be searched, also with an error: a body
+// that seems to be UTF-16 can be something else.
+func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
+	if body, err = Decode(encoding, body); err != nil {
+		return [][]byte{body}, err
 	}
 	if compression := sniff(body); compression != "" {
 		decoded, err := decompress(compression, body)
 		if err == nil {
 			body = decoded
 		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // text can begin like zlib
-			return body, fmt.Errorf("it is compressed with %s, but %w", compression, err)
+			return [][]byte{body}, fmt.Errorf("it is compressed with %s, but %w", compression, err)
 		}
 	}
-	if parseLabel(encoding).legacy && !utf8.Valid(body) {
-		return body, fmt.Errorf("its content encoding is %q, and only UTF-8 can be searched", encoding)
+	text, err := inUTF8(contentType, encoding, body)
+	if err != nil || bytes.Equal(text, body) {
+		return [][]byte{body}, err
 	}
-	return body, nil
+	return [][]byte{text, body}, nil
 }
 
 // sniff returns the compression whose header a body begins with, or "".

@@ -9,10 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
@@ -21,8 +19,8 @@ import (
 // and encoding. body may already be compressed.
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	l := parseLabel(encoding)
-	if l.unknown {
-		if isText(body) && !isText(old) || json.Valid(body) && !json.Valid(old) {
+	if l.unknown || l.utf16 {
+		if IsText(body) && !IsText(old) || json.Valid(body) && !json.Valid(old) {
 			return nil, fmt.Errorf("its content encoding is %q, but the new body is plain text: encode that first", encoding)
 		}
 		return body, nil
@@ -31,7 +29,7 @@ func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 		decoded, err := decompress(l.compression, body)
 		if err == nil {
 			body = decoded
-		} else if sniff(body) != "" && !isText(body) {
+		} else if sniff(body) != "" && !IsText(body) {
 			return nil, fmt.Errorf("the new body must be plain or %s, but %w", l.compression, err)
 		}
 	}
@@ -46,17 +44,16 @@ func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 // tidy converts a body that an editor has saved to plain UTF-8, if the message has that. It checks
 // JSON, unless the old body has shown that the content type is not to be trusted.
 func tidy(contentType string, l label, old, body []byte) ([]byte, error) {
-	kind, parameters, _ := mime.ParseMediaType(contentType)
-	declared := kind == "application/json" || strings.HasSuffix(kind, "+json")
-	if charset := parseLabel(parameters["charset"]); l.legacy || charset.legacy || charset.unknown {
+	declared := declaresJSON(contentType)
+	if charset := parseLabel(charsetOf(contentType)); l.legacy || charset.legacy || charset.utf16 || charset.unknown {
 		return body, nil
 	}
 	checked := declared && (json.Valid(old) || hasMark(body))
 	var err error
 	switch {
-	case declared && !isText(old) && !isText(body) && !hasMark(body): // for example encrypted
+	case declared && !IsText(old) && !IsText(body) && !hasMark(body): // for example encrypted
 		return body, nil
-	case declared, hasMark(body) && isText(old), isText(old) && isUTF16Document(body):
+	case declared, hasMark(body) && IsText(old), IsText(old) && isUTF16Document(body):
 		if body, err = textfile.Decode(body); err != nil {
 			return nil, fmt.Errorf("the new body: %w", err)
 		}
@@ -67,13 +64,26 @@ func tidy(contentType string, l label, old, body []byte) ([]byte, error) {
 	if !checked {
 		return body, nil
 	}
-	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
-		return nil, fmt.Errorf("its content type is %q, but line %d of the new body is not JSON: %w", contentType, textfile.Line(body, int(wrong.Offset)), wrong)
-	}
-	return body, nil
+	return body, CheckJSON(contentType, old, body)
 }
 
-func isText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
+func declaresJSON(contentType string) bool {
+	kind, _, _ := strings.Cut(strings.ToLower(contentType), ";")
+	kind = strings.TrimSpace(kind)
+	return kind == "application/json" || strings.HasSuffix(kind, "+json")
+}
+
+// CheckJSON returns an error if the content type or the old body says that a message is JSON, and
+// its new body is not.
+func CheckJSON(contentType string, old, body []byte) error {
+	if !declaresJSON(contentType) && !isDocument(old) {
+		return nil
+	}
+	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
+		return fmt.Errorf("the body must be JSON, but line %d has an error: %w", textfile.Line(body, int(wrong.Offset)), wrong)
+	}
+	return nil
+}
 
 // hasMark reports whether a body begins with a byte-order mark.
 func hasMark(body []byte) bool {
@@ -85,7 +95,7 @@ func isDocument(body []byte) bool { return json.Valid(body) && bytes.ContainsAny
 
 func isUTF16Document(body []byte) bool {
 	text, err := textfile.Decode(body)
-	return err == nil && !isText(body) && isDocument(text)
+	return err == nil && !IsText(body) && isDocument(text)
 }
 
 // compress encodes a body. Deflate gets the header of zlib, unless old is valid without it.

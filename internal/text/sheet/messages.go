@@ -40,7 +40,7 @@ func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
 		return slices.Concat([]string{
 			d.MessageId, d.CorrelationId, d.Destination, f.Queue, strconv.Itoa(d.Attempt),
 			first, firstZone, last, lastZone, f.Reason,
-		}, contentCells(d.Headers, d.ContentEncoding, d.Body), []string{o.Exchange, o.RoutingKey, o.User, o.Died()})
+		}, contentCells(d.Headers, d.ContentType, d.ContentEncoding, d.Body), []string{o.Exchange, o.RoutingKey, o.User, o.Died()})
 	})
 }
 
@@ -50,17 +50,17 @@ func Parked(w io.Writer, zone *time.Location) *Writer[ops.Parked] {
 	return New(w, append(heading, contentHeading...), func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
 		return append([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
-			contentCells(p.Message.Headers, p.Message.ContentEncoding, p.Message.Body)...)
+			contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)...)
 	})
 }
 
 var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
 
 // contentCells returns the cells of contentHeading. Text is decoded, and other bodies are not.
-func contentCells(headers amqp.Table, encoding string, body []byte) []string {
+func contentCells(headers amqp.Table, contentType, encoding string, body []byte) []string {
 	const most = 4 * (cellLimit + 1) // more than fits into a cell
 	cells := []string{strconv.Itoa(len(body)), headersCell(headers)}
-	if text, _ := content.Decode(encoding, body); utf8.Valid(text) && !bytes.ContainsFunc(text, isBinary) {
+	if text, _ := content.Text(contentType, encoding, body); utf8.Valid(text) && !bytes.ContainsFunc(text, isBinary) {
 		return append(cells, "text", string(text[:min(len(text), most)]))
 	}
 	return append(cells, "base64", base64.StdEncoding.EncodeToString(body[:min(len(body), most)]))

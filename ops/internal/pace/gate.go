@@ -3,6 +3,7 @@ package pace
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -25,7 +26,8 @@ type Gate struct {
 	// Indirect means that messages go to destinations. After their confirm, they can still be in an
 	// entry queue.
 	Indirect bool
-	Unseen   []string // what could not be checked
+	Unseen   []string     // what could not be checked
+	OnUnseen func(string) // gets each new line of Unseen; can be nil
 
 	// The gate has its own connection, because that of a reader is throttled during a batch.
 	session *session.Session
@@ -75,7 +77,7 @@ func (g *Gate) Admit(ctx context.Context, loads []Load, more int) (n int, err er
 		if n > 0 {
 			break
 		}
-		if err := await.Sleep(ctx, min(10*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)); err != nil {
+		if err := await.Sleep(ctx, pause(began)); err != nil {
 			return 0, err
 		}
 	}
@@ -83,6 +85,11 @@ func (g *Gate) Admit(ctx context.Context, loads []Load, more int) (n int, err er
 		g.next = time.Now().Add(time.Duration(float64(n) / g.Rate * float64(time.Second)))
 	}
 	return n, nil
+}
+
+// pause returns how long to wait before a queue is counted again.
+func pause(began time.Time) time.Duration {
+	return min(2*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)
 }
 
 // fit reserves room for the first messages, up to most, and returns their number.
@@ -112,11 +119,18 @@ func (g *Gate) fit(ctx context.Context, loads []Load, most, more int) (int, erro
 	return most, nil
 }
 
-// Sent notes that the admitted messages were confirmed or have failed.
-func (g *Gate) Sent() {
+// Sent notes that the admitted messages were confirmed, except for some that have failed. It returns
+// the queues that may lose or have lost messages. They take no more.
+func (g *Gate) Sent(ctx context.Context, failed int) (endangered []FullError, err error) {
 	for _, q := range g.queues {
-		q.sent()
+		err := q.follow(ctx, q.sent()-failed)
+		if full, ok := errors.AsType[FullError](err); ok {
+			endangered = append(endangered, full)
+		} else if err != nil {
+			return endangered, err
+		}
 	}
+	return endangered, nil
 }
 
 // queue returns a queue with its limits.
@@ -144,6 +158,9 @@ func (g *Gate) queue(ctx context.Context, name string) (q *queue, err error) {
 func (g *Gate) Note(unseen string) {
 	if unseen = "not checked: " + unseen; !slices.Contains(g.Unseen, unseen) {
 		g.Unseen = append(g.Unseen, unseen)
+		if g.OnUnseen != nil {
+			g.OnUnseen(unseen)
+		}
 	}
 }
 

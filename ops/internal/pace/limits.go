@@ -1,6 +1,7 @@
 package pace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,10 +22,14 @@ import (
 // unlimited stands for a limit that a queue does not have.
 const unlimited = math.MaxInt64
 
-// limits are the most ready messages and bytes that a queue holds.
+// limits are the most ready messages and bytes that a queue holds, and for how long.
 type limits struct {
 	amount
 	countsHeaders bool // towards the bytes
+
+	expires     bool // it has a message TTL
+	ttl         time.Duration
+	deadLetters bool // it has a dead-letter exchange
 }
 
 // limitsOf returns the limits of a type of queue. setting returns the value of a policy's key.
@@ -36,10 +41,14 @@ func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)
 		}
 		return unlimited
 	}
-	return limits{amount{limit("max-length"), limit("max-length-bytes")}, kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0)}
+	l := limits{amount: amount{limit("max-length"), limit("max-length-bytes")}, countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0)}
+	if ms := limit("message-ttl"); ms < int64(unlimited/time.Millisecond) {
+		l.expires, l.ttl = true, time.Duration(ms)*time.Millisecond
+	}
+	return l
 }
 
-func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited }
+func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited || l.expires }
 
 func (l limits) String() string {
 	var parts []string
@@ -49,7 +58,10 @@ func (l limits) String() string {
 	if l.bytes != unlimited {
 		parts = append(parts, fmt.Sprint("max-length-bytes ", l.bytes))
 	}
-	return strings.Join(parts, " and ")
+	if l.expires {
+		parts = append(parts, fmt.Sprint("a message TTL of ", l.ttl))
+	}
+	return cmp.Or(strings.Join(parts, " and "), "unknown policies")
 }
 
 // size returns what a message counts towards the limits.
@@ -73,8 +85,9 @@ func (q *queue) learn(ctx context.Context) error {
 	facts, _ := declare.Learn(ctx, g.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
 	q.limits = limitsOf(kind, g.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
+	q.limits.deadLetters, q.blind = facts.Arguments["x-dead-letter-exchange"] != nil, true
 	if facts.Arguments != nil {
-		g.Note(fmt.Sprintf("whether a policy limits the length of queue %s: %s", q.name, why))
+		g.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
 	}
 	err := g.session.DoAbout(ctx, q.name, func(ch *amqp.Channel) error {
@@ -83,12 +96,13 @@ func (q *queue) learn(ctx context.Context) error {
 	})
 	if site.IsNotFound(err) {
 		q.missing = !g.Indirect // a destination can lead to another queue than it names
+		q.uncounted = true
 		return nil
 	}
 	if _, refused := site.Refusal(err); err != nil && !refused && !errors.Is(err, session.ErrGarbled) {
 		return err
 	}
-	g.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s: %s", q.name, why))
+	g.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 	return nil
 }
 
@@ -101,10 +115,12 @@ func (q *queue) ask(ctx context.Context) error {
 	}
 	s := &survey.Snapshot{Broker: survey.Broker{Version: q.gate.session.Version()}}
 	// Without the policies, the queue's effective definition decides, which comes with its statistics.
-	if err := survey.LookAtPolicies(ctx, at, s); err != nil && found.Effective == nil && found.Messages == nil {
-		q.gate.Note(fmt.Sprintf("whether a policy limits the length of queue %s: %v", q.name, err))
+	err = survey.LookAtPolicies(ctx, at, s)
+	if q.blind = err != nil && found.Effective == nil && found.Messages == nil; q.blind {
+		q.gate.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
 	}
 	q.limits = limitsOf(found.Type, s.Broker.Version, func(key string) (int64, bool) { return survey.Integer(s.Setting(found, key)) })
+	q.limits.deadLetters = s.Setting(found, "dead-letter-exchange") != nil
 	q.asked, q.reported = time.Now(), nil
 	if found.Ready != nil && found.ReadyBytes != nil {
 		q.reported = &amount{*found.Ready, *found.ReadyBytes}

@@ -36,21 +36,26 @@ type portion struct {
 
 // A queue is the target of a replay.
 type queue struct {
-	gate     *Gate
-	name     string
-	missing  bool
-	limits   limits
-	asked    time.Time // when the management API last answered; can be zero
-	reported *amount   // its ready messages in that answer; can be nil
+	gate      *Gate
+	name      string
+	missing   bool
+	limits    limits
+	blind     bool      // its policies are unknown
+	uncounted bool      // it has no known limit, and cannot be counted
+	asked     time.Time // when the management API last answered; can be zero
+	reported  *amount   // its ready messages in that answer; can be nil
 
 	// AMQP counts messages but not their bytes, so those are known only for the replay's own.
 	reserved   amount    // admitted, and not sent yet
 	recent     []portion // sent, and maybe not in the statistics yet
 	sinceEmpty amount    // sent since the queue was last seen empty
-	wasEmpty   bool      // it has been seen empty
+	emptyAt    time.Time // when that was; can be zero
+	consumed   bool      // it has had a consumer since
+	total      int64     // messages sent
 
 	used, allowed    amount // at the last measurement
 	ready, consumers int
+	deepest          int       // the most ready messages that it was seen to hold
 	weighed          bool      // used.bytes is known
 	stalled          time.Time // since when it is full and has not shrunk; can be zero
 	stalledAt        int       // how many messages it had then
@@ -65,21 +70,12 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	if !q.asked.IsZero() && time.Since(q.asked) > askAgain && q.ask(ctx) != nil {
 		q.asked, q.reported = time.Time{}, nil // the limits that are known still apply
 	}
-	if !q.limits.exist() {
+	if !q.limits.exist() && !q.watchesPolicies() {
 		return nil
 	}
-	state, err := site.Count(ctx, q.gate.session, q.name)
-	if _, refused := site.Refusal(err); refused || errors.Is(err, site.ErrUncounted) {
-		q.refusal = q.full("its messages cannot be counted: " + err.Error())
-		return nil
-	}
-	if err != nil {
+	if err := q.count(ctx); err != nil {
 		return err
 	}
-	if state.Messages < q.stalledAt {
-		q.stalled = time.Time{}
-	}
-	q.ready, q.consumers = state.Messages, state.Consumers
 	q.estimate()
 	rest := amount{messages: int64(more)}
 	for _, load := range loads {
@@ -93,8 +89,32 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	return nil
 }
 
-// estimate sets used. The size of the queue is known if the replay's own messages, alone or with the
-// statistics, account for all that it has.
+// count reads the numbers of the queue. If that is impossible, a queue with limits takes no more.
+func (q *queue) count(ctx context.Context) error {
+	state, err := site.Count(ctx, q.gate.session, q.name)
+	_, refused := site.Refusal(err)
+	switch unknown := refused || errors.Is(err, site.ErrUncounted); {
+	case unknown && q.limits.exist():
+		q.refusal = q.full("its messages cannot be counted: " + err.Error())
+		return nil
+	case unknown:
+		q.uncounted = true
+		return nil
+	case err != nil:
+		return err
+	}
+	if state.Messages < q.stalledAt {
+		q.stalled = time.Time{}
+	}
+	q.ready, q.consumers, q.deepest = state.Messages, state.Consumers, max(q.deepest, state.Messages)
+	return nil
+}
+
+// estimate sets used. The size of the queue is known if it is empty, if it has only the replay's own
+// messages, or if the statistics and those messages account for all that it has.
+//
+// A count alone does not tell whose messages they are: consumers can have taken the replay's, while
+// another publisher has added larger ones.
 func (q *queue) estimate() {
 	var coming amount
 	switch {
@@ -104,20 +124,24 @@ func (q *queue) estimate() {
 		coming = q.sentWithin(transit)
 	}
 	if q.ready == 0 {
-		q.sinceEmpty, q.wasEmpty = coming, true
+		q.sinceEmpty, q.emptyAt, q.consumed = coming, time.Now(), false
 	}
-	var accounts []amount
-	if q.wasEmpty {
-		accounts = append(accounts, q.sinceEmpty)
-	}
-	if q.reported != nil {
-		accounts = append(accounts, q.reported.plus(q.sentWithin(site.StatisticsAge)))
-	}
-	q.used, q.weighed = amount{messages: int64(q.ready) + coming.messages}, q.limits.bytes == unlimited
-	for _, a := range accounts {
-		if a.messages >= int64(q.ready) && (!q.weighed || a.bytes < q.used.bytes) {
-			q.used.bytes, q.weighed = a.bytes, true
+	q.consumed = q.consumed || q.consumers > 0
+	q.used, q.weighed = amount{messages: int64(q.ready) + coming.messages}, true
+	switch {
+	case q.limits.bytes == unlimited:
+	case q.ready == 0:
+		q.used.bytes = coming.bytes
+	case !q.emptyAt.IsZero() && !q.consumed && q.sinceEmpty.messages == int64(q.ready):
+		q.used.bytes = q.sinceEmpty.bytes
+		if q.reported != nil {
+			q.used.bytes = max(q.used.bytes, q.reported.bytes)
 		}
+	case q.reported == nil, q.consumed && time.Since(q.emptyAt) < site.StatisticsAge: // they may lack all that it has
+		q.weighed = false
+	default:
+		all := q.reported.plus(q.sentWithin(site.StatisticsAge))
+		q.used.bytes, q.weighed = all.bytes, all.messages >= int64(q.ready)
 	}
 }
 
@@ -134,21 +158,27 @@ func (q *queue) sentWithin(age time.Duration) (sum amount) {
 // replay waits for this message.
 func (q *queue) takes(load Load, first bool) (bool, error) {
 	size, taken := q.limits.size(load), q.used.plus(q.reserved)
+	backlog := q.backlog()
+	behind := int64(q.ready)+q.reserved.messages >= backlog
 	switch {
 	case q.refusal != nil:
 		return false, q.refusal
-	case !q.limits.exist():
+	case !q.limits.exist() && !q.watchesPolicies():
 		return true, nil
 	case !size.within(q.limits.amount):
 		return false, q.full("some messages exceed that by themselves: raise the limit, and replay again")
-	case q.weighed && (taken.messages == 0 || taken.plus(size).within(q.allowed)), q.gate.Dry && q.consumers > 0:
+	case !behind && q.weighed && (taken.messages == 0 || taken.plus(size).within(q.allowed)), q.gate.Dry && q.consumers > 0 && backlog > 0:
 		return true, nil
 	case !first:
 		return false, nil
 	case q.stalled.IsZero():
 		q.stalled, q.stalledAt = time.Now(), q.ready
 	}
-	q.refusal = q.giveUp(time.Since(q.stalled))
+	if behind {
+		q.refusal = q.giveUpOnBacklog(time.Since(q.stalled))
+	} else {
+		q.refusal = q.giveUp(time.Since(q.stalled))
+	}
 	return false, q.refusal
 }
 
@@ -177,15 +207,17 @@ func (q *queue) reserve(load Load) {
 	q.reserved, q.stalled = q.reserved.plus(q.limits.size(load)), time.Time{}
 }
 
-// sent turns the reserved room into a portion.
-func (q *queue) sent() {
-	if q.reserved.messages == 0 {
-		return
+// sent turns the reserved room into a portion, and returns its number of messages.
+func (q *queue) sent() int {
+	n := q.reserved.messages
+	if n == 0 {
+		return 0
 	}
 	fresh := slices.IndexFunc(q.recent, func(p portion) bool { return time.Since(p.at) < site.StatisticsAge })
 	if fresh < 0 {
 		fresh = len(q.recent)
 	}
 	q.recent = append(q.recent[fresh:], portion{q.reserved, time.Now()})
-	q.sinceEmpty, q.reserved = q.sinceEmpty.plus(q.reserved), amount{}
+	q.sinceEmpty, q.reserved, q.total = q.sinceEmpty.plus(q.reserved), amount{}, q.total+n
+	return int(n)
 }

@@ -67,7 +67,9 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	if late || surplus || r.sent != nil || r.recalled != nil {
 		s.identity = identity(raw)
 	}
-	// A message that cannot have overtaken is a twin, as long as the count holds.
+	// A message that looks like one already sent has either come back or is a second copy. One that
+	// came back is at the end of the queue, unless a priority has moved it ahead. Before RabbitMQ 4.3,
+	// a message without a priority is therefore taken as a copy, unless the count is in doubt.
 	back := r.sent[s.identity] && (raw.Priority > 0 || r.searching() || !version.Before(r.Session.Version(), 4, 3, 0))
 	switch {
 	case r.recalled[s.identity] > 0 && raw.Redelivered:
@@ -86,8 +88,8 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	return true
 }
 
-// arrival returns the latest time at which a message was not in its queue yet, as far as its headers
-// tell.
+// arrival returns the earliest time at which a message can have entered the queue. That is the latest
+// of the times in its headers: its last failure, its last hop and, if Due is set, its due time.
 func (r *Reader) arrival(raw amqp.Delivery) time.Time {
 	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
 	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.Due {

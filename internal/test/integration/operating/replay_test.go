@@ -453,6 +453,12 @@ func TestFailedOperationsSpareAQueueInUse(t *testing.T) {
 	}
 	const all = 8
 	s.waitForDepth(boundQueue, all)
+	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
+		result, err := o.DropFailed(patience.Context(t), boundQueue, "by mistake", nil)
+		require.NoError(t, err)
+		require.Zero(t, result, "a queue that is bound for retries is not read")
+	}
+	s.operator = s.newOperator(func(c *ops.Config) { c.FailedQueues = []string{boundQueue} })
 	for _, operation := range []func() (ops.Result, error){
 		func() (ops.Result, error) {
 			return s.operator.DropFailed(patience.Context(t), boundQueue, "by mistake", nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // sendUnreadable puts messages that amqp091-go cannot read into a queue. It returns the cause for
@@ -112,6 +113,9 @@ func TestOperatorsKeepUnreadableMessagesWhole(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, result.Errors, n)
 	require.ErrorContains(t, result.Errors[0], "would lose headers")
+	result, err = s.operator.DropFailed(patience.Context(t), boundQueue, "test", ops.Filter{Except: "absent"}.Failed)
+	require.NoError(t, err)
+	assert.Zero(t, result.Done, "the text may be in a header that was cut")
 	result, err = s.operator.DropFailed(patience.Context(t), boundQueue, "test", nil)
 	require.NoError(t, err)
 	assert.Equal(t, n, result.Done)
@@ -123,5 +127,9 @@ func TestOperatorsKeepUnreadableMessagesWhole(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorContains(t, result.Errors[0], "would lose headers")
+	require.ErrorContains(t, result.Errors[0], "a message without an ID")
+	result, err = s.operator.DropParked(patience.Context(t), "test", ops.Filter{Except: "absent"}.Parked)
+	require.NoError(t, err)
+	assert.Zero(t, result.Done)
 	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 }

@@ -1,0 +1,84 @@
+package content
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/rabbitladder/ladder/internal/text/textfile"
+)
+
+// IsText reports whether a body is text in UTF-8.
+func IsText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
+
+// Text is [Decode] for display: it also converts UTF-16 to UTF-8.
+func Text(contentType, encoding string, body []byte) ([]byte, error) {
+	body, err := Decode(encoding, body)
+	if err != nil {
+		return body, err
+	}
+	if text, err := inUTF8(contentType, encoding, body); err == nil {
+		return text, nil
+	}
+	return body, nil
+}
+
+// charsetOf returns the character set that a content type names, even if the type is malformed.
+func charsetOf(contentType string) string {
+	_, charset, _ := strings.Cut(strings.ToLower(contentType), "charset")
+	charset, _, _ = strings.Cut(charset, ";")
+	return strings.Trim(charset, `="' `)
+}
+
+// inUTF8 converts a body without compression to UTF-8, or says why it cannot. A body that shows no
+// sign of a character set stays as it is.
+func inUTF8(contentType, encoding string, body []byte) ([]byte, error) {
+	charset := charsetOf(contentType)
+	byType, byEncoding := parseLabel(charset), parseLabel(encoding)
+	switch {
+	case len(body) == 0:
+		return body, nil
+	case hasMark(body) && !bytes.HasPrefix(body, []byte("\ufeff")), looksWide(body):
+		return fromUTF16(body)
+	case byType.mark != "":
+		return fromUTF16(append([]byte(byType.mark), body...))
+	case byEncoding.mark != "":
+		return fromUTF16(append([]byte(byEncoding.mark), body...))
+	case byType.utf16 || byEncoding.utf16:
+		return nil, errors.New("it is labeled as UTF-16, but its byte order is unknown")
+	case byType.unknown, byType.legacy && !utf8.Valid(body):
+		return nil, fmt.Errorf("its character set is %q, and only UTF-8 and UTF-16 can be searched", charset)
+	case byEncoding.legacy && !utf8.Valid(body):
+		return nil, fmt.Errorf("its content encoding is %q, and only UTF-8 and UTF-16 can be searched", encoding)
+	}
+	return body, nil
+}
+
+func fromUTF16(body []byte) ([]byte, error) {
+	text, err := textfile.Decode(body)
+	if err != nil {
+		return nil, errors.New("it is UTF-32 or damaged UTF-16")
+	}
+	return text, nil
+}
+
+// looksWide reports whether a body begins with some ASCII characters in UTF-16 or UTF-32.
+func looksWide(body []byte) bool {
+	const characters = 2
+	for _, form := range []struct{ width, at int }{{2, 0}, {2, 1}, {4, 0}, {4, 3}} {
+		matches := len(body) >= characters*form.width && len(body)%form.width == 0
+		for i := 0; matches && i < characters*form.width; i++ {
+			if c := body[i]; i%form.width == form.at {
+				matches = ' ' <= c && c <= '~' || c == '\n' || c == '\r' || c == '\t'
+			} else {
+				matches = c == 0
+			}
+		}
+		if matches {
+			return true
+		}
+	}
+	return false
+}
