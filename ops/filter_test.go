@@ -112,6 +112,6 @@ func TestExceptSparesWhatItCannotSearch(t *testing.T) {
 		selected, err := ops.Filter{Except: "müll"}.CheckFailed(d)
 		assert.False(t, selected, "%+v", c)
 		assert.Equal(t, !c.found, errors.Is(err, ops.ErrUnsearchable), "%+v", c)
-		assert.Equal(t, c.found, ops.Filter{Except: "öther"}.Failed(d), "%+v", c)
+		assert.Equal(t, c.found, ops.Filter{Except: "übrig"}.Failed(d), "%+v", c)
 	}
 }

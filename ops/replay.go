@@ -127,7 +127,8 @@ func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*repla
 	return nil
 }
 
-// follow tells the gate that a portion was sent, and reports the queues that may have lost some of it.
+// follow tells the gate that a portion was sent, and reports the queues that may have lost some of
+// it.
 func (p *replay) follow(ctx context.Context, failed int) error {
 	endangered, err := p.gate.Sent(ctx, failed)
 	for _, full := range endangered {

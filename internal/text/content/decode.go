@@ -67,9 +67,9 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 	return decoded, nil
 }
 
-// Searchable is [Text] for a search. It also decodes a body that is compressed without saying so, as
-// Celery's are. It returns each form in which the body must be searched, also with an error: a body
-// that seems to be UTF-16 can be something else.
+// Searchable is [Text] for a search. It also decodes a body that is compressed without saying so,
+// as Celery's are. It returns each form in which the body must be searched, also with an error: a
+// body that seems to be UTF-16 can be something else.
 func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err

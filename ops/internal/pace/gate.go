@@ -119,8 +119,8 @@ func (g *Gate) fit(ctx context.Context, loads []Load, most, more int) (int, erro
 	return most, nil
 }
 
-// Sent notes that the admitted messages were confirmed, except for some that have failed. It returns
-// the queues that may lose or have lost messages. They take no more.
+// Sent notes that the admitted messages were confirmed, except for some that have failed. It
+// returns the queues that may lose or have lost messages. They take no more.
 func (g *Gate) Sent(ctx context.Context, failed int) (endangered []FullError, err error) {
 	for _, q := range g.queues {
 		err := q.follow(ctx, q.sent()-failed)

@@ -110,8 +110,8 @@ func (q *queue) count(ctx context.Context) error {
 	return nil
 }
 
-// estimate sets used. The size of the queue is known if it is empty, if it has only the replay's own
-// messages, or if the statistics and those messages account for all that it has.
+// estimate sets used. The size of the queue is known if it is empty, if it has only the replay's
+// own messages, or if the statistics and those messages account for all that it has.
 //
 // A count alone does not tell whose messages they are: consumers can have taken the replay's, while
 // another publisher has added larger ones.

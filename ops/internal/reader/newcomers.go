@@ -88,8 +88,9 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	return true
 }
 
-// arrival returns the earliest time at which a message can have entered the queue. That is the latest
-// of the times in its headers: its last failure, its last hop and, if Due is set, its due time.
+// arrival returns the earliest time at which a message can have entered the queue. That is the
+// latest of the times in its headers: its last failure, its last hop and, if Due is set, its due
+// time.
 func (r *Reader) arrival(raw amqp.Delivery) time.Time {
 	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
 	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.Due {

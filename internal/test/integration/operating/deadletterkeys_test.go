@@ -84,7 +84,7 @@ func TestRetriesAndReplaysReachTheDeadLetterQueue(t *testing.T) {
 			for _, body := range []string{"retried", "final"} {
 				s.leaveRetry(t, s.url, nil, func() { s.publish("shop", c.key, amqp.Publishing{Body: []byte(body)}) })
 				if body == "final" {
-					s.replayAll("billing", 1)
+					s.replayBilling(1)
 				}
 				s.kill()
 				seen := make(chan *ladder.Delivery, 1)
@@ -110,7 +110,7 @@ func TestRetriesAndReplaysKeepTheirCCKeys(t *testing.T) {
 			s.publish("shop", "billing", amqp.Publishing{Headers: amqp.Table{"CC": []any{"order.created"}}, Body: []byte(body)})
 		})
 		if body == "final" {
-			s.replayAll("billing", 1)
+			s.replayBilling(1)
 		}
 		s.kill()
 		assert.Equal(t, body, string(s.take("dead")[0].Body))

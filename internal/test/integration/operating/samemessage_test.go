@@ -86,10 +86,10 @@ func (s *site) next(ch *amqp.Channel, queue string) (d amqp.Delivery) {
 	return d
 }
 
-func (s *site) replayAll(queue string, n int) {
+func (s *site) replayBilling(n int) {
 	s.Helper()
-	rig.WaitForCount(s, s.url, ladder.FailedQueue(queue), n)
-	result, err := s.operator.ReplayFailed(patience.Context(s), queue, nil)
+	rig.WaitForCount(s, s.url, "billing.failed", n)
+	result, err := s.operator.ReplayFailed(patience.Context(s), "billing", nil)
 	require.NoError(s, err)
 	require.Equal(s, n, result.Done, "%v", result.Errors)
 }
@@ -184,7 +184,7 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 			assert.Contains(t, fmt.Sprint(d.Headers), want.UserId)
 		}
 	}
-	s.replayAll("billing", n)
+	s.replayBilling(n)
 	twice()
 
 	assert.Zero(t, rig.MessageCount(t, s.url, boundQueue), "a first routing key has led a message to another queue")
@@ -230,7 +230,7 @@ func TestDeadLetteredIntoTheFailedQueue(t *testing.T) {
 	require.Len(t, listed, 1)
 	require.Len(t, listed[0].Deaths, 1)
 	assert.Equal(t, "rejected", listed[0].Deaths[0].Reason)
-	s.replayAll("billing", 1)
+	s.replayBilling(1)
 	seen, _ := s.failing(t, "billing", rig.ConnectionTo(s.url))
 	for _, d := range []*ladder.Delivery{listed[0], rig.Receive(t, seen)} {
 		assert.Equal(t, []string{"shop", "order.created", "order.created"}, []string{d.Exchange, d.RoutingKey, d.Destination})
@@ -328,6 +328,6 @@ func TestForwardedMessageIsReplayedWhereItFailed(t *testing.T) {
 	s.durableQueue("billing.failed", nil)
 	s.publish("", "billing", amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: boundQueue, "ladder-handled-in": boundQueue}})
 	require.NoError(t, s.next(rig.ChannelOn(t, s.conn), "billing").Reject(false))
-	s.replayAll("billing", 1)
+	s.replayBilling(1)
 	rig.WaitForCount(t, s.url, "billing", 1)
 }
