@@ -38,8 +38,8 @@ func (d *diagnosis) checkDeadLetterKeys() {
 			}
 		}
 		d.add(Error, DeadLetterKeyLost, "queue "+name,
-			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding there matches those of a retry. "+
-				"Retries that expire or overflow in this queue are lost. %s", q.Exchange, why),
+			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding there matches the ladder's. "+
+				"A retry that has no other key is lost if it expires or overflows in this queue. %s", q.Exchange, why),
 			d.giveDeadLetterKey(name, q, exchange))
 	}
 }
@@ -86,7 +86,7 @@ func (d *diagnosis) whyKeysAreLost(queue string, q survey.KeyedQueue) string {
 	c := d.ladder.Config()
 	for _, key := range keys {
 		if !pattern.PassesUsually(key, c.Levels, c.Unit) {
-			return fmt.Sprintf("A retry carries its first routing key too, but not one such as %q: a ladder of %d levels would route by it.", key, c.Levels)
+			return fmt.Sprintf("Most retries also carry their first routing key, but not one such as %q: a ladder of %d levels would route by it.", key, c.Levels)
 		}
 	}
 	return ""
