@@ -80,7 +80,7 @@ func TestRealign(t *testing.T) {
 func TestRealignRefusesAnotherClock(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
-	s.fill(1, time.Hour, 2*time.Hour)
+	s.fill(1, 100*time.Minute, 2*time.Hour) // it stays in the highest level, so it is counted once
 	api, err := url.Parse(s.broker.ManagementURL())
 	require.NoError(t, err)
 	for _, c := range []struct {
