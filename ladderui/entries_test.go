@@ -31,7 +31,7 @@ func TestFaultPageShowsABlockedLevel(t *testing.T) {
 	ch := s.channel()
 	_, err := ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	require.NoError(t, s.operator.Bind(patience.Context(t), "orders", "order"))
+	require.NoError(t, s.operator.Ladder().Bind(patience.Context(t), ch, "orders", "order")) // the operator would isolate it
 	route, err := s.operator.Ladder().Route(1, "order")
 	require.NoError(t, err)
 	for range 41 {
