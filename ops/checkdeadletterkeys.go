@@ -75,7 +75,7 @@ func (d *diagnosis) whyKeysAreLost(queue string, q survey.KeyedQueue) string {
 	}
 	ladders := map[string]bool{} // during a migration there are two
 	for _, b := range q.Sources {
-		ladders[b.Source] = ladders[b.Source] || entry.IsRetry(strings.TrimLeft(b.Key, "*#."))
+		ladders[b.Source] = ladders[b.Source] || entry.BindsRetries(b.Key)
 	}
 	keys := []string{queue}
 	for _, b := range q.Sources {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -81,7 +79,7 @@ func (o *Operator) useOf(ctx context.Context, queue string) (use queueUse, err e
 		err = o.site.Connected(ctx, func(s *session.Session) error {
 			facts, _ := declare.Learn(ctx, s, queue, map[string]any{})
 			use.lasting = facts.Arguments != nil && !facts.Temporary
-			use.live = facts.Temporary || isDeclared(ctx, s, o.site.Ladder.EntryQueue(queue))
+			use.live = facts.Temporary || declare.LookFor(ctx, s, o.site.Ladder.EntryQueue(queue)) == nil
 			return ctx.Err()
 		})
 	}
@@ -94,7 +92,7 @@ func (o *Operator) useOf(ctx context.Context, queue string) (use queueUse, err e
 	// Beside the queue "mailer", "mailer.failed" is a failed queue, however it is declared or bound.
 	err = o.site.Connected(ctx, func(s *session.Session) error {
 		consumed := strings.TrimSuffix(queue, ladder.FailedQueue(""))
-		use.live = consumed == "" || !isDeclared(ctx, s, consumed)
+		use.live = consumed == "" || declare.LookFor(ctx, s, consumed) != nil
 		return ctx.Err()
 	})
 	return use, err
@@ -121,15 +119,7 @@ func (o *Operator) askForUse(ctx context.Context, queue string) (use queueUse, e
 	bindings, err := o.site.Management.BindingsTo(ctx, o.site.VHost, queue)
 	use.live = slices.ContainsFunc(bindings, func(b management.Binding) bool {
 		_, fromEntry := entry.Parse(b.Source)
-		return fromEntry || b.Source != "" && entry.IsRetry(strings.TrimLeft(b.Key, "*.#"))
+		return fromEntry || b.Source != "" && entry.BindsRetries(b.Key)
 	})
 	return use, err
-}
-
-// isDeclared reports whether the broker confirms that a queue exists.
-func isDeclared(ctx context.Context, s *session.Session, queue string) bool {
-	return s.DoAbout(ctx, queue+s.VHost(), func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-		return err
-	}) == nil
 }
