@@ -57,8 +57,7 @@ func TestDataDuringDeploymentAndRollback(t *testing.T) {
 	t.Log("attempts:", len(want))
 }
 
-// TestDataSharedWithTheLastRelease lets both versions consume one queue on a topic exchange. Each
-// passes on what the other has recorded of a message's origin.
+// TestDataSharedWithTheLastRelease lets both versions consume one queue on a topic exchange.
 func TestDataSharedWithTheLastRelease(t *testing.T) {
 	t.Parallel()
 	const n = 1500
@@ -96,6 +95,49 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 		assert.Contains(t, strings.Join(running.lines(), "\n"), "order.created, attempt 2")
 	}
 	require.NoError(t, difference(want, got()))
+}
+
+// TestDataOriginSurvivesTheLastRelease lets that release retry a message whose origin this one has
+// recorded. A second queue gets a copy of the retry.
+func TestDataOriginSurvivesTheLastRelease(t *testing.T) {
+	t.Parallel()
+	all := releases(t)
+	old := all[len(all)-1].program(t, "service")
+	s := newSite(t)
+	s.configure(t, map[string]any{"levels": 4})
+	s.succeed(t, workingTree(t).command(t), "declare", "--consumer", "mailer=welcome")
+	l, err := ladder.New(ladder.Config{Levels: 4})
+	require.NoError(t, err)
+	conn, err := amqp.Dial(s.url)
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, conn.Close()) }()
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("copies", true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, ch.QueueBind("copies", "#", l.DeliveryExchange(), false, nil))
+	copies, err := ch.Consume("copies", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, ch.Publish("", "mailer", false, false, amqp.Publishing{MessageId: "17", Headers: amqp.Table{
+		ladder.HeaderDestination: "order.created",
+		"ladder.origin":          amqp.Table{"destination": "order.created", "exchange": "shop", "routing-key": "order.created"},
+	}}))
+	stopSending := s.keepSending(t)
+	s.deploy(t, old)
+	stopSending()
+
+	for deadline := time.After(patience.Limit); ; {
+		select {
+		case raw := <-copies:
+			if raw.MessageId == "17" {
+				d := l.ParseDelivery(raw)
+				assert.Equal(t, []any{2, "shop", "order.created"}, []any{d.Attempt, d.Exchange, d.RoutingKey})
+				return
+			}
+		case <-deadline:
+			require.Fail(t, "the retry did not come")
+		}
+	}
 }
 
 // A service is a running testdata/service or testdata/timing.
