@@ -135,6 +135,7 @@ linters:
           deny: *upwards
           allow: [
             github.com/rabbitladder/ladder/internal/declare$,
+            github.com/rabbitladder/ladder/internal/gate$,
             github.com/rabbitladder/ladder/internal/link$,
             &suggest github.com/rabbitladder/ladder/internal/suggest$,
             github.com/rabbitladder/ladder/internal/wire$,

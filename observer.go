@@ -43,6 +43,26 @@ type Observer interface {
 	Unblocked(ConnectionEvent)
 }
 
+// A HoldBackObserver is an [Observer] that also learns when a consumer holds back; see
+// [Unavailable].
+type HoldBackObserver interface {
+	// HoldBackBegan is called when a consumer begins to hold back.
+	HoldBackBegan(HoldBackEvent)
+	// HoldBackEnded is called once for each HoldBackBegan: after a probe with another result, after
+	// five minutes without a message to probe with, or at the end of Run.
+	HoldBackEnded(HoldBackEvent)
+}
+
+// A HoldBackEvent says that a consumer has begun or ceased to hold back.
+type HoldBackEvent struct {
+	// Queue is the consumer's.
+	Queue string
+	// Err is the handler's error that made the consumer hold back.
+	Err error
+	// Duration is how long it has held back, and 0 at the beginning.
+	Duration time.Duration
+}
+
 // NopObserver does nothing. Embed it in an [Observer].
 type NopObserver struct{}
 
@@ -125,7 +145,11 @@ type HandleEvent struct {
 	Outcome Outcome
 	// RetryDelay is the delay before the next attempt if Outcome is OutcomeRetried.
 	RetryDelay time.Duration
-	// Err is what the handler returned, a [*PanicError] if it panicked.
+	// Postponed is true if Outcome is OutcomeRetried and the attempt did not count: after a
+	// [RetryAfter], or after [Unavailable] while the consumer holds back.
+	Postponed bool
+	// Err is what the handler returned, a [*PanicError] if it panicked. If the handler was not
+	// called, it says why, for example with [ErrTooOld].
 	Err error
 	// SendErr is why the message could not be republished, for another attempt or to the failed
 	// queue.

@@ -95,6 +95,7 @@ type received struct {
 func (w *worker) receive(raw amqp.Delivery) *received {
 	d, origin := w.ladder.parse(raw)
 	d.Queue = w.config.Queue
+	completeAge(d)
 	if signed, ok := wire.OriginIn(d.Headers, d.Destination); ok && d.UserId == "" && signed.User != "" {
 		if w.signer.Believes(&signed, &d.Delivery) {
 			d.UserId = signed.User
@@ -114,7 +115,7 @@ func (w *worker) receive(raw amqp.Delivery) *received {
 	return &received{d, origin}
 }
 
-// addOrigin adds the header with what the message came with.
+// addOrigin adds the headers with what the message came with.
 func (w *worker) addOrigin(r *received, headers amqp.Table) {
 	d, origin := r.delivery, r.origin
 	if d.UserId != "" {
@@ -122,6 +123,7 @@ func (w *worker) addOrigin(r *received, headers amqp.Table) {
 		origin.Proof = w.signer.Proof(&origin, &d.Delivery)
 	}
 	origin.AddTo(headers)
+	addAge(d, headers)
 }
 
 // signer returns what proves the user of a retry. c can be nil.

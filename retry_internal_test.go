@@ -108,11 +108,11 @@ func TestRetriesKeepTheirFewHopsWhileTheyAreSent(t *testing.T) {
 		connection, sender := &Connection{URLs: []string{"amqp://localhost"}, Logger: slog.New(slog.DiscardHandler)}, &slowSender{}
 		p, err := internals{}.NewPublisher(l, PublisherConfig{Connection: connection}, sender)
 		require.NoError(t, err)
-		handle, _, err := internals{}.NewWorker(l, ConsumerConfig{Connection: connection, Queue: "work", Retry: &ExponentialBackoff{Initial: 8192 * time.Millisecond}},
+		worker, _, err := internals{}.NewWorker(l, ConsumerConfig{Connection: connection, Queue: "work", Retry: &ExponentialBackoff{Initial: 8192 * time.Millisecond}},
 			func(context.Context, *Delivery) error { return errors.New("busy") }, p)
 		require.NoError(t, err)
 		for range 100 {
-			handle(t.Context(), amqp.Delivery{Acknowledger: new(Delivery).copied().Acknowledger, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
+			worker.Handle(t.Context(), amqp.Delivery{Acknowledger: new(Delivery).copied().Acknowledger, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
 		}
 		require.Len(t, sender.units, 100)
 		for _, units := range sender.units {

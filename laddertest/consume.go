@@ -1,28 +1,27 @@
 package laddertest
 
 import (
-	"context"
 	"errors"
 	"math"
 	"slices"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/inside"
 )
 
 type consumer struct {
 	config ladder.ConsumerConfig
-	handle func(context.Context, amqp.Delivery)
+	worker consume.Worker
 	tags   uint64
 }
 
 // Consume declares a queue and its failed queue, binds it to config.Destinations, and calls the
-// handler for its messages, as [ladder.Consumer.Run] does. Retry, FailedQueue, HandlerTimeout, and
-// the Logger and Observer of Connection apply. The fields about connections and concurrency are
-// ignored, and URLs are not needed. Queues are declared for a Passive consumer too, with the
-// binding for its retries; bind its destinations with [Broker.Bind].
+// handler for its messages, as [ladder.Consumer.Run] does. Retry, FailedQueue, HandlerTimeout,
+// RateLimit, MaxAge, and the Logger and Observer of Connection apply, and the consumer holds back
+// after [ladder.Unavailable]. The fields about connections and concurrency are ignored, and URLs are
+// not needed. Queues are declared for a Passive consumer too, with the binding for its retries; bind
+// its destinations with [Broker.Bind].
 //
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.
@@ -39,11 +38,11 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 		b.t.Fatalf("laddertest: Consume(%q): the queue has a consumer already", config.Queue)
 	}
 	publisher := b.publisher(ladder.PublisherConfig{MaxMessageBytes: math.MaxInt}, q)
-	handle, config, err := inside.Of(b.ladder).NewWorker(b.ladder, config, b.undoing(handler), publisher)
+	worker, config, err := inside.Of(b.ladder).NewWorker(b.ladder, config, b.undoing(handler), publisher)
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	q.consumer = &consumer{config: config, handle: handle}
+	q.consumer = &consumer{config: config, worker: worker}
 	b.queue(config.FailedQueue)
 	b.bind(q, b.ladder.RetryDestination(config.Queue))
 	for _, destination := range config.Destinations {
@@ -70,7 +69,7 @@ func (b *Broker) deliver(q *queue, e *entry) {
 	e.delivered++
 	end := b.begin(e)
 	defer end()
-	c.handle(b.t.Context(), raw)
+	c.worker.Handle(b.t.Context(), raw)
 }
 
 // LoseAcks drops the next n acknowledgements, as if the connection were lost after the handler

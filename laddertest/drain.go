@@ -146,17 +146,20 @@ func (b *Broker) sleep(until time.Time) {
 }
 
 // next returns the message to deliver now, of those that were due at until. Otherwise it returns
-// when the next message is due, or the zero time.
+// when the next message is due or gets its turn, or the zero time.
 func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.arrive()
 	var from *queue
+	var wake time.Time
 	for _, q := range b.order {
 		if q.consumer == nil || len(q.entries) == 0 {
 			continue
 		}
-		if from == nil || byDue(q.entries[0].message, from.entries[0].message) < 0 {
+		if wait := q.consumer.worker.Gate.State().Wait; wait > 0 {
+			wake = earlier(wake, time.Now().Add(wait))
+		} else if from == nil || byDue(q.entries[0].message, from.entries[0].message) < 0 {
 			from = q
 		}
 	}
@@ -166,9 +169,9 @@ func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 	case from != nil:
 		return nil, nil, from.entries[0].due
 	case len(b.waiting) > 0:
-		return nil, nil, b.waiting[0].due
+		return nil, nil, earlier(wake, b.waiting[0].due)
 	}
-	return nil, nil, time.Time{}
+	return nil, nil, wake
 }
 
 // awaits reports whether a call of Drain has a message or a timer to wait for.

@@ -25,6 +25,10 @@ func AtLeast(version string, major, minor, patch int) bool {
 // Holds reports whether the quorum queues of a version hold a message until its delivery time.
 func Holds(version string) bool { return AtLeast(version, 4, 4, 0) }
 
+// RequeuesFreely reports whether the quorum queues of a version requeue a message after basic.nack
+// without counting that towards their delivery limit.
+func RequeuesFreely(version string) bool { return AtLeast(version, 4, 3, 0) }
+
 // parse returns the major, minor and patch number. A missing patch number is 0. It does not
 // allocate, because each publish asks.
 func parse(version string) (numbers [3]int, known bool) {

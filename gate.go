@@ -1,0 +1,108 @@
+package ladder
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/gate"
+	"github.com/rabbitladder/ladder/internal/safe"
+)
+
+// A gate stands in front of a consumer's handlers. It closes while a dependency is down, and lets
+// messages through at the queue's rate. This file has the two ways to control it.
+
+// An unavailableError says that the handler's dependency is down.
+type unavailableError struct {
+	err  error
+	wait time.Duration // 0 if it has not said for how long
+}
+
+func (e *unavailableError) Error() string { return e.err.Error() }
+func (e *unavailableError) Unwrap() error { return e.err }
+
+// Unavailable marks an error that says that something the [Handler] depends on is down, and not
+// that the message is bad. The result may be wrapped further. Unavailable(nil) is nil, so make an
+// error from a status code first.
+//
+// After five such results in a row, the consumer holds back: it starts no more handlers, and the
+// messages stay in their queue. It then probes with one message at a time, after 1 second and then
+// twice as long each time, up to 30 seconds. Any other result of a probe ends that.
+//
+// While the consumer holds back, such a result counts no attempt, and its message goes to the end of
+// the queue. Otherwise it counts like any error, so a message that is always unavailable still ends
+// in the failed queue. Probes count too if fewer than five different messages have kept the
+// consumer holding back for an hour.
+func Unavailable(err error) error { return UnavailableFor(err, 0) }
+
+// UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP
+// header Retry-After. The consumer holds back at once, and neither probes nor retries the message
+// before that time has passed. A wait of over an hour counts as an hour. If wait is zero or
+// negative, UnavailableFor is the same as Unavailable.
+func UnavailableFor(err error, wait time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &unavailableError{err, min(max(wait, 0), gate.LongestWait)}
+}
+
+// AsUnavailable reports whether a handler's error is [Unavailable], wrapped or not, and returns the
+// wait of [UnavailableFor], or 0. It returns false if the error is also [Permanent].
+func AsUnavailable(err error) (wait time.Duration, ok bool) {
+	defer func() { _ = recover() }() // see inspect
+	unavailable, ok := errors.AsType[*unavailableError](err)
+	if permanent, _, _ := inspect(err); !ok || permanent {
+		return 0, false
+	}
+	return unavailable.wait, true
+}
+
+// A Rate is a number of messages in a time, such as Rate{Messages: 100, Per: time.Hour}. The
+// messages are spread evenly: that rate allows one every 36 seconds, and never 100 at once.
+type Rate struct {
+	// Messages is the number of messages. Zero means no limit.
+	Messages int
+	// Per is the time. Defaults to one second.
+	Per time.Duration
+}
+
+func (r Rate) validate() error {
+	switch {
+	case r.Messages < 0:
+		return invalidConfig("RateLimit.Messages", r.Messages, "must be positive")
+	case r.Per < 0:
+		return invalidConfig("RateLimit.Per", r.Per, "must be positive")
+	}
+	return nil
+}
+
+// interval returns the time between two messages, rounded up, or 0 for no limit.
+func (r Rate) interval() time.Duration {
+	if r.Messages == 0 {
+		return 0
+	}
+	return (r.Per-1)/time.Duration(r.Messages) + 1
+}
+
+// newGate returns the gate of a consumer. alone is true if there can be no other consumer.
+func newGate(config ConsumerConfig, alone bool) *gate.Gate {
+	logger, observer := config.Connection.reporting()
+	notify := func(call func(HoldBackObserver, HoldBackEvent), e HoldBackEvent) {
+		if o, ok := observer.(HoldBackObserver); ok {
+			if err := safe.Call(func() error { call(o, e); return nil }); err != nil {
+				logger.Error("ladder: the Observer panicked", "queue", config.Queue, "error", err)
+			}
+		}
+	}
+	return gate.New(gate.Config{
+		Interval: config.RateLimit.interval(), Alone: alone,
+		Began: func(cause error) {
+			logger.Warn("ladder: a dependency is unavailable, consumer holds back", "queue", config.Queue, "error", fmt.Sprint(cause))
+			notify(HoldBackObserver.HoldBackBegan, HoldBackEvent{Queue: config.Queue, Err: cause})
+		},
+		Ended: func(cause error, lasted time.Duration) {
+			logger.Info("ladder: consumer no longer holds back", "queue", config.Queue, "lasted", lasted.Round(time.Millisecond).String())
+			notify(HoldBackObserver.HoldBackEnded, HoldBackEvent{Queue: config.Queue, Err: cause, Duration: lasted})
+		},
+	})
+}

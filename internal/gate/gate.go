@@ -1,0 +1,168 @@
+// Package gate decides when a consumer may start its next handler. It holds back while a dependency
+// is down, and keeps to a rate. It does no I/O, so it also runs on a virtual clock.
+package gate
+
+import (
+	"sync"
+	"time"
+)
+
+// Config configures a Gate.
+type Config struct {
+	// Interval is the time between two messages of the whole queue, or 0 for no limit.
+	Interval time.Duration
+	// Alone is true on a virtual clock, where no other consumer exists and no timer is late.
+	// Otherwise the gate earns turns only as Share allows.
+	Alone bool
+	// Began and Ended are called when holding back begins and ends, without a lock held.
+	Began func(cause error)
+	Ended func(cause error, lasted time.Duration)
+}
+
+// A Gate gives turns to the handlers of one consumer. It is safe for concurrent use.
+type Gate struct {
+	config Config
+	used   chan struct{} // holds a token after a turn under a rate
+
+	mu      sync.Mutex
+	rate    rate
+	hold    hold
+	probes  uint64        // counts them, so that a Turn knows whether it is the current one
+	blocked time.Time     // until when messages have waited on purpose
+	changed chan struct{} // nil until somebody waits
+	idle    *time.Timer   // ends a hold that has nothing to try
+	stopped bool
+}
+
+// New returns an open gate. Its first turn is free.
+func New(config Config) *Gate {
+	return &Gate{config: config, rate: newRate(config.Interval, config.Alone), used: make(chan struct{}, 1)}
+}
+
+// Unknown is the Wait of a gate that depends on a probe's result, or on the next call of Share.
+const Unknown time.Duration = 1<<63 - 1
+
+// A State says when a gate has its next turn.
+type State struct {
+	// Wait is the time until then, or Unknown. A wait of days can be longer than it says.
+	Wait time.Duration
+	// Pace is the time between two turns of this consumer under the rate, or 0.
+	Pace time.Duration
+	// Holding is true while the consumer holds back.
+	Holding bool
+	// Changed is closed when the state may have changed for another reason than time.
+	Changed <-chan struct{}
+}
+
+// State returns the state of the gate. Call it only if a message may be waiting.
+func (g *Gate) State() State {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.state(time.Now())
+}
+
+func (g *Gate) state(now time.Time) State {
+	if g.changed == nil {
+		g.changed = make(chan struct{})
+	}
+	s := State{Wait: g.wait(now), Pace: g.rate.pace(), Holding: g.hold.closed(), Changed: g.changed}
+	switch {
+	case s.Wait == Unknown:
+		g.blocked = now
+	case s.Wait > 0:
+		g.blocked = now.Add(s.Wait)
+	}
+	return s
+}
+
+func (g *Gate) wait(now time.Time) time.Duration { return max(g.rate.wait(now), g.hold.wait(now)) }
+
+func (g *Gate) announce() {
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
+	}
+}
+
+// Take returns a turn if there is one now. Otherwise it returns the zero Turn, and the state.
+func (g *Gate) Take() (Turn, State) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.config.Interval == 0 && !g.hold.closed() {
+		return Turn{gate: g}, State{}
+	}
+	now := time.Now()
+	if g.wait(now) > 0 {
+		return Turn{}, g.state(now)
+	}
+	g.rate.spend(now)
+	select {
+	case g.used <- struct{}{}:
+	default:
+	}
+	if !g.hold.closed() {
+		return Turn{gate: g}, State{}
+	}
+	g.probes++
+	g.hold.probe = g.probes
+	return Turn{gate: g, probe: g.probes}, State{}
+}
+
+// Excuses reports whether the gate is to blame if a message with this due time is late. The backlog
+// that the gate has caused makes later messages late, too. They are excused until it is gone.
+func (g *Gate) Excuses(due time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.hold.closed() && due.After(g.blocked) {
+		return false
+	}
+	g.blocked = time.Now()
+	return true
+}
+
+// Stop ends a hold, and allows no further one.
+func (g *Gate) Stop() {
+	g.update(func(time.Time) {
+		g.stopped, g.hold = true, hold{}
+	})
+}
+
+// update calls change with the lock held, and then reports a hold that has begun or ended.
+func (g *Gate) update(change func(now time.Time)) {
+	g.mu.Lock()
+	now, before := time.Now(), g.hold
+	change(now)
+	after := g.hold
+	if after.closed() != before.closed() {
+		g.blocked = now
+		g.watchIdle(after.closed())
+	}
+	g.announce()
+	g.mu.Unlock()
+	switch {
+	case after.closed() && !before.closed():
+		g.config.Began(after.cause)
+	case before.closed() && !after.closed():
+		g.config.Ended(before.cause, now.Sub(before.since))
+	}
+}
+
+// idleTime is how long a probe's turn stays unused before the hold ends. The queue is then empty,
+// and nothing would tell a consumer of a quiet queue that its dependency is back.
+const idleTime = 5 * time.Minute
+
+func (g *Gate) watchIdle(on bool) {
+	if g.idle != nil {
+		g.idle.Stop()
+	}
+	if on {
+		g.idle = time.AfterFunc(idleTime/10, func() { g.update(g.endIfIdle) })
+	}
+}
+
+func (g *Gate) endIfIdle(now time.Time) {
+	if g.wait(now) == 0 && now.Sub(g.hold.next) >= idleTime && now.Sub(g.rate.lastOwed) >= idleTime {
+		g.hold = hold{streak: g.hold.streak} // it closes again at once if the outage goes on
+	}
+	g.watchIdle(g.hold.closed())
+}

@@ -1,0 +1,129 @@
+package gate
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+// Package laddertest tests the rules with one handler at a time. These tests have several.
+
+var errDown = errors.New("down")
+
+func newGate(interval time.Duration, events *[]string) *Gate {
+	return New(Config{
+		Interval: interval,
+		Began:    func(error) { *events = append(*events, "began") },
+		Ended:    func(_ error, lasted time.Duration) { *events = append(*events, fmt.Sprint("ended after ", lasted)) },
+	})
+}
+
+func take(t *testing.T, g *Gate) Turn {
+	t.Helper()
+	turn, state := g.Take()
+	require.True(t, turn.Granted(), state)
+	return turn
+}
+
+func TestResultsFromBeforeTheHold(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var events []string
+		g := newGate(0, &events)
+		first, failing, succeeding := take(t, g), take(t, g), take(t, g)
+		assert.True(t, first.Unavailable("a", time.Minute, errDown))
+		succeeding.Available()
+		assert.Equal(t, time.Minute, g.State().Wait, "an older success does not end the hold")
+		assert.False(t, failing.Unavailable("b", 2*time.Minute, errDown))
+		assert.Equal(t, 2*time.Minute, g.State().Wait)
+		g.Stop()
+		assert.Equal(t, []string{"began", "ended after 0s"}, events)
+		failing.Unavailable("c", time.Minute, errDown)
+		assert.Len(t, events, 2, "a handler that outlasts Run begins no hold")
+	})
+}
+
+func TestOneProbeAtATime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var events []string
+		g := newGate(0, &events)
+		take(t, g).Unavailable("a", time.Second, errDown)
+		time.Sleep(time.Second)
+		lost := take(t, g)
+		time.Sleep(time.Hour)
+		_, state := g.Take()
+		require.Equal(t, Unknown, state.Wait)
+		lost.Abandon()
+		<-state.Changed
+		probe := take(t, g)
+		lost.Abandon()
+		lost.Available()
+		assert.Equal(t, Unknown, g.State().Wait, "only the current probe decides")
+		probe.Available()
+		assert.Equal(t, []string{"began", "ended after 1h0m1s"}, events)
+	})
+}
+
+func TestNoTurnsAreEarnedWithoutAShare(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(time.Second, nil)
+		take(t, g)
+		time.Sleep(time.Hour)
+		require.Equal(t, Unknown, g.State().Wait)
+		now := time.Now()
+		g.Share(2, now.Add(3*time.Second), now.Add(4*time.Second))
+		assert.Equal(t, 5010*time.Millisecond, g.State().Wait)
+		time.Sleep(time.Hour)
+		require.Equal(t, Unknown, g.State().Wait)
+		g.Share(1, now, time.Now().Add(time.Hour))
+		assert.Equal(t, 505*time.Millisecond, g.State().Wait, "it has paid for one second, at half the speed")
+	})
+}
+
+// TestConsumersStayWithinTheirRate lets consumers take turns with timers that are late.
+func TestConsumersStayWithinTheirRate(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(r *rapid.T) {
+		perSecond, consumers := rapid.IntRange(1, 300).Draw(r, "rate"), rapid.IntRange(1, 5).Draw(r, "consumers")
+		lateness := rapid.SliceOfN(rapid.IntRange(0, 50), 1, 20).Draw(r, "lateness in ms")
+		var turns []time.Duration
+		synctest.Test(t, func(*testing.T) {
+			start, done := time.Now(), make(chan []time.Duration)
+			for range consumers {
+				go func() {
+					g := newGate(time.Second/time.Duration(perSecond)+1, nil)
+					g.Share(consumers, start, start.Add(time.Hour))
+					var own []time.Duration
+					for time.Since(start) < 3*window {
+						if turn, state := g.Take(); turn.Granted() {
+							own = append(own, time.Since(start))
+						} else {
+							time.Sleep(state.Wait + time.Duration(lateness[len(own)%len(lateness)])*time.Millisecond)
+						}
+					}
+					done <- own
+				}()
+			}
+			for range consumers {
+				turns = append(turns, <-done...)
+			}
+		})
+		slices.Sort(turns)
+		for i, at := range turns {
+			end, _ := slices.BinarySearch(turns, at+window)
+			if end-i > 10*perSecond+consumers {
+				r.Fatalf("%d turns in the ten seconds from %v", end-i, at)
+			}
+		}
+		require.GreaterOrEqual(r, float64(len(turns)), 0.99*30*float64(perSecond)-1)
+	})
+}

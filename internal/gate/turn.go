@@ -1,0 +1,65 @@
+package gate
+
+import "time"
+
+// A Turn allows one call of a handler. Its methods tell the gate what came of it.
+type Turn struct {
+	gate  *Gate
+	probe uint64 // the number of the probe, or 0 if the gate was open
+}
+
+// Granted reports whether t is a turn, and not the zero value.
+func (t Turn) Granted() bool { return t.gate != nil }
+
+// isProbe reports whether the gate waits for this turn's result. It needs the lock.
+func (t Turn) isProbe() bool { return t.probe != 0 && t.probe == t.gate.hold.probe }
+
+// Available notes a result that says nothing against the dependency. That of a probe ends the hold.
+// That of a handler that began before the hold does not, because it is older than the hold's cause.
+func (t Turn) Available() {
+	g := t.gate
+	if t.probe == 0 {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if !g.hold.closed() {
+			g.hold = hold{}
+		}
+		return
+	}
+	g.update(func(time.Time) {
+		if t.isProbe() {
+			g.hold = hold{}
+		}
+	})
+}
+
+// Unavailable notes that the dependency is down, for the time wait if that is positive. It returns
+// true if the attempt counts against the message with this identifier.
+func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
+	g := t.gate
+	g.update(func(now time.Time) {
+		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, min(wait, LongestWait), cause)
+	})
+	return counts
+}
+
+// Abandon ends a turn without a result, so that another probe can start. It does nothing after any
+// other method.
+func (t Turn) Abandon() {
+	if t.probe == 0 {
+		return
+	}
+	t.gate.update(func(time.Time) {
+		if t.isProbe() {
+			t.gate.hold.probe = 0
+		}
+	})
+}
+
+// Refund gives back a turn in which no handler was called. It does nothing for the zero Turn.
+func (t Turn) Refund() {
+	if t.Granted() {
+		t.gate.update(t.gate.rate.refund)
+		t.Abandon()
+	}
+}

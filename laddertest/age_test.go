@@ -1,0 +1,113 @@
+package laddertest_test
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+func TestMaxAgeEndsEveryKindOfRetry(t *testing.T) {
+	t.Parallel()
+	for _, down := range []error{errDown, ladder.RetryAfter(time.Minute), ladder.RetryAfter(24 * time.Hour), ladder.UnavailableFor(errDown, time.Minute)} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			config := ladder.ConsumerConfig{MaxAge: 10 * time.Minute, Retry: ladder.FixedSteps{time.Minute, time.Hour}}
+			p := consumeWith(b, config, 100*time.Hour, down)
+			publish(t, b, "work", time.Hour, "code")
+			b.Drain()
+			failed := b.Failed("work")
+			require.Len(t, failed, 1)
+			assert.Equal(t, 70*time.Minute, failed[0].Failure.Last.Sub(p.start), down)
+			assert.Equal(t, time.Hour, failed[0].FirstDue.Sub(p.start))
+			assert.Less(t, p.calls[len(p.calls)-1], 70*time.Minute)
+			assert.Contains(t, failed[0].Failure.Reason, "ladder: message is too old: it was first due at 2000-01-01T01:00:00Z, and MaxAge is 10m0s")
+			_, postponed := ladder.AsRetryAfter(down)
+			assert.Equal(t, !postponed, p.logged("; the last error: "+errDown.Error()) == 1)
+			assert.Equal(t, 1, p.logged("message is too old, and goes to the failed queue"))
+		})
+	}
+}
+
+func TestOldMessagesUseNoTurns(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: 10 * time.Minute, RateLimit: ladder.Rate{Messages: 1, Per: time.Hour}}, 0, nil)
+		publishEvery(t, b, 100, 0)
+		publish(t, b, "work", 55*time.Minute, "fresh")
+		b.Drain()
+		assert.Equal(t, []time.Duration{0, time.Hour}, p.calls)
+		assert.Len(t, b.Failed("work"), 99)
+	})
+}
+
+func TestOldMessagesAreNoProbes(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: time.Minute}, time.Hour, ladder.Unavailable(errDown))
+		publishEvery(t, b, 600, time.Second)
+		b.Advance(10 * time.Minute)
+		assert.Len(t, p.holds, 1)
+		assert.Less(t, len(p.calls), 30)
+		assert.Greater(t, len(b.Failed("work")), 450)
+	})
+}
+
+func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
+	t.Parallel()
+	start := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+	now := start.Add(time.Hour)
+	for name, c := range map[string]struct {
+		msg               amqp.Publishing
+		firstDue, expires time.Time
+	}{
+		"bare":                     {amqp.Publishing{}, now, time.Time{}},
+		"timestamp":                {amqp.Publishing{Timestamp: start}, start, time.Time{}},
+		"timestamp in ms":          {amqp.Publishing{Timestamp: time.Unix(now.UnixMilli(), 0)}, now, time.Time{}},
+		"timestamp of 0":           {amqp.Publishing{Timestamp: time.Unix(0, 0)}, now, time.Time{}},
+		"expiration":               {amqp.Publishing{Expiration: "60000"}, now, now.Add(time.Minute)},
+		"timestamp and expiration": {amqp.Publishing{Timestamp: start, Expiration: "7200000"}, start, now.Add(time.Hour)},
+		"impossible expiration":    {amqp.Publishing{Expiration: "99999999999999999"}, now, time.Time{}},
+		"forged":                   {amqp.Publishing{Headers: amqp.Table{ladder.HeaderFirstDue: int64(1), ladder.HeaderExpires: int64(1)}}, now, time.Time{}},
+	} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			time.Sleep(time.Hour)
+			calls := 0
+			b.Consume(ladder.ConsumerConfig{
+				Queue: "work", Retry: ladder.FixedSteps{time.Hour, time.Hour}, Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+			}, func(_ context.Context, d *ladder.Delivery) error {
+				calls++
+				assert.Equal(t, c.firstDue, d.FirstDue.UTC(), name)
+				assert.Equal(t, c.expires, d.Expires.UTC(), name)
+				return errDown
+			})
+			b.EnqueueFrom("work", "shop", "order", c.msg)
+			b.Drain()
+			assert.Equal(t, 3, calls, "without MaxAge, nothing is too old")
+		})
+	}
+}
+
+func TestMaxAgeRespectsAnExpiration(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: 24 * time.Hour, Retry: ladder.FixedSteps{30 * time.Second, time.Hour}}, 100*time.Hour, errDown)
+		b.Enqueue("work", amqp.Publishing{Expiration: "60000"})
+		b.Drain()
+		assert.Equal(t, seconds(0, 30), p.calls)
+		failed := b.Failed("work")
+		require.Len(t, failed, 1)
+		assert.Equal(t, "ladder: message is too old: its publisher's Expiration ended at 2000-01-01T00:01:00Z; the last error: "+errDown.Error(),
+			failed[0].Failure.Reason)
+
+		b.Enqueue("work", amqp.Publishing{Expiration: "1000", Timestamp: p.start})
+		b.Advance(0)
+		assert.Len(t, p.calls, 3, "the broker has delivered it, so its Timestamp is not when it was sent")
+	})
+}

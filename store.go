@@ -1,0 +1,233 @@
+package ladder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/consume"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// This file stores the messages that a worker has not handled: in the ladder or in the failed queue.
+
+// retry sends a message into the ladder for another attempt. The delay counts from ended, the end
+// of the last one.
+func (w *worker) retry(ctx context.Context, r *received, v verdict, ended time.Time) error {
+	d := r.delivery
+	headers, attempt := keptHeaders(d), d.Attempt
+	if v.counted {
+		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
+	}
+	w.addOrigin(r, headers)
+	return w.sendBack(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
+}
+
+// putBack sends a message that got no turn to the end of its queue. It keeps its due time.
+func (w *worker) putBack(during consume.Lifetimes, r *received) {
+	d, outcome := r.delivery, OutcomeRetried
+	due := d.NotBefore
+	if due.IsZero() || time.Until(due) > 0 {
+		due = time.Now()
+	}
+	err := w.insist(during.Sending, d, func() error {
+		err := w.retry(during.Sending, r, verdict{}, due)
+		if cannotBeSent(err) {
+			outcome = OutcomeRequeued
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		outcome = OutcomeRequeued
+	}
+	_ = w.settle(d, outcome) // it logs an error
+}
+
+// fail sends a message to the failed queue. If the queue refuses it, for example because it is
+// full, the message waits in the ladder for another try. In the consumer it would take the place of
+// others.
+func (w *worker) fail(during consume.Lifetimes, r *received, headers amqp.Table) error {
+	ctx, d := during.Sending, r.delivery
+	headers[HeaderAttempt] = int64(d.Attempt)
+	w.addOrigin(r, headers)
+	due, waited := d.Headers[headerFailed]
+	if !waited {
+		due = d.Headers[HeaderNotBefore]
+	}
+	if due != nil {
+		headers[HeaderNotBefore] = due
+	}
+	err := w.sendToFailedQueue(ctx, d, headers)
+	if cannotBeSent(err) {
+		// The message's headers leave no room for the ladder's. Send it without them, or it would
+		// come back forever. The log has the reason.
+		err = w.sendToFailedQueue(ctx, d, nil)
+	}
+	if err == nil {
+		w.refusal.end()
+		return nil
+	}
+	if ctx.Err() != nil || during.Running.Err() != nil || errors.Is(err, ErrClosed) {
+		return err // the message goes back into its queue
+	}
+	if w.refusal.note(err) {
+		return err // insist tries again soon
+	}
+	headers[headerFailed] = due
+	delay, _ := w.ladder.clamp(refusalWait)
+	if w.sendBack(ctx, d, d.Attempt, headers, time.Now().Add(delay), 0) == nil {
+		return nil
+	}
+	return err
+}
+
+// handleFailed handles a message that the failed queue did not accept before.
+func (w *worker) handleFailed(during consume.Lifetimes, r *received) {
+	d := r.delivery
+	outcome := OutcomeFailed
+	if w.insist(during.Sending, d, func() error { return w.fail(during, r, keptHeaders(d)) }) != nil {
+		outcome = OutcomeRequeued
+	}
+	_ = w.settle(d, outcome) // it logs an error
+}
+
+func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
+	headers[HeaderAttempt] = int64(attempt)
+	send := func(destination string, entered bool) error {
+		out := w.publisher.packer.repack(ctx, &d.Delivery, destination, due, headers)
+		out.slack = max(out.slack, slack)
+		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
+		err := w.publisher.send(ctx, out)
+		if err == nil && len(out.keptKeys()) < len(out.firstKeys) {
+			w.warnOfKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because the ladder would route by them", out.firstKeys))
+		}
+		return err
+	}
+	w.intake.NeedEntry(ctx, w.publisher.session)
+	if !w.intake.TakesRetries() {
+		return send(w.ladder.RetryDestination(d.Queue), false)
+	}
+	err := send(w.intake.Address(), true)
+	// A topic permission may allow only the queue's RetryDestination.
+	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
+		w.intake.Avoid(err)
+		return nil
+	}
+	return err
+}
+
+func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amqp.Table) error {
+	out := w.publisher.packer.repackForQueue(ctx, &d.Delivery, w.config.FailedQueue, headers)
+	out.Setup, out.NackIsFinal = w.failedQueue, true
+	return w.publisher.send(ctx, out)
+}
+
+// cannotBeSent reports whether an error is due to the message itself, so that a retry would fail
+// too.
+func cannotBeSent(err error) bool {
+	return errors.Is(err, ErrInvalidMessage) || errors.Is(err, ErrMessageTooLarge) || errors.Is(err, ErrDelayTooLong)
+}
+
+// insist calls send until it succeeds or ctx ends. Requeuing the message instead would have it
+// handled again at once, and a quorum queue drops a message that was requeued too often.
+func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) error {
+	identify(d)
+	defer w.unsent.Delete(d)
+	for backoff := time.Second; ; backoff = min(2*backoff, time.Minute) {
+		err := send()
+		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
+			return err
+		}
+		w.unsent.Store(d, err)
+		w.logger.Error("ladder: republishing a message failed, retrying",
+			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", backoff.String())...)
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// obstacle returns why messages cannot be republished at the moment, or nil.
+func (w *worker) obstacle() error {
+	err := w.publisher.sender.Obstacle(w.publisher.packer.setup)
+	if err != nil {
+		return err
+	}
+	w.unsent.Range(func(_, reason any) bool {
+		err, _ = reason.(error)
+		return false
+	})
+	return cmp.Or(err, w.refusal.recent())
+}
+
+// refusalWait is how long a message waits in the ladder before it is sent to the failed queue
+// again.
+const refusalWait = time.Minute
+
+// A refusal is why the failed queue, or the consumer itself, did not accept a message.
+type refusal struct {
+	mu   sync.Mutex
+	err  error
+	last time.Time
+}
+
+// note stores the reason. It returns true if there was no recent one.
+func (r *refusal) note(err error) bool {
+	before := r.recent()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err, r.last = err, time.Now()
+	return before == nil
+}
+
+func (r *refusal) end() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err = nil
+}
+
+// recent returns the reason, or nil. After two waits it no longer counts: the message may have
+// come back to another consumer.
+func (r *refusal) recent() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.last) > 2*refusalWait {
+		return nil
+	}
+	return r.err
+}
+
+// failureHeaders returns the ladder's headers of a message after another failed attempt.
+func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
+	first := now
+	if d.Failure != nil && !d.Failure.First.IsZero() {
+		first = d.Failure.First
+	}
+	return amqp.Table{
+		HeaderDestination:   d.Destination,
+		HeaderFailureReason: wire.Cut(reason, maxReason),
+		HeaderFailureQueue:  d.Queue,
+		HeaderFailureFirst:  first.UnixMilli(),
+		HeaderFailureLast:   now.UnixMilli(),
+	}
+}
+
+// keptHeaders returns the ladder's headers of a message that is republished without a failed
+// attempt.
+func keptHeaders(d *Delivery) amqp.Table {
+	headers := amqp.Table{HeaderDestination: d.Destination}
+	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast} {
+		if value, ok := d.Headers[key]; ok {
+			headers[key] = value
+		}
+	}
+	return headers
+}
