@@ -33,9 +33,16 @@ const (
 // errUnsuited ends take when a subscription no longer suits the gate.
 var errUnsuited = errors.New("the subscription does not suit the gate")
 
-// size sets the prefetch of a new subscription.
-func (s *subscription) size(state gate.State, config *Config) {
-	s.prefetch = config.Prefetch
+// SetLongestWait sets how long a message may wait at the gate. Tests call it before Consume.
+func (c *Subscriber) SetLongestWait(d time.Duration) { c.longestWait = d }
+
+// size fits a new subscription to the gate.
+func (c *Subscriber) size(s *subscription) {
+	config, state := &c.config, c.config.Gate.State()
+	s.prefetch, s.patience = config.Prefetch, c.longestWait
+	if s.timeout > 0 {
+		s.patience = min(s.patience, s.timeout/3)
+	}
 	if state.Pace > 0 {
 		s.prefetch = int(min(max(supply/state.Pace, 1), time.Duration(config.Prefetch)))
 	}
@@ -183,7 +190,7 @@ func (c *Subscriber) stay(ctx context.Context, s *subscription) error {
 // If running ends first, the subscription stays the caller's.
 func (c *Subscriber) replace(ctx, running context.Context, s *subscription) error {
 	s.held.hold()
-	if !s.single && !s.full() {
+	if state := c.config.Gate.State(); state.Pace > 0 && !state.Holding && !s.single && !s.full() {
 		s.impatient = true
 		err := c.takeLast(running, s)
 		s.impatient = false

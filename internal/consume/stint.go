@@ -91,7 +91,7 @@ func (c *Subscriber) subscribe(ctx context.Context, st *stint) (*subscription, e
 // open returns a subscription that suits the gate. setup limits the calls to the broker.
 func (c *Subscriber) open(ctx, setup context.Context, st *stint) (*subscription, error) {
 	s := newSubscription(st.facts, st.on.Version())
-	s.size(c.config.Gate.State(), &c.config)
+	c.size(s)
 	if c.config.RespectsMarks() {
 		s.tag = entry.ConsumerTag
 	}

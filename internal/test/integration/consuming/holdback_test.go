@@ -1,0 +1,203 @@
+package consuming_test
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+)
+
+var (
+	errUnavailable = ladder.Unavailable(rig.ErrTest)
+	errForAnHour   = ladder.UnavailableFor(rig.ErrTest, time.Hour)
+)
+
+// TestHoldingBackOftenLosesNothing holds back again and again while all messages are prefetched. A
+// consumer that requeued them would exceed the delivery limit.
+func TestHoldingBackOftenLosesNothing(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		arguments amqp.Table
+		passive   bool
+	}{
+		"quorum":        {arguments: strict()},
+		"classic":       {},
+		"passive":       {strict(), true},
+		"single active": {arguments: strict(singleActive)},
+		"auto-delete":   {arguments: amqp.Table{"auto-delete": true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, brokertest.VHost(t), c.arguments)
+			var calls atomic.Int64
+			s.answers(func() error {
+				if n := calls.Add(1); n%25 == 0 && n <= 100 {
+					return ladder.UnavailableFor(rig.ErrTest, 300*time.Millisecond)
+				}
+				return nil
+			})
+			_, stop := s.start("a", ladder.ConsumerConfig{Prefetch: 1000, Concurrency: 2, Passive: c.passive})
+			s.send(150)
+			s.awaitAll()
+			require.NoError(t, stop())
+			s.assertUndisturbed()
+			assert.Len(t, s.list(), 154)
+			assert.Equal(t, 4, s.logged("consumer holds back"))
+			assert.Equal(t, 4, s.logged("no longer holds back"))
+		})
+	}
+}
+
+func TestMessagesStayInTheirQueueWhileTheConsumerHoldsBack(t *testing.T) {
+	t.Parallel()
+	for name, arguments := range map[string]amqp.Table{"quorum": strict(), "classic": nil} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, brokertest.VHost(t), arguments)
+			s.fails(errForAnHour)
+			s.send(100)
+			proxy, through := brokertest.Proxied(t, s.url)
+			c, stop := s.start("a", ladder.ConsumerConfig{Connection: rig.Patient(through), Concurrency: 1, Prefetch: 50})
+			s.awaitCalls(1)
+			s.awaitConsumers("work", 0)
+			rig.WaitForCount(t, s.url, "work", 100) // the first one too: this ladder's delays are short
+			require.NoError(t, c.Healthy())
+
+			proxy.Refuse()
+			proxy.Cut()
+			require.Eventually(t, func() bool { return c.Healthy() != nil }, patience.Limit, 10*time.Millisecond)
+			proxy.Pass()
+			require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
+			s.awaitConsumers("work", 0)
+
+			require.NoError(t, stop())
+			assert.Len(t, s.list(), 1)
+			assert.Equal(t, 1, s.logged("no longer holds back"))
+			s.fails(nil)
+			s.start("b", ladder.ConsumerConfig{})
+			s.awaitAll()
+		})
+	}
+}
+
+func TestHoldingBackNoticesADeletedQueue(t *testing.T) {
+	t.Parallel()
+	s := &service{t: t, ladder: rig.Small(t), url: brokertest.VHost(t)}
+	s.fails(errForAnHour)
+	s.start("a", ladder.ConsumerConfig{Concurrency: 1})
+	s.send(5)
+	s.awaitCalls(1)
+	s.awaitConsumers("work", 0)
+	_, err := rig.OpenChannel(t, s.url).QueueDelete("work", false, false, false)
+	require.NoError(t, err)
+	require.True(t, patience.Poll(patience.Limit, func() bool { return hasQueue(t, s.url, "work") }))
+	assert.Len(t, s.list(), 1)
+}
+
+// TestSingleActiveConsumerKeepsItsQueueWhileItHoldsBack makes the consumer put its messages back
+// several times a second.
+func TestSingleActiveConsumerKeepsItsQueueWhileItHoldsBack(t *testing.T) {
+	t.Parallel()
+	for name, arguments := range map[string]amqp.Table{"quorum": strict(singleActive), "classic": {singleActive: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, brokertest.VHost(t), arguments)
+			s.fails(errUnavailable)
+			a, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "work", Concurrency: 1, Prefetch: 10})
+			require.NoError(t, err)
+			rig.Internals.Subscriber(a).SetLongestWait(300 * time.Millisecond)
+			stop := rig.StartConsumer(t, a, s.handler("a"))
+			s.start("b", ladder.ConsumerConfig{})
+			s.send(30)
+			s.awaitCalls(7) // two probes, after three seconds
+			assert.False(t, slices.ContainsFunc(s.list(), func(c call) bool { return c.replica == "b" }))
+			s.fails(nil)
+			require.NoError(t, stop())
+			s.awaitAll()
+			s.assertUndisturbed()
+		})
+	}
+}
+
+// TestFaultGateAndTheBrokersTimeout keeps messages waiting for much longer than consumer_timeout.
+func TestFaultGateAndTheBrokersTimeout(t *testing.T) {
+	broker := brokertest.Controlled(t)
+	setConsumerTimeout(t, broker, 4*time.Second)
+	var held, slow []*service
+	for _, passive := range []bool{false, true} {
+		s := newService(t, broker.VHost(t), strict())
+		s.fails(errUnavailable)
+		s.start("a", ladder.ConsumerConfig{Prefetch: 1000, Passive: passive})
+		s.send(100)
+		held = append(held, s)
+		s = newService(t, broker.VHost(t), strict())
+		s.start("a", ladder.ConsumerConfig{Prefetch: 1000, Passive: passive, RateLimit: ladder.Rate{Messages: 1, Per: 7 * time.Second}})
+		s.send(3)
+		slow = append(slow, s)
+	}
+	for _, s := range slow {
+		s.awaitAll()
+		s.assertUndisturbed()
+	}
+	for _, s := range held {
+		s.fails(nil)
+	}
+	for _, s := range held {
+		s.awaitAll()
+		s.assertUndisturbed()
+	}
+}
+
+// TestFaultOutageWithThreeReplicas has an outage of 20 s, with a policy that gives up after 6 s. One
+// replica dies in the middle of a probe.
+func TestFaultOutageWithThreeReplicas(t *testing.T) {
+	t.Parallel()
+	s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(3)})
+	s.ladder = rig.FaultLadder(t)
+	s.fails(errUnavailable)
+	policy := ladder.FixedSteps{time.Second, time.Second, 2 * time.Second, 2 * time.Second}
+	var replicas []*ladder.Consumer
+	for _, name := range []string{"a", "b"} {
+		c, _ := s.start(name, ladder.ConsumerConfig{Retry: policy})
+		replicas = append(replicas, c)
+	}
+	proxy, through := brokertest.Proxied(t, s.url)
+	doomed, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Retry: policy})
+	require.NoError(t, err)
+	var killed atomic.Bool
+	began := time.Now()
+	rig.StartConsumer(t, doomed, func(ctx context.Context, d *ladder.Delivery) error {
+		if time.Since(began) > 5*time.Second {
+			proxy.Refuse()
+			proxy.Cut()
+			killed.Store(true)
+		}
+		return s.handler("c")(ctx, d)
+	})
+	for time.Since(began) < 20*time.Second || !killed.Load() {
+		require.Less(t, time.Since(began), patience.Limit)
+		s.send(20)
+		time.Sleep(500 * time.Millisecond)
+		for _, c := range replicas {
+			require.NoError(t, c.Healthy())
+		}
+	}
+	during := len(s.list())
+	s.fails(nil)
+	s.awaitAll()
+	t.Logf("%d messages, %d calls during the outage", s.sent, during)
+	assert.Less(t, during, 100)
+	assert.Zero(t, rig.MessageCount(t, s.url, "work.failed"))
+	s.assertUndisturbed()
+	assert.Equal(t, 2, s.logged("consumer holds back"))
+}
