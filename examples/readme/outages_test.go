@@ -1,0 +1,71 @@
+package readme
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+// The code of docs/outages.md.
+
+var errTooManyRequests, errNoConnection = errors.New("429"), errors.New("no connection")
+
+func TestOutages(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		start, charged := time.Now(), 0
+		charge := func(context.Context, *ladder.Delivery) (time.Duration, error) {
+			switch since := time.Since(start); {
+			case since < time.Minute:
+				return time.Minute, errTooManyRequests
+			case since < 5*time.Minute:
+				return 0, errNoConnection
+			}
+			charged++
+			return 0, nil
+		}
+		b.Consume(payments(), func(ctx context.Context, d *ladder.Delivery) error {
+			// outages: results
+			switch wait, err := charge(ctx, d); {
+			case errors.Is(err, errTooManyRequests):
+				return ladder.UnavailableFor(err, wait) // the provider's Retry-After
+			case errors.Is(err, errNoConnection):
+				return ladder.Unavailable(err)
+			default:
+				return err
+			}
+			// outages: end
+		})
+		for range 1000 {
+			b.Enqueue("payments", amqp.Publishing{Timestamp: start})
+		}
+		b.Drain()
+		assert.InDelta(t, 475, charged, 25, "five minutes at the rate, after the next probe")
+		failed := b.Failed("payments")
+		require.Len(t, failed, 1000-charged)
+		assert.Contains(t, failed[0].Failure.Reason, "ladder: message is too old")
+	})
+}
+
+func payments() ladder.ConsumerConfig {
+	config := ladder.ConsumerConfig{Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, Queue: "payments"}
+	// outages: rate
+	config.RateLimit = ladder.Rate{Messages: 100, Per: time.Minute}
+	// outages: end
+	// outages: age
+	config.MaxAge = 10 * time.Minute
+	// outages: end
+	return config
+}
