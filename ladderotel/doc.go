@@ -31,9 +31,10 @@
 //	messaging.client.operation.duration histogram, s from the call of a publish to its outcome; error.type
 //	ladder.publish.hops                 histogram    queues on the way of a confirmed message
 //	ladder.publish.resent               counter      attempts beyond the first of each publish
-//	messaging.client.consumed.messages  counter      outcomes of received messages; queue, ladder.outcome
+//	messaging.client.consumed.messages  counter      received messages; queue, ladder.outcome, ladder.postponed, error.type
 //	messaging.process.duration          histogram, s duration of handlers; queue, error.type
 //	ladder.lateness                     histogram, s from when a message was due to its first attempt; queue
+//	ladder.holding_back                 up-down      consumers that hold back for an unavailable dependency; queue
 //	ladder.connections                  up-down      connections that are up
 //	ladder.connection.losses            counter      connections that were lost
 //	ladder.blocked                      up-down      connections that the broker blocks
@@ -53,8 +54,17 @@
 // The error.type of a publish or a timer is "unknown" (the broker may have the message), "invalid",
 // "missing" (an exchange or queue), "refused" (access), "unroutable", "nacked", "blocked",
 // "not_connected", "closed", "timeout" or "other". The error.type of a handler is "panic",
-// "timeout" or "error". Successes have no error.type. Messages that a consumer sends for another
-// attempt or to the failed queue do not count as publishes.
+// "timeout", "unavailable" or "error". Successes and a [ladder.RetryAfter] have no error.type.
+// Messages that a consumer sends for another attempt or to the failed queue do not count as
+// publishes.
+//
+// Among the consumed messages, only retries that count no attempt have ladder.postponed=true: those
+// after a RetryAfter, and the probes of a consumer that holds back. That counter has only two
+// values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld]. A message that is too
+// old has no duration and no span, because no handler runs for it.
+//
+// ladder.lateness leaves out postponed probes. A message counts again after each RetryAfter, from
+// the time that its handler asked for.
 //
 // # Traces
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 
@@ -42,5 +43,27 @@ func TestPublishErrorType(t *testing.T) {
 		{both(ladder.ErrBlocked, context.DeadlineExceeded), "blocked"},
 	} {
 		assert.Equal(t, tt.want, publishErrorType(&ladder.PublishError{Err: tt.err}), tt.err)
+	}
+}
+
+func TestHandlerErrorType(t *testing.T) {
+	t.Parallel()
+	down := errors.New("down")
+	for _, tt := range []struct {
+		err  error
+		want string
+	}{
+		{nil, ""},
+		{ladder.RetryAfter(time.Second), ""},
+		{down, "error"},
+		{context.DeadlineExceeded, "timeout"},
+		{&ladder.PanicError{Value: down}, "panic"},
+		{fmt.Errorf("send: %w", ladder.Unavailable(down)), "unavailable"},
+		{ladder.UnavailableFor(context.DeadlineExceeded, time.Second), "unavailable"},
+		{ladder.Unavailable(ladder.RetryAfter(time.Second)), "unavailable"},
+		{ladder.Permanent(ladder.Unavailable(down)), "error"},
+		{ladder.Permanent(ladder.ErrTooOld), "too_old"},
+	} {
+		assert.Equal(t, tt.want, handlerErrorType(tt.err), tt.err)
 	}
 }

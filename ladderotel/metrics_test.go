@@ -62,7 +62,11 @@ func (b *books) handled(d *ladder.Delivery, outcome ladder.Outcome, kind string)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	const queue = "messaging.destination.name=work"
-	b.values[fmt.Sprintf("messaging.client.consumed.messages{ladder.outcome=%s,%s}", outcome, queue)]++
+	postponed := ""
+	if outcome == ladder.OutcomeRetried && kind == "" {
+		postponed = "ladder.postponed=true,"
+	}
+	b.values[fmt.Sprintf("messaging.client.consumed.messages{ladder.outcome=%s,%s%s}", outcome, postponed, queue)]++
 	if kind != "" {
 		kind = "error.type=" + kind + ","
 	}
@@ -209,7 +213,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 		over += n
 	}
 	assert.Equal(t, overTwo, over)
-	assert.InDelta(t, 9, s["messaging.client.consumed.messages{ladder.outcome=retried,messaging.destination.name=work}"].value, 0)
+	assert.InDelta(t, 8, s["messaging.client.consumed.messages{ladder.outcome=retried,messaging.destination.name=work}"].value, 0)
 
 	// Nacked by a full level.
 	require.NoError(t, broker.SetPolicy(patience.Context(t), uri.Vhost, "limit", brokertest.Policy{

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -38,6 +39,7 @@ const (
 	keySeverity          = attribute.Key("ladder.severity")
 	keyCode              = attribute.Key("ladder.code")
 	keyHeld              = attribute.Key("ladder.held")
+	keyPostponed         = attribute.Key("ladder.postponed")
 	keyHops              = attribute.Key("ladder.hops")
 	keyAttempts          = attribute.Key("ladder.attempts")
 	keyAttempt           = attribute.Key("ladder.attempt")
@@ -81,9 +83,16 @@ type Observer struct {
 	losses    metric.Int64Counter
 	blocked   metric.Int64UpDownCounter
 	timers    timerMetrics
+
+	holdingBack metric.Int64UpDownCounter
+	mu          sync.Mutex       // guards holds
+	holds       map[string]int64 // by queue: calls of HoldBackBegan minus those of HoldBackEnded
 }
 
-var _ ladder.Observer = (*Observer)(nil)
+var (
+	_ ladder.Observer         = (*Observer)(nil)
+	_ ladder.HoldBackObserver = (*Observer)(nil)
+)
 
 // Bounds of histograms. The conventions suggest 5 ms to 10 s for durations. A local broker confirms
 // faster, and a publish or a handler can take longer.
@@ -114,6 +123,7 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 		tracer:     config.TracerProvider.Tracer(scope, trace.WithSchemaURL(schemaURL)),
 		propagator: config.Propagator,
 		base:       baseOf(l, config.Attributes),
+		holds:      map[string]int64{},
 	}
 	m := &maker{meter: meterOf(config.MeterProvider)}
 	o.sent = m.counter("messaging.client.sent.messages", "{message}", "Published messages, confirmed or failed.")
@@ -123,6 +133,7 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 	o.consumed = m.counter("messaging.client.consumed.messages", "{message}", "Received messages by outcome.")
 	o.process = m.histogram("messaging.process.duration", "Duration of handlers.", processBounds)
 	o.lateness = m.histogram("ladder.lateness", "Time from when a message was due to its first attempt.", latenessBounds)
+	o.holdingBack = m.upDown("ladder.holding_back", "{consumer}", "Consumers that hold back because a dependency is unavailable.")
 	o.sessions = m.upDown("ladder.connections", "{connection}", "Connections that are up.")
 	o.losses = m.counter("ladder.connection.losses", "{connection}", "Connections that were lost.")
 	o.blocked = m.upDown("ladder.blocked", "{connection}", "Connections that the broker blocks.")
@@ -327,18 +338,34 @@ func (o *Observer) startProcess(ctx context.Context, d *ladder.Delivery) (contex
 	return o.tracer.Start(published, "process "+d.Queue, options...)
 }
 
+// The values of error.type that the counter of consumed messages has, too. It lacks the others,
+// because they would split series that programs already export.
+const (
+	typeUnavailable = "unavailable"
+	typeTooOld      = "too_old"
+)
+
 // handlerErrorType returns the error.type of a handler's error, or "" if the handler has not
 // failed. The methods of an error may panic, for example if it holds a nil pointer. Its type is
 // then "error".
 func handlerErrorType(err error) (kind string) {
-	if _, ok := ladder.AsRetryAfter(err); err == nil || ok {
+	if err == nil {
+		return ""
+	}
+	if _, ok := ladder.AsUnavailable(err); ok {
+		return typeUnavailable // whatever it wraps, because the consumer holds back for it
+	}
+	if _, ok := ladder.AsRetryAfter(err); ok {
 		return ""
 	}
 	kind = "error"
 	defer func() { _ = recover() }()
-	if _, ok := errors.AsType[*ladder.PanicError](err); ok {
+	switch _, panicked := errors.AsType[*ladder.PanicError](err); {
+	case panicked:
 		kind = "panic"
-	} else if errors.Is(err, context.DeadlineExceeded) {
+	case errors.Is(err, ladder.ErrTooOld):
+		kind = typeTooOld
+	case errors.Is(err, context.DeadlineExceeded):
 		kind = "timeout"
 	}
 	return kind
@@ -346,17 +373,46 @@ func handlerErrorType(err error) (kind string) {
 
 // Handled records an attempt to handle a message.
 func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
-	queue := keyDestination.String(e.Queue)
-	operation := []attribute.KeyValue{queue, keyOperationName.String("process")}
-	o.consumed.Add(ctx, 1, o.with(queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))))
-	if kind := handlerErrorType(e.Err); kind != "" {
-		operation = append(operation, keyErrorType.String(kind))
+	queue, kind := keyDestination.String(e.Queue), handlerErrorType(e.Err)
+	result := []attribute.KeyValue{queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))}
+	if e.Postponed { // other attempts keep their series
+		result = append(result, keyPostponed.Bool(true))
 	}
-	o.process.Record(ctx, e.Duration.Seconds(), o.with(operation...))
-	if e.Attempt == 1 && !e.NotBefore.IsZero() {
+	if kind == typeUnavailable || kind == typeTooOld {
+		result = append(result, keyErrorType.String(kind))
+	}
+	o.consumed.Add(ctx, 1, o.with(result...))
+
+	if kind != typeTooOld { // otherwise no handler has run
+		operation := []attribute.KeyValue{queue, keyOperationName.String("process")}
+		if kind != "" {
+			operation = append(operation, keyErrorType.String(kind))
+		}
+		o.process.Record(ctx, e.Duration.Seconds(), o.with(operation...))
+	}
+
+	// The message of a probe comes back as a first attempt, and would count once for each probe.
+	probe := e.Postponed && kind == typeUnavailable
+	if e.Attempt == 1 && !e.NotBefore.IsZero() && !probe {
 		// Negative if this machine's clock is behind the publisher's.
 		o.lateness.Record(ctx, max(e.Lateness, 0).Seconds(), o.with(queue))
 	}
+}
+
+// HoldBackBegan counts a consumer that holds back.
+func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) { o.countHolds(e.Queue, 1) }
+
+// HoldBackEnded removes a consumer that held back from the count.
+func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) { o.countHolds(e.Queue, -1) }
+
+// countHolds changes the number of a queue's consumers that hold back. The end of a hold can be
+// reported a moment before its beginning, and the metric must not become negative meanwhile.
+func (o *Observer) countHolds(queue string, change int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	before := max(o.holds[queue], 0)
+	o.holds[queue] += change
+	o.holdingBack.Add(context.Background(), max(o.holds[queue], 0)-before, o.with(keyDestination.String(queue)))
 }
 
 // ConnectionUp counts a connection. It also exports the other counters as 0, so that their first

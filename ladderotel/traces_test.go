@@ -172,6 +172,8 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 				case "timeout":
 					<-ctx.Done()
 					return context.Cause(ctx)
+				case "down":
+					return ladder.Unavailable(context.DeadlineExceeded)
 				case "nil":
 					var none *broken
 					return none
@@ -183,7 +185,7 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 				return nil
 			}))
 		p := b.PublisherWith(ladder.PublisherConfig{Connection: &ladder.Connection{Observer: o}})
-		for _, id := range []string{"panic", "timeout", "nil", "later", "good"} {
+		for _, id := range []string{"panic", "timeout", "down", "nil", "later", "good"} {
 			require.NoError(t, p.PublishDelayed(t.Context(), "work", time.Second, amqp.Publishing{MessageId: id}))
 		}
 		time.Sleep(time.Minute)
@@ -205,6 +207,7 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 		assert.Equal(t, map[string]string{
 			"publish panic": "", "publish timeout": "", "publish nil": "", "publish later": "", "publish good": "", "publish refused": "invalid", "publish ": "invalid",
 			"process panic": "panic", "process timeout": "timeout", "process nil": "error", "process later": "", "process good": "",
+			"publish down": "", "process down": "unavailable",
 		}, types)
 	})
 }

@@ -1,6 +1,7 @@
 // Command observability exports the metrics of a ladder with sample traffic to Prometheus, at
 // http://127.0.0.1:9464/metrics. Some of its messages fail once, some fail permanently, and some
-// have a destination without a queue.
+// have a destination without a queue. Now and then its mail server is down, and the consumer holds
+// back.
 //
 // It runs until it is interrupted. The ladder, the queues and their messages stay on the broker.
 // docs/observability.md explains the metrics.
@@ -136,7 +137,7 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 	if err != nil {
 		return err
 	}
-	handler := telemetry.Middleware(remind) // the middleware is for traces
+	handler := telemetry.Middleware(s.remind) // the middleware is for traces
 	defer closing(publisher.Close)
 
 	// observability: inspection
@@ -182,10 +183,19 @@ const (
 	broken = "broken" // all attempts fail
 )
 
-func remind(_ context.Context, d *ladder.Delivery) error {
+// mailIsDown simulates outages. Each lasts as long as the average delay, and with the default one
+// they are five minutes apart.
+func (s *service) mailIsDown() bool {
+	now := time.Now()
+	return now.Sub(now.Truncate(15*s.delay)) < s.delay
+}
+
+func (s *service) remind(_ context.Context, d *ladder.Delivery) error {
 	switch {
+	case s.mailIsDown():
+		return ladder.UnavailableFor(errors.New("the mail server is down"), time.Second)
 	case d.Type == flaky && d.Attempt == 1:
-		return errors.New("the mail server does not answer")
+		return errors.New("the mailbox is busy")
 	case d.Type == broken:
 		return ladder.Permanent(errors.New("the address has no @"))
 	}
