@@ -104,7 +104,7 @@ func (r *alertRules) file() ruleFile {
 	if r.canHold() {
 		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
 	}
-	rules = append(rules, r.publishFails(), r.messagesFail(), r.isLate(), r.finding(), r.inspectionFails(),
+	rules = append(rules, r.publishFails(), r.messagesFail(), r.holdsBack(), r.isLate(), r.finding(), r.inspectionFails(),
 		r.timersOverdue(), r.timersUnsendable(), r.schedulesPaused(), r.runsSkipped())
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
 }
@@ -178,7 +178,7 @@ func (r *alertRules) parked() alertRule {
 func (r *alertRules) failed() alertRule {
 	expr := fmt.Sprintf("max by (queue) (%s) > 0", last(r.ready(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
 	return r.rule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
-		"{{ $value }} messages ran out of attempts or failed for good. Run `ladder failed list {{ $labels.queue }}` to see why.")
+		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list {{ $labels.queue }}` to see why.")
 }
 
 // blocked finds a level whose dead-letter worker is full and passes nothing on. The worker of a
@@ -263,16 +263,32 @@ func (r *alertRules) publishFails() alertRule {
 func (r *alertRules) messagesFail() alertRule {
 	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.counted(r.consumed(ladder.OutcomeFailed), promDuration(window)))
 	return r.rule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
-		"They ran out of attempts or failed for good. Run `ladder failed list {{ $labels.messaging_destination_name }}` to see why. When the cause is repaired, run `ladder failed replay {{ $labels.messaging_destination_name }}`.")
+		"They ran out of attempts, were too old or failed for good. Run `ladder failed list {{ $labels.messaging_destination_name }}` to see why. When the cause is repaired, run `ladder failed replay {{ $labels.messaging_destination_name }}`.")
+}
+
+// holdingBack selects the queues with consumers that hold back. Its value is their number.
+func (r *alertRules) holdingBack() string {
+	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", last(r.ours("ladder_holding_back")))
+}
+
+// holdsBack finds an outage of a dependency that lasts. It waits for longer than a consumer with an
+// empty queue holds back, which is five minutes.
+func (r *alertRules) holdsBack() alertRule {
+	return r.rule("LadderConsumerHoldsBack", "warning", "15m", r.holdingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
+		"A handler has said for 15 minutes that its dependency is unavailable. Messages wait in {{ $labels.messaging_destination_name }} meanwhile. "+
+			"Find the error in the program's log, in the line `consumer holds back`, and repair the dependency. The consumers then continue by themselves.")
 }
 
 // isLate finds messages whose first attempt is later than --late. Histograms only count by bucket,
 // so other values than the bounds of buckets are estimates.
+//
+// It leaves a queue to holdsBack, but only while its consumers hold back. If it also excused the
+// time after that, a queue with many short holds could fall behind without any alert.
 func (r *alertRules) isLate() alertRule {
-	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g",
-		r.counted(r.ours("ladder_lateness_seconds_bucket"), promDuration(window)), r.late.Seconds())
+	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
+		r.counted(r.ours("ladder_lateness_seconds_bucket"), promDuration(window)), r.late.Seconds(), r.holdingBack())
 	return r.rule("LadderLate", "warning", "1m", expr, "{{ $labels.messaging_destination_name }} gets messages late",
-		fmt.Sprintf("More than one in a hundred messages was handled over %s late. Either the consumer is too slow or was down, or the broker is late. Run `ladder canary` to test the broker.", inWords(r.late)))
+		fmt.Sprintf("More than one in a hundred messages was handled over %s late. The consumer is too slow, was down, has held back or waits for its RateLimit. Otherwise the broker is late: run `ladder canary` to test it.", inWords(r.late)))
 }
 
 // finding reports problems that only an inspection can find, such as a policy or a queue without a

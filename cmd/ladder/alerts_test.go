@@ -24,6 +24,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 )
 
@@ -304,6 +305,9 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 	skipped := program("ladder_timers_skipped_total", "")
 	givenUpOn := []firing{{"LadderTimersUnsendable", "job=shop", "2"}}
 	comesLate := []firing{{"LadderLate", "messaging_destination_name=mailer", ""}}
+	holding := program("ladder_holding_back", `messaging_destination_name="mailer"`)
+	holdsBack := []firing{{"LadderConsumerHoldsBack", "messaging_destination_name=mailer", ""}}
+	allLate := both(counts(late("60"), "0x1000"), counts(late("300"), "0+1x1000"))
 
 	// wentWrong is what happened before Prometheus began to scrape.
 	wentWrong := func(s scraped) {
@@ -408,8 +412,23 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 		"a message is tried again":      {counts(strings.ReplaceAll(givenUp, "failed", "retried"), "0+1x1000"), scenario{}},
 		"a message was given up before": {counts(givenUp, "_x60 1x1000"), scenario{at: "29m"}},
 
-		"a minute late":                       {both(counts(late("60"), "0x1000"), counts(late("300"), "0+1x1000")), scenario{alerts: comesLate}},
-		"a minute late, which is borne":       {both(counts(late("60"), "0x1000"), counts(late("300"), "0+1x1000")), scenario{arguments: []string{"--late", "5m"}}},
+		"a consumer holds back":              {counts(holding, "1x1000"), scenario{alerts: holdsBack}},
+		"a consumer holds back, each minute": {counts(holding, "1x1000"), scenario{interval: "1m", alerts: holdsBack}},
+		"a consumer holds back, since now":   {counts(holding, "1x1000"), scenario{at: "14m"}},
+		"a consumer has held back":           {counts(holding, "1x65 0x1000"), scenario{}},
+		"one of two consumers holds back":    {both(counts(holding, "1x1000"), counts(strings.Replace(holding, `"p"`, `"q"`, 1), "0x1000")), scenario{alerts: holdsBack}},
+		"a consumer that holds back is replaced": {
+			both(counts(holding, "1x30 stale"), counts(strings.Replace(holding, `"p"`, `"q"`, 1), "_x40 1x1000")), scenario{alerts: holdsBack},
+		},
+		"a consumer that held back is gone":  {counts(holding, "1x30 stale"), scenario{}},
+		"late, and holds back":               {both(allLate, counts(holding, "1x1000")), scenario{alerts: holdsBack}},
+		"late, and has held back":            {both(allLate, counts(holding, "1x50 0x1000")), scenario{alerts: comesLate}},
+		"late, and another queue holds back": {both(allLate, counts(strings.Replace(holding, "mailer", "hooks", 1), "1x1000")), scenario{at: "14m", alerts: comesLate}},
+
+		"a message is too old": {counts(strings.Replace(givenUp, "}", `,error_type="too_old"}`, 1), "_x60 1x1000"), scenario{at: "18m", alerts: []firing{{"LadderMessagesFail", "messaging_destination_name=mailer", ""}}}},
+
+		"a minute late":                       {allLate, scenario{alerts: comesLate}},
+		"a minute late, which is borne":       {allLate, scenario{arguments: []string{"--late", "5m"}}},
 		"hours late, which is borne up to 5m": {both(counts(late("60"), "0x1000"), counts(late("300"), "0x1000")), scenario{arguments: []string{"--late", "5m"}, alerts: comesLate}},
 		"one in 200 is late":                  {both(counts(late("60"), "0+199x1000"), counts(late("300"), "0+200x1000"), counts(late("3600"), "0+200x1000"), counts(late("+Inf"), "0+200x1000")), scenario{}},
 		"late after a start": {func(s scraped) { // all that fell due meanwhile, and nothing since
@@ -621,6 +640,21 @@ func TestAlertsOfOtherLadders(t *testing.T) {
 				{"LadderQueueMissing", "", "27"},
 			}}).test(t, directory, rules.byName(t))
 		})
+	}
+}
+
+// The queue in which consumers share a RateLimit has the ladder's name, but none of its messages.
+func TestAlertsAndDashboardIgnoreTheQueueOfARate(t *testing.T) {
+	t.Parallel()
+	all := strings.Join(expressionsOf(t, "--levels", "3"), "\n")
+	selectors := regexp.MustCompile(`queue=~("[^"]+")`).FindAllStringSubmatch(all, -1)
+	require.Greater(t, len(selectors), 20)
+	for _, selector := range selectors {
+		pattern, err := strconv.Unquote(selector[1])
+		require.NoError(t, err)
+		for _, queue := range []string{"mailer", "parking", "level-01", "hold-1", "a name that is hashed"} {
+			assert.NotRegexp(t, "^(?:"+pattern+")$", entry.Of("ladder.3x1s", queue).Roster())
+		}
 	}
 }
 

@@ -240,6 +240,10 @@ func (q *queries) holdingPanels() []panel {
 func (q *queries) dashboard() dashboard {
 	const perSecond, seconds, count = "cps", "s", "short"
 	const sent, failed = "messaging_client_sent_messages_total", `error_type!=""`
+	const consumed, counts, postponed = "messaging_client_consumed_messages_total", `ladder_postponed=""`, `ladder_postponed="true"`
+	byQueue := func(legend string, labels ...string) target {
+		return ask("{{messaging_destination_name}}: "+legend, "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.ours(consumed, labels...))
+	}
 	d := dashboard{
 		Title: q.ladder.String(), Description: "Delayed messages in RabbitMQ. Written by the command ladder dashboard.", Tags: []string{"ladder", "rabbitmq"},
 		Editable: true, GraphTooltip: 1, SchemaVersion: 39, Refresh: "30s", Time: timeRange{"now-1h", "now"},
@@ -299,14 +303,19 @@ func (q *queries) dashboard() dashboard {
 	row(8,
 		lines("Lateness", seconds, "From when a message is due until its first attempt. This includes the time that it waits for a consumer.",
 			q.quantiles("ladder_lateness_seconds")...),
-		lines("Attempts", perSecond, "Handled messages by outcome.",
-			ask("{{ladder_outcome}}", "sum by (ladder_outcome) (rate(%s[$__rate_interval]))", q.ours("messaging_client_consumed_messages_total"))),
+		lines("Attempts", perSecond, "Handled messages by outcome. Postponed attempts don't count against a message: a RetryAfter, or a probe of a consumer that holds back.",
+			ask("{{ladder_outcome}}", "sum by (ladder_outcome) (rate(%s[$__rate_interval]))", q.ours(consumed, counts)),
+			ask("postponed", "sum(rate(%s[$__rate_interval]))", q.ours(consumed, postponed))),
 		lines("Handler duration", seconds, "Successful and failed attempts.", q.quantiles("messaging_process_duration_seconds")...),
 	)
 	row(8,
-		lines("Retries and failures", perSecond, "By queue: messages that are retried through the ladder, and messages that go to the failed queue.",
-			ask("{{messaging_destination_name}}: retried", "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.consumed(ladder.OutcomeRetried)),
-			ask("{{messaging_destination_name}}: failed", "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.consumed(ladder.OutcomeFailed))),
+		lines("Retries and failures", perSecond, "By queue: messages that are retried after an error or postponed, and those that go to the failed queue because they failed or were too old.",
+			byQueue("retried", `ladder_outcome="retried"`, counts),
+			byQueue("postponed", postponed),
+			byQueue("failed", `ladder_outcome="failed"`, `error_type!="too_old"`),
+			byQueue("too old", `ladder_outcome="failed"`, `error_type="too_old"`)),
+		lines("Consumers that hold back", count, "By queue: consumers whose handler says that its dependency is unavailable. Their log has the error. Empty until one has held back.",
+			ask("{{messaging_destination_name}}", "sum by (messaging_destination_name) (%s)", q.ours("ladder_holding_back"))),
 		lines("Connections", count, "Connections of publishers and consumers. The broker blocks publishing ones while it is short of memory or disk.",
 			ask("up", "sum(%s)", q.ours("ladder_connections")),
 			ask("blocked", "sum(%s)", q.ours("ladder_blocked")),

@@ -129,6 +129,9 @@ func programs(t *testing.T, l *ladder.Ladder) scraped {
 	defer func() { require.NoError(t, inspection.Close()) }()
 	telemetry.ConnectionUp(ladder.ConnectionEvent{}) // there is no connection
 	telemetry.Published(t.Context(), ladder.PublishEvent{Level: -1, Hops: 1, Held: true, Attempts: 1})
+	telemetry.HoldBackBegan(ladder.HoldBackEvent{Queue: "webhooks"})
+	telemetry.Handled(t.Context(), ladder.HandleEvent{Queue: "mailer", Outcome: ladder.OutcomeRetried, Postponed: true, Err: ladder.RetryAfter(time.Second)})
+	telemetry.Handled(t.Context(), ladder.HandleEvent{Queue: "mailer", Outcome: ladder.OutcomeFailed, Err: ladder.ErrTooOld})
 	telemetry.TimerSent("mail", time.Second)
 	telemetry.TimerFailed("mail", ladder.ErrNacked)
 	telemetry.TimersWaiting(1, 2*time.Minute)
@@ -175,6 +178,34 @@ func TestAlertsAndDashboardKnowWhatProgramsExport(t *testing.T) {
 		{"LadderQueueMissing", "", "0"},
 		{"LadderTimersUnsendable", "job=shop", "2"},
 	}
+	s.check(t)
+}
+
+// Each attempt is in one line of a panel.
+func TestDashboardTellsAttemptsApart(t *testing.T) {
+	t.Parallel()
+	s := scenario{arguments: []string{"--levels", "3"}, series: scraped{}, interval: "1m", at: "4m"}
+	for labels, perSecond := range map[string]int{
+		`ladder_outcome="retried"`:                                                  1,
+		`ladder_outcome="retried",error_type="unavailable"`:                         2,
+		`ladder_outcome="retried",ladder_postponed="true"`:                          4,
+		`ladder_outcome="retried",ladder_postponed="true",error_type="unavailable"`: 8,
+		`ladder_outcome="failed"`:                                                   16,
+		`ladder_outcome="failed",error_type="unavailable"`:                          32,
+		`ladder_outcome="failed",error_type="too_old"`:                              64,
+	} {
+		s.series[program("messaging_client_consumed_messages_total", `messaging_destination_name="mailer",`+labels)] = fmt.Sprintf("0+%dx10", 60*perSecond)
+	}
+	want := map[string][]int{"Attempts": {115, 12}, "Retries and failures": {3, 12, 48, 64}}
+	d, _ := dashboardOf(t, s.arguments...)
+	for _, p := range d.Panels {
+		for i, sum := range want[p.Title] {
+			query := strings.ReplaceAll(p.Targets[i].Expr, "$__rate_interval", "3m")
+			s.present = append(s.present, fmt.Sprintf("round(sum(%s)) == %d", query, sum))
+		}
+	}
+	require.Len(t, s.present, 6)
+	s.alerts = []firing{{"LadderMessagesFail", "messaging_destination_name=mailer", ""}}
 	s.check(t)
 }
 
