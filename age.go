@@ -25,7 +25,7 @@ func (l *Ladder) parseAge(d *Delivery, raw *amqp.Delivery) {
 		d.FirstDue = f.First
 	}
 	if first := instantIn(raw.Headers, HeaderFirstDue); !first.IsZero() {
-		// The replay of a parked message sets a later one, and does not look like a retry.
+		// A replayed parked message is not a retry, but its header is trusted if it makes it younger.
 		if _, believed := d.Headers[HeaderFirstDue]; believed || l.isLadders(raw.Exchange) && first.After(d.FirstDue) {
 			d.FirstDue = first
 		}

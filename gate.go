@@ -31,19 +31,22 @@ func (e *unavailableError) Unwrap() error { return e.err }
 //
 // While the consumer holds back, such a result counts no attempt, and its message goes to the end of
 // the queue. Otherwise it counts like any error, so a message that is always unavailable still ends
-// in the failed queue. Probes count too if fewer than five different messages have kept the
-// consumer holding back for an hour.
+// in the failed queue. If only one to four messages have failed during an hour of holding back, the
+// consumer suspects those, and their probes count too.
+//
+// Set ConsumerConfig.HandlerTimeout, because the consumer waits for a probe that hangs. Read
+// ConsumerConfig.Passive before you use Unavailable in a passive consumer.
 func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP
 // header Retry-After. The consumer holds back at once, and neither probes nor retries the message
-// before that time has passed. A wait of over an hour counts as an hour. If wait is zero or
-// negative, UnavailableFor is the same as Unavailable.
+// before that time has passed. The result that begins this counts as an attempt. A wait of over an
+// hour counts as an hour. If wait is zero or negative, UnavailableFor is the same as Unavailable.
 func UnavailableFor(err error, wait time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return &unavailableError{err, min(max(wait, 0), gate.LongestWait)}
+	return &unavailableError{err, min(max(wait, 0), gate.MaxRetryAfter)}
 }
 
 // AsUnavailable reports whether a handler's error is [Unavailable], wrapped or not, and returns the

@@ -44,7 +44,7 @@ type Observer interface {
 }
 
 // A HoldBackObserver is an [Observer] that also learns when a consumer holds back; see
-// [Unavailable].
+// [Unavailable]. The calls for one consumer come in order.
 type HoldBackObserver interface {
 	// HoldBackBegan is called when a consumer begins to hold back.
 	HoldBackBegan(HoldBackEvent)

@@ -87,7 +87,7 @@ func TestMetricsTellPostponedAndTooOldFromErrors(t *testing.T) {
 	})
 }
 
-func TestHoldingBackIsNeverNegative(t *testing.T) {
+func TestHoldingBackIsCountedByQueue(t *testing.T) {
 	t.Parallel()
 	o := newTelemetry(t, newLadder(t, ladder.Config{}))
 	o.HoldBackBegan(ladder.HoldBackEvent{Queue: "other"})
@@ -95,8 +95,6 @@ func TestHoldingBackIsNeverNegative(t *testing.T) {
 		report func(ladder.HoldBackEvent)
 		want   float64
 	}{
-		{o.HoldBackEnded, 0}, // before its beginning
-		{o.HoldBackBegan, 0},
 		{o.HoldBackBegan, 1},
 		{o.HoldBackBegan, 2},
 		{o.HoldBackEnded, 1},

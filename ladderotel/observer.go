@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -85,8 +84,6 @@ type Observer struct {
 	timers    timerMetrics
 
 	holdingBack metric.Int64UpDownCounter
-	mu          sync.Mutex       // guards holds
-	holds       map[string]int64 // by queue: calls of HoldBackBegan minus those of HoldBackEnded
 }
 
 var (
@@ -123,7 +120,6 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 		tracer:     config.TracerProvider.Tracer(scope, trace.WithSchemaURL(schemaURL)),
 		propagator: config.Propagator,
 		base:       baseOf(l, config.Attributes),
-		holds:      map[string]int64{},
 	}
 	m := &maker{meter: meterOf(config.MeterProvider)}
 	o.sent = m.counter("messaging.client.sent.messages", "{message}", "Published messages, confirmed or failed.")
@@ -400,19 +396,13 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 }
 
 // HoldBackBegan counts a consumer that holds back.
-func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) { o.countHolds(e.Queue, 1) }
+func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) {
+	o.holdingBack.Add(context.Background(), 1, o.with(keyDestination.String(e.Queue)))
+}
 
 // HoldBackEnded removes a consumer that held back from the count.
-func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) { o.countHolds(e.Queue, -1) }
-
-// countHolds changes the number of a queue's consumers that hold back. The end of a hold can be
-// reported a moment before its beginning, and the metric must not become negative meanwhile.
-func (o *Observer) countHolds(queue string, change int64) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	before := max(o.holds[queue], 0)
-	o.holds[queue] += change
-	o.holdingBack.Add(context.Background(), max(o.holds[queue], 0)-before, o.with(keyDestination.String(queue)))
+func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
+	o.holdingBack.Add(context.Background(), -1, o.with(keyDestination.String(e.Queue)))
 }
 
 // ConnectionUp counts a connection. It also exports the other counters as 0, so that their first

@@ -36,18 +36,7 @@ func TestOutages(t *testing.T) {
 			charged++
 			return 0, nil
 		}
-		b.Consume(payments(), func(ctx context.Context, d *ladder.Delivery) error {
-			// outages: results
-			switch wait, err := charge(ctx, d); {
-			case errors.Is(err, errTooManyRequests):
-				return ladder.UnavailableFor(err, wait) // the provider's Retry-After
-			case errors.Is(err, errNoConnection):
-				return ladder.Unavailable(err)
-			default:
-				return err
-			}
-			// outages: end
-		})
+		b.Consume(payments(), func(ctx context.Context, d *ladder.Delivery) error { return pay(ctx, d, charge) })
 		for range 1000 {
 			b.Enqueue("payments", amqp.Publishing{Timestamp: start})
 		}
@@ -57,6 +46,19 @@ func TestOutages(t *testing.T) {
 		require.Len(t, failed, 1000-charged)
 		assert.Contains(t, failed[0].Failure.Reason, "ladder: message is too old")
 	})
+}
+
+func pay(ctx context.Context, d *ladder.Delivery, charge func(context.Context, *ladder.Delivery) (time.Duration, error)) error {
+	// outages: results
+	switch wait, err := charge(ctx, d); {
+	case errors.Is(err, errTooManyRequests):
+		return ladder.UnavailableFor(err, wait) // the provider's Retry-After
+	case errors.Is(err, errNoConnection):
+		return ladder.Unavailable(err)
+	default:
+		return err
+	}
+	// outages: end
 }
 
 func payments() ladder.ConsumerConfig {

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/gate"
 )
@@ -19,13 +17,16 @@ import (
 const (
 	// supply is the time for which a new subscription prefetches under a rate.
 	supply = time.Second
-	// longestSupply is the time that a prefetch may last before its subscription is replaced.
+	// longestSupply is how long prefetched messages may need to start. Otherwise their subscription
+	// is replaced.
 	longestSupply = 3 * time.Second
 	// lead is how long before a turn the consumer subscribes.
 	lead = 500 * time.Millisecond
-	// longestWait limits the time of a message at the gate. RabbitMQ supports no consumer_timeout
-	// below a minute.
+	// longestWait limits how long the messages of one prefetch wait at the gate. A message can be part
+	// of two, and RabbitMQ supports no consumer_timeout below a minute.
 	longestWait = 20 * time.Second
+	// pollTime is how often the consumer looks whether handlers have finished.
+	pollTime = 10 * time.Millisecond
 	// parallelCopies limits how many messages are put back at the same time.
 	parallelCopies = 64
 )
@@ -50,7 +51,7 @@ func (c *Subscriber) size(s *subscription) {
 	case s.temporary: // it is never replaced
 		s.prefetch = max(s.prefetch, config.Concurrency)
 	case state.Holding || state.Pace > longestSupply:
-		s.prefetch, s.single = 1, true
+		s.prefetch, s.oneMessage = 1, true
 		s.held.hold() // or the broker would send a second message
 	}
 }
@@ -58,9 +59,7 @@ func (c *Subscriber) size(s *subscription) {
 // suits reports whether the subscription's messages get their turns soon.
 func (s *subscription) suits(state gate.State) bool {
 	switch {
-	case s.stays:
-		return true
-	case s.single:
+	case s.oneMessage:
 		return state.Wait <= s.patience || state.Wait == gate.Unknown
 	case s.leaving:
 		return !state.Holding && state.Wait <= s.patience
@@ -68,34 +67,33 @@ func (s *subscription) suits(state gate.State) bool {
 	return !state.Holding && state.Pace <= longestSupply/time.Duration(s.prefetch)
 }
 
+// stays reports whether the subscription must be kept even if it does not suit the gate. The broker
+// could delete a temporary queue, or hand a queue to the next single active consumer, which would
+// call the dependency again.
+func (s *subscription) stays(state gate.State) bool {
+	return s.temporary || s.singleActive && state.Holding && !s.oneMessage && !s.leaving
+}
+
 // follow handles messages until running ends or a subscription fails, and replaces the subscription
 // as the gate requires. It takes and returns the current subscription, which can be nil.
-func (c *Subscriber) follow(ctx, running context.Context, st *stint, s *subscription) (*subscription, error) {
-	for {
+func (c *Subscriber) follow(ctx, running context.Context, st *stint, s *subscription) (_ *subscription, err error) {
+	for err == nil && running.Err() == nil {
 		if s == nil {
-			if err := c.awaitTurn(running, st); err != nil || running.Err() != nil {
-				return nil, err
+			if err = c.awaitTurn(running, st); err == nil && running.Err() == nil {
+				s, err = c.subscribe(ctx, st)
 			}
-			var err error
-			if s, err = c.subscribe(ctx, st); err != nil {
-				return nil, err
-			}
+			continue
 		}
-		err := c.take(running, s)
-		if !errors.Is(err, errUnsuited) {
-			return s, err
-		}
-		// The broker could delete a temporary queue, or hand a queue to the next single active
-		// consumer, which would call the dependency again.
-		if s.temporary || s.singleActive && !s.single && c.config.Gate.State().Holding {
-			err = c.stay(running, s)
-		} else if err = c.replace(ctx, running, s); err == nil && running.Err() == nil {
-			s = nil
-		}
-		if err != nil || running.Err() != nil {
-			return s, err
+		switch err = c.take(running, s); {
+		case !errors.Is(err, errUnsuited):
+		case s.stays(c.config.Gate.State()):
+			c.putBack(s) // the broker sends them or others again
+			err = nil
+		default:
+			s, err = c.replace(ctx, running, s)
 		}
 	}
+	return s, err
 }
 
 // awaitTurn waits without a subscription until a handler can start soon, or ctx ends.
@@ -127,41 +125,41 @@ func (c *Subscriber) awaitTurn(ctx context.Context, st *stint) error {
 
 // turn returns a turn for a message that has arrived, or the zero Turn if ctx ends first.
 func (c *Subscriber) turn(ctx context.Context, s *subscription) (gate.Turn, error) {
-	var late <-chan time.Time
 	for {
 		turn, state := c.config.Gate.Take()
 		switch {
 		case turn.Granted():
+			if s.started++; s.started%s.prefetch == 0 {
+				s.waited = 0 // the messages that have waited so far have all started
+			}
 			return turn, nil
-		case !s.suits(state):
+		case s.waited >= s.patience || !s.suits(state) && !s.stays(state):
 			return turn, errUnsuited
-		case late == nil && !s.stays:
-			late = time.After(s.patience)
 		}
+		began := time.Now()
 		select {
-		case <-time.After(state.Wait):
+		case <-time.After(min(state.Wait, s.patience-s.waited)):
 		case <-state.Changed:
-		case <-late:
-			return turn, errUnsuited
 		case <-s.during.Channel.Done():
 			return turn, s.reason
 		case <-ctx.Done():
 			return turn, nil
 		}
+		s.waited += time.Since(began)
 	}
 }
 
 // exhausted reports whether the broker sends no more messages, although another handler could
 // start. Handlers that take longer than the supply lasts would otherwise keep the rate down.
 func (c *Subscriber) exhausted(ctx context.Context, s *subscription) bool {
-	if s.single {
+	if s.oneMessage {
 		return s.started > 0
 	}
 	for s.prefetch < c.config.Concurrency && !s.leaving && s.full() {
-		if c.config.Gate.State().Wait == 0 {
+		if state := c.config.Gate.State(); state.Wait == 0 && !s.stays(state) {
 			return true
 		}
-		if await.Sleep(ctx, quietTime/10) != nil {
+		if await.Sleep(ctx, pollTime) != nil {
 			break
 		}
 	}
@@ -171,85 +169,70 @@ func (c *Subscriber) exhausted(ctx context.Context, s *subscription) bool {
 // full reports whether all messages that the prefetch allows are in running handlers.
 func (s *subscription) full() bool { return s.handlers.Load() >= int64(s.prefetch) }
 
-// stay goes on with a subscription that does not suit the gate. When the messages have waited too
-// long, it puts them back, and the broker sends them or others again.
-func (c *Subscriber) stay(ctx context.Context, s *subscription) error {
-	s.stays = true
-	defer func() { s.stays = false }()
-	patient, cancel := context.WithTimeout(ctx, s.patience)
-	defer cancel()
-	before := s.started
-	if err := c.take(patient, s); err != nil || ctx.Err() != nil || s.started-before >= s.prefetch {
-		return err
-	}
-	c.putBack(s, s.arrived())
-	return nil
-}
-
 // replace starts the messages of a subscription that get a turn soon, and ends it in the background.
-// If running ends first, the subscription stays the caller's.
-func (c *Subscriber) replace(ctx, running context.Context, s *subscription) error {
+// It returns nil then. After an error, or if running ends first, it returns the subscription.
+func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*subscription, error) {
 	s.held.hold()
-	if state := c.config.Gate.State(); state.Pace > 0 && !state.Holding && !s.single && !s.full() {
-		s.impatient = true
-		err := c.takeLast(running, s)
-		s.impatient = false
-		if err != nil && !errors.Is(err, errUnsuited) {
-			return err
+	if state := c.config.Gate.State(); state.Pace > 0 && !state.Holding && !s.oneMessage && !s.full() {
+		patient, cancel := context.WithTimeout(running, s.patience)
+		defer cancel()
+		err := c.takeLast(patient, s)
+		if errors.Is(err, errUnsuited) {
+			err = nil
 		}
-	}
-	if running.Err() != nil {
-		if !s.single {
+		if err != nil || running.Err() != nil {
 			s.releaseAcks()
+			return s, err
 		}
-		return nil //nolint:nilerr // the pause or the shutdown takes over
 	}
+	started := c.started.Load()
 	c.retiring.Go(func() {
 		defer s.endAfter(ctx, c.config.ShutdownTimeout)()
-		c.dismiss(ctx, s)
-		s.releaseAcks()
+		c.awaitHandlers(ctx, s, started)
+		_ = c.quit(s.during.Sending, s) // if that fails, the broker requeues the messages
 		c.retire(ctx, s)
 	})
-	return nil
+	return nil, nil //nolint:nilnil // see above
 }
 
-// takeLast is take for a subscription that gets no further messages. It returns errUnsuited if the
-// remaining ones would wait long.
+// takeLast is take for a subscription that gets no further messages, because it is cancelled or its
+// acknowledgements are held. It returns nil when it has none left.
 func (c *Subscriber) takeLast(ctx context.Context, s *subscription) error {
 	s.leaving = true
 	defer func() { s.leaving = false }()
-	if c.config.Gate.State().Pace == 0 {
-		return c.take(ctx, s)
-	}
-	patient, cancel := context.WithTimeout(ctx, s.patience)
-	defer cancel()
-	err := c.take(patient, s)
-	if err == nil && patient.Err() != nil && ctx.Err() == nil {
-		return errUnsuited
-	}
-	return err
+	return c.take(ctx, s)
 }
 
-// dismiss cancels a subscription whose acknowledgements are held, and puts back the messages that
-// no handler has started on.
-func (c *Subscriber) dismiss(ctx context.Context, s *subscription) {
-	if !s.single && !s.full() {
+// awaitHandlers waits until a subscription whose acknowledgements are held can be cancelled. One that
+// takes turns waits for its handlers. That ends early if more than started handlers have started,
+// because another subscription gets no messages from a queue with a single active consumer.
+func (c *Subscriber) awaitHandlers(ctx context.Context, s *subscription, started int64) {
+	if !s.oneMessage && !s.full() {
 		_ = await.Sleep(ctx, quietTime) // for deliveries on their way; see finishArrived
 	}
-	for flushed := time.Now(); s.takesTurns && s.handlers.Load() > 0 && await.Sleep(s.during.Sending, quietTime/10) == nil; {
+	flushed := time.Now()
+	for s.takesTurns && s.handlers.Load() > 0 && c.started.Load() == started && await.Sleep(s.during.Sending, pollTime) == nil {
 		if time.Since(flushed) > c.pause.longestHold || ctx.Err() != nil {
 			flushed = time.Now()
 			s.flushAcks()
 		}
 	}
-	if await.Call(s.during.Sending, s.cancel) == nil {
-		c.putBack(s, s.arrived())
-	}
 }
 
-// putBack returns messages to their queue without counting a delivery. Where a requeue could count,
-// they go to the end of the queue as copies.
-func (c *Subscriber) putBack(s *subscription, messages []amqp.Delivery) {
+// quit cancels a subscription, and puts back the messages that no handler has started on.
+func (c *Subscriber) quit(ctx context.Context, s *subscription) error {
+	if err := await.Call(ctx, s.cancel); err != nil {
+		return err
+	}
+	s.releaseAcks()
+	c.putBack(s)
+	return nil
+}
+
+// putBack returns the messages that have arrived to their queue, without counting a delivery. Where
+// a requeue could count, they go to the end of the queue as copies.
+func (c *Subscriber) putBack(s *subscription) {
+	s.waited = 0
 	copying := make(chan struct{}, parallelCopies)
 	mayCopy := func() bool {
 		select {
@@ -258,7 +241,7 @@ func (c *Subscriber) putBack(s *subscription, messages []amqp.Delivery) {
 		}
 		return s.during.Running.Err() == nil
 	}
-	for _, raw := range messages {
+	for _, raw := range s.arrived() {
 		switch {
 		case s.during.Channel.Err() != nil:
 			return // the broker has requeued them

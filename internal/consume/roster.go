@@ -45,6 +45,8 @@ type seat struct {
 	deliveries <-chan amqp.Delivery
 }
 
+func (s *seat) close() { go func() { _ = s.channel.Close() }() }
+
 func (r *roster) queue() string { return r.config.Marks.Roster() }
 
 // check returns an error if the broker does not let the consumer join the roster.
@@ -76,6 +78,7 @@ func (r *roster) keep(ctx context.Context, on *session.Session) {
 	defer r.note(nil)
 	for ctx.Err() == nil {
 		if r.config.Gate.Rested() >= restTime {
+			r.note(nil)
 			await.Gate(ctx, r.config.Gate.Used())
 			continue
 		}
@@ -93,31 +96,34 @@ var (
 
 // attend joins the roster, and counts its consumers until this one has rested.
 func (r *roster) attend(ctx context.Context, on *session.Session) error {
-	s, err := r.join(ctx, on)
+	s, err := ask(ctx, func() (*seat, error) { return r.join(on) }, (*seat).close)
 	if err != nil {
 		return err
 	}
 	defer func() {
 		r.config.Gate.EndShare()
-		go func() { _ = s.channel.Close() }()
+		s.close()
 	}()
-	from := time.Now().Add(countValid)
+	counted := time.Now()
+	from := counted.Add(countValid)
 	for r.config.Gate.Rested() < restTime {
 		asked := time.Now()
-		consumers, err := r.count(ctx, s)
-		if err != nil {
+		q, err := ask(ctx, func() (*amqp.Queue, error) {
+			q, err := s.channel.QueueDeclarePassive(r.queue(), true, false, false, false, nil)
+			return &q, err
+		}, func(*amqp.Queue) {})
+		switch {
+		case err != nil:
 			return err
-		}
-		if consumers == 0 { // the answer of a queue without a leader, or of a slow one
-			if asked.After(from) {
-				r.note(r.explain(errNotCounted))
-			}
-		} else {
-			if consumers == 1 && from.After(asked) {
+		case q.Consumers > 0:
+			if q.Consumers == 1 && from.After(asked) {
 				from = asked // nobody has to learn of this one
 			}
+			counted = asked
 			r.note(nil)
-			r.config.Gate.Share(consumers, from, asked.Add(countValid))
+			r.config.Gate.Share(q.Consumers, from, asked.Add(countValid))
+		case time.Since(counted) > countValid: // 0 is the answer of a slow queue, or one without a leader
+			r.note(r.explain(errNotCounted))
 		}
 		if err := s.wait(ctx, countInterval); err != nil {
 			return err
@@ -126,50 +132,27 @@ func (r *roster) attend(ctx context.Context, on *session.Session) error {
 	return nil
 }
 
-func (r *roster) join(ctx context.Context, on *session.Session) (*seat, error) {
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
-	defer cancel()
-	joined, failed := make(chan *seat), make(chan error, 1)
-	go func() {
-		channel, _, err := on.OpenChannel()
-		if err != nil {
-			failed <- err
-			return
-		}
-		if deliveries, err := r.subscribe(channel); err != nil {
-			failed <- err
-		} else {
-			select {
-			case joined <- &seat{channel, deliveries}:
-				return
-			case <-ctx.Done():
-			}
-		}
-		_ = channel.Close()
-	}()
-	select {
-	case s := <-joined:
-		return s, nil
-	case err := <-failed:
+func (r *roster) join(on *session.Session) (*seat, error) {
+	channel, _, err := on.OpenChannel()
+	if err != nil {
 		return nil, err
-	case <-ctx.Done():
-		return nil, errNotCounted
 	}
+	s := &seat{channel: channel}
+	if s.deliveries, err = r.subscribe(channel); err != nil {
+		s.close()
+	}
+	return s, err
 }
 
-func (r *roster) count(ctx context.Context, s *seat) (int, error) {
+// ask is within, for at most countTimeout. Unlike a call on the session, it never ends that.
+func ask[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	counted := make(chan int, 1)
-	err := await.Call(ctx, func() error {
-		q, err := s.channel.QueueDeclarePassive(r.queue(), true, false, false, false, nil)
-		counted <- q.Consumers
-		return err
-	})
-	if err != nil {
-		return 0, err
+	value, err := within(ctx, call, discard)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errNotCounted
 	}
-	return <-counted, nil
+	return value, err
 }
 
 // wait waits for d, and drops messages that somebody has sent to the roster's queue.

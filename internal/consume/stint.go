@@ -130,7 +130,7 @@ func (c *Subscriber) learn(ctx context.Context, on *session.Session) declare.Fac
 		facts, mute = declare.Learn(ctx, on, c.config.Queue, maps.Clone(c.config.Arguments))
 		c.mute.Store(mute)
 	}
-	if facts.Arguments == nil && c.config.Arguments["x-expires"] != nil {
+	if facts.Arguments == nil && c.config.IsTemporary() {
 		facts.Temporary = true
 	}
 	return facts

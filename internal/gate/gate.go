@@ -14,7 +14,7 @@ type Config struct {
 	// Alone is true on a virtual clock, where no other consumer exists and no timer is late.
 	// Otherwise the gate earns turns only as Share allows.
 	Alone bool
-	// Began and Ended are called when holding back begins and ends, without a lock held.
+	// Began and Ended are called in turn when holding back begins and ends, without a lock held.
 	Began func(cause error)
 	Ended func(cause error, lasted time.Duration)
 }
@@ -32,6 +32,7 @@ type Gate struct {
 	changed chan struct{} // nil until somebody waits
 	idle    *time.Timer   // ends a hold that has nothing to try
 	stopped bool
+	reports []func() // calls of Began and Ended that have not returned; the first one runs
 }
 
 // New returns an open gate. Its first turn is free.
@@ -44,7 +45,7 @@ const Unknown time.Duration = 1<<63 - 1
 
 // A State says when a gate has its next turn.
 type State struct {
-	// Wait is the time until then, or Unknown. A wait of days can be longer than it says.
+	// Wait is the time until then, or Unknown. Waits of days are capped, so ask again afterwards.
 	Wait time.Duration
 	// Pace is the time between two turns of this consumer under the rate, or 0.
 	Pace time.Duration
@@ -54,7 +55,7 @@ type State struct {
 	Changed <-chan struct{}
 }
 
-// State returns the state of the gate. Call it only if a message may be waiting.
+// State returns the state of the gate. It also notes that messages wait on purpose; see Excuses.
 func (g *Gate) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -130,20 +131,37 @@ func (g *Gate) Stop() {
 // update calls change with the lock held, and then reports a hold that has begun or ended.
 func (g *Gate) update(change func(now time.Time)) {
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	now, before := time.Now(), g.hold
 	change(now)
-	after := g.hold
-	if after.closed() != before.closed() {
-		g.blocked = now
-		g.watchIdle(after.closed())
-	}
 	g.announce()
-	g.mu.Unlock()
-	switch {
-	case after.closed() && !before.closed():
-		g.config.Began(after.cause)
-	case before.closed() && !after.closed():
-		g.config.Ended(before.cause, now.Sub(before.since))
+	after := g.hold
+	if after.closed() == before.closed() {
+		return
+	}
+	g.blocked = now
+	g.watchIdle(after.closed())
+	if after.closed() {
+		g.report(func() { g.config.Began(after.cause) })
+	} else {
+		g.report(func() { g.config.Ended(before.cause, now.Sub(before.since)) })
+	}
+}
+
+// report makes a call without the lock, after the earlier ones. If one of those is still running,
+// its goroutine makes this one too.
+func (g *Gate) report(call func()) {
+	if g.reports = append(g.reports, call); len(g.reports) > 1 {
+		return
+	}
+	for len(g.reports) > 0 {
+		next := g.reports[0]
+		func() {
+			g.mu.Unlock()
+			defer g.mu.Lock()
+			next()
+		}()
+		g.reports = g.reports[1:]
 	}
 }
 

@@ -50,6 +50,24 @@ func TestResultsFromBeforeTheHold(t *testing.T) {
 	})
 }
 
+func TestReportsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		events := make(chan string)
+		g := New(Config{
+			Began: func(error) { events <- "began" },
+			Ended: func(error, time.Duration) { time.Sleep(time.Minute); events <- "ended" },
+		})
+		go take(t, g).Unavailable("a", time.Second, errDown)
+		assert.Equal(t, "began", <-events)
+		time.Sleep(time.Second)
+		go take(t, g).Available()
+		synctest.Wait()
+		go take(t, g).Unavailable("b", time.Second, errDown)
+		assert.Equal(t, []string{"ended", "began"}, []string{<-events, <-events})
+	})
+}
+
 func TestOneProbeAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,9 +10,9 @@ const (
 	threshold = 5
 	// firstPause and longestPause limit the time between two probes, which doubles.
 	firstPause, longestPause = time.Second, 30 * time.Second
-	// LongestWait limits the time that a dependency can ask for, so that a wrong Retry-After cannot
+	// MaxRetryAfter limits the time that a dependency can ask for, so that a wrong Retry-After cannot
 	// stop a queue for days.
-	LongestWait = time.Hour
+	MaxRetryAfter = time.Hour
 	// trustTime is how long fewer than threshold messages are enough to keep their attempts free.
 	// On an idle queue, a bad message looks just like an outage, and would otherwise never fail.
 	trustTime = time.Hour

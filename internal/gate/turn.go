@@ -14,8 +14,8 @@ func (t Turn) Granted() bool { return t.gate != nil }
 // isProbe reports whether the gate waits for this turn's result. It needs the lock.
 func (t Turn) isProbe() bool { return t.probe != 0 && t.probe == t.gate.hold.probe }
 
-// Available notes a result that says nothing against the dependency. That of a probe ends the hold.
-// That of a handler that began before the hold does not, because it is older than the hold's cause.
+// Available notes a result that says nothing against the dependency. A probe's result ends the
+// hold. Results of handlers that started before the hold are ignored, because its cause is newer.
 func (t Turn) Available() {
 	g := t.gate
 	if t.probe == 0 {
@@ -38,7 +38,7 @@ func (t Turn) Available() {
 func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g := t.gate
 	g.update(func(now time.Time) {
-		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, min(wait, LongestWait), cause)
+		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, min(wait, MaxRetryAfter), cause)
 	})
 	return counts
 }

@@ -24,11 +24,12 @@ import (
 type service struct {
 	ladder.NopObserver
 
-	t      *testing.T
-	ladder *ladder.Ladder
-	url    string
-	log    rig.LockedBuffer
-	sent   int
+	t           *testing.T
+	ladder      *ladder.Ladder
+	url         string
+	log         rig.LockedBuffer
+	sent        int
+	longestWait time.Duration // of a message at the gate, or 0 for the default
 
 	mu            sync.Mutex
 	answer        func() error // nil means success
@@ -78,6 +79,9 @@ func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Co
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(s.t, err)
 	rig.Internals.Subscriber(c).SetPauseInterval(200 * time.Millisecond)
+	if s.longestWait > 0 {
+		rig.Internals.Subscriber(c).SetLongestWait(s.longestWait)
+	}
 	return c, rig.StartConsumer(s.t, c, s.handler(name))
 }
 

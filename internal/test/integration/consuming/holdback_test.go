@@ -113,10 +113,8 @@ func TestSingleActiveConsumerKeepsItsQueueWhileItHoldsBack(t *testing.T) {
 			t.Parallel()
 			s := newService(t, brokertest.VHost(t), arguments)
 			s.fails(errUnavailable)
-			a, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "work", Concurrency: 1, Prefetch: 10})
-			require.NoError(t, err)
-			rig.Internals.Subscriber(a).SetLongestWait(300 * time.Millisecond)
-			stop := rig.StartConsumer(t, a, s.handler("a"))
+			s.longestWait = 300 * time.Millisecond
+			_, stop := s.start("a", ladder.ConsumerConfig{Concurrency: 1, Prefetch: 10})
 			s.start("b", ladder.ConsumerConfig{})
 			s.send(30)
 			s.awaitCalls(7) // two probes, after three seconds
@@ -200,4 +198,66 @@ func TestFaultOutageWithThreeReplicas(t *testing.T) {
 	assert.Zero(t, rig.MessageCount(t, s.url, "work.failed"))
 	s.assertUndisturbed()
 	assert.Equal(t, 2, s.logged("consumer holds back"))
+}
+
+// TestSingleActiveConsumerGoesOnAfterAHold has handlers that use up the prefetch of its rate.
+func TestSingleActiveConsumerGoesOnAfterAHold(t *testing.T) {
+	t.Parallel()
+	s := newService(t, brokertest.VHost(t), strict(singleActive))
+	var calls atomic.Int64
+	s.answers(func() error {
+		if calls.Add(1) == 1 {
+			return ladder.UnavailableFor(rig.ErrTest, 500*time.Millisecond)
+		}
+		time.Sleep(700 * time.Millisecond)
+		return nil
+	})
+	s.start("a", ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 2}})
+	s.send(5)
+	s.awaitAll()
+	s.assertUndisturbed()
+}
+
+// TestShortHoldPutsNothingBack has a single active consumer whose prefetch lasts longer than
+// messages may wait at the gate. Only the time at the gate counts.
+func TestShortHoldPutsNothingBack(t *testing.T) {
+	t.Parallel()
+	s := newService(t, brokertest.VHost(t), strict(singleActive))
+	var calls atomic.Int64
+	s.answers(func() error {
+		if calls.Add(1) == 1 {
+			return ladder.UnavailableFor(rig.ErrTest, 50*time.Millisecond)
+		}
+		time.Sleep(200 * time.Millisecond)
+		return nil
+	})
+	s.longestWait = 3 * time.Second
+	s.send(20)
+	s.start("a", ladder.ConsumerConfig{Concurrency: 1, Prefetch: 20})
+	s.awaitAll()
+	for _, c := range s.list() {
+		assert.False(t, c.id != "0" && (c.copied || c.requeued), "message %s", c.id)
+	}
+}
+
+// TestHoldingBackKeepsATemporaryQueueOfAnyName has a name for which the consumer cannot learn the
+// queue's arguments.
+func TestHoldingBackKeepsATemporaryQueueOfAnyName(t *testing.T) {
+	t.Parallel()
+	const queue, messages = "aufträge", 30
+	url := brokertest.VHost(t)
+	ch := rig.OpenChannel(t, url)
+	_, err := ch.QueueDeclare(queue, true, true, false, false, nil)
+	require.NoError(t, err)
+	for range messages {
+		require.NoError(t, ch.Publish("", queue, true, false, amqp.Publishing{}))
+	}
+	var calls atomic.Int64
+	rig.Start(t, rig.Small(t), ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: queue, Concurrency: 1}, func(context.Context, *ladder.Delivery) error {
+		if calls.Add(1) == 1 {
+			return ladder.UnavailableFor(rig.ErrTest, time.Second)
+		}
+		return nil
+	})
+	require.Eventually(t, func() bool { return calls.Load() > messages }, patience.Limit, 10*time.Millisecond, brokertest.LostOrEarly)
 }

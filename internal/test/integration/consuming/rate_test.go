@@ -61,12 +61,8 @@ func TestTemporaryQueueSurvivesASlowRate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t, brokertest.VHost(t), arguments)
-			c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
-				Connection: rig.Patient(s.url), Queue: "work", RateLimit: ladder.Rate{Messages: 1, Per: 4 * time.Second},
-			})
-			require.NoError(t, err)
-			rig.Internals.Subscriber(c).SetLongestWait(300 * time.Millisecond)
-			rig.StartConsumer(t, c, s.handler("a"))
+			s.longestWait = 300 * time.Millisecond
+			s.start("a", ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 1, Per: 4 * time.Second}})
 			s.send(2)
 			s.awaitCalls(1)
 			s.awaitConsumers("work", 1)
