@@ -1,0 +1,104 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// An endpoint receives webhooks. Its URL is configuration and not part of a message, so a corrected
+// URL also applies to the events that are waiting or have failed.
+//
+// URLs often contain a secret, and a handler's error is logged and stored in the message. Errors
+// therefore name at most the host. They don't quote a response either, which may repeat the URL.
+type endpoint struct {
+	name string
+	url  string
+	// An http.Client would put the URL into its errors. It would also follow a 301 or 302 with a
+	// GET without the event, whose 200 would look like success.
+	transport http.RoundTripper
+}
+
+// newEndpoint checks the URL, because a bad one would look like an outage. If your customers choose
+// the URLs, pass a transport that refuses to dial internal addresses.
+func newEndpoint(name, rawURL string, transport http.RoundTripper) (*endpoint, error) {
+	if u, err := url.Parse(rawURL); err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, fmt.Errorf("endpoint %s needs a valid http or https URL", name)
+	}
+	return &endpoint{name, rawURL, transport}, nil
+}
+
+// send is the handler. It tells the consumer whether the endpoint or the event is at fault.
+func (e *endpoint) send(ctx context.Context, d *ladder.Delivery) error {
+	if d.MessageId == "" || strings.ContainsFunc(d.MessageId, unicode.IsControl) {
+		return ladder.Permanent(errors.New("the MessageId is not usable as an idempotency key"))
+	}
+	status, header, err := e.post(ctx, d.MessageId, d.Body)
+	if err != nil {
+		return ladder.Unavailable(fmt.Errorf("post to %s: %w", e.name, err)) // the network, or a timeout
+	}
+	if status/100 == 2 {
+		log.Printf("%s accepted %s at attempt %d", e.name, d.MessageId, d.Attempt)
+		return nil
+	}
+	err = fmt.Errorf("%s answered %d %s", e.name, status, http.StatusText(status))
+	switch status {
+	case http.StatusRequestTimeout, http.StatusTooManyRequests,
+		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return ladder.UnavailableFor(err, retryAfter(header.Get("Retry-After")))
+	}
+	if status >= 500 {
+		return err // one event can cause a 500, so retry it without holding back the others
+	}
+	// A redirect or another 4xx would only repeat. Fix the cause, then replay the failed queue.
+	return ladder.Permanent(err)
+}
+
+// post makes one request. An event can arrive twice, for example after a timeout, and the endpoint
+// recognizes that by the key.
+func (e *endpoint) post(ctx context.Context, key string, body []byte) (status int, _ http.Header, _ error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url, bytes.NewReader(body))
+	if err != nil {
+		return 0, nil, errors.New("the URL is invalid") // err quotes it
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("Idempotency-Key", key)
+	if user := request.URL.User; user != nil {
+		password, _ := user.Password()
+		request.SetBasicAuth(user.Username(), password)
+	}
+	response, err := e.transport.RoundTrip(request)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer response.Body.Close() //nolint:errcheck // only the status matters
+	// Reading the body lets the transport reuse the connection. That of a 101 would ignore ctx.
+	if response.StatusCode != http.StatusSwitchingProtocols {
+		_, _ = io.CopyN(io.Discard, response.Body, 64<<10)
+	}
+	return response.StatusCode, response.Header, nil
+}
+
+// retryAfter returns the wait in a Retry-After header, which has seconds or a date. It returns 0 if
+// the value is missing, malformed or in the past. UnavailableFor cuts a long wait to an hour.
+func retryAfter(value string) time.Duration {
+	// A larger number becomes the largest of 32 bits, which cannot overflow a Duration.
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil || errors.Is(err, strconv.ErrRange) {
+		return time.Duration(seconds) * time.Second
+	}
+	if date, err := http.ParseTime(value); err == nil {
+		return max(time.Until(date), 0)
+	}
+	return 0
+}

@@ -1,0 +1,281 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+const queue = "webhooks.shop"
+
+// A shop is an endpoint in memory, with the program's consumer in front of it.
+type shop struct {
+	*testing.T
+	*laddertest.Broker
+	answer   func(*http.Request) (*http.Response, error) // nil accepts everything
+	start    time.Time
+	calls    []time.Duration
+	accepted map[string]time.Duration // by idempotency key
+}
+
+func runShop(t *testing.T, f func(s *shop)) {
+	t.Helper()
+	log.SetOutput(io.Discard)
+	defer log.SetOutput(os.Stderr)
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		s := &shop{T: t, Broker: b, start: time.Now(), accepted: map[string]time.Duration{}}
+		e, err := newEndpoint("shop", "https://user:secret@shop.invalid/secret?token=secret", s)
+		require.NoError(t, err)
+		b.Consume(consumerConfig(&ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, "shop"), e.send)
+		f(s)
+	})
+}
+
+func (s *shop) RoundTrip(r *http.Request) (response *http.Response, err error) {
+	s.calls = append(s.calls, s.now())
+	if response, err = reply(http.StatusOK); s.answer != nil {
+		response, err = s.answer(r)
+	}
+	if err == nil && response.StatusCode/100 == 2 {
+		s.accepted[r.Header.Get("Idempotency-Key")] = s.now()
+	}
+	return response, err
+}
+
+func (s *shop) now() time.Duration { return time.Since(s.start) }
+
+// publish publishes n events with the identifiers 0, 1 and so on, the first one now.
+func (s *shop) publish(n int, interval time.Duration) {
+	publisher := s.Publisher()
+	for i := range n {
+		event := amqp.Publishing{MessageId: strconv.Itoa(i), Body: []byte(`{"order":7}`)}
+		require.NoError(s, publisher.PublishDelayed(s.Context(), destination("shop"), time.Duration(i)*interval, event))
+	}
+}
+
+// reply returns a response that repeats the URL's secret wherever it can.
+func reply(status int, retryAfter ...string) (*http.Response, error) {
+	return &http.Response{
+		StatusCode: status, Status: fmt.Sprint(status, " secret"), Body: io.NopCloser(strings.NewReader("Cannot POST /secret")),
+		Header: http.Header{"Retry-After": retryAfter, "Location": {"/secret/"}},
+	}, nil
+}
+
+func TestRequest(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.answer = func(r *http.Request) (*http.Response, error) {
+			body, err := io.ReadAll(r.Body)
+			require.NoError(s, err)
+			user, password, _ := r.BasicAuth()
+			assert.Equal(s, []string{"POST", "/secret?token=secret", "user", "secret", "application/json", "0", `{"order":7}`},
+				[]string{r.Method, r.URL.RequestURI(), user, password, r.Header.Get("Content-Type"), r.Header.Get("Idempotency-Key"), string(body)})
+			if len(s.calls) == 1 {
+				return reply(http.StatusInternalServerError)
+			}
+			return reply(http.StatusNoContent)
+		}
+		s.publish(1, 0)
+		s.Drain()
+		assert.Len(s, s.calls, 2)
+		assert.Empty(s, s.Failed(queue))
+	})
+}
+
+func TestOutageOfThirtyMinutes(t *testing.T) {
+	const outage, events = 30 * time.Minute, 1800
+	downs := map[string]func(*http.Request) (*http.Response, error){
+		"refused": func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") },
+		"timeout": func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() },
+	}
+	for _, status := range []int{408, 429, 502, 503, 504} {
+		downs[strconv.Itoa(status)] = func(*http.Request) (*http.Response, error) { return reply(status) }
+	}
+	for name, down := range downs {
+		t.Run(name, func(t *testing.T) {
+			runShop(t, func(s *shop) {
+				s.answer = down
+				s.publish(events, time.Second)
+				s.Advance(outage)
+				s.answer = nil
+				s.Drain()
+				assert.Empty(s, s.Failed(queue))
+				assert.Len(s, s.accepted, events)
+				assert.Less(s, len(s.calls), events+100)
+				// The next probe ends the hold, and the backlog then leaves at the rate.
+				assert.LessOrEqual(s, s.now(), outage+40*time.Second+events*time.Second/5)
+			})
+		})
+	}
+}
+
+func TestTooManyRequests(t *testing.T) {
+	for value, wait := range map[string]time.Duration{
+		"120":                           2 * time.Minute,
+		"Sat, 01 Jan 2000 00:05:00 GMT": 5 * time.Minute,
+		"99999999999999999999":          time.Hour,
+	} {
+		t.Run(value, func(t *testing.T) {
+			runShop(t, func(s *shop) {
+				s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusTooManyRequests, value) }
+				s.publish(3, 0)
+				s.Advance(0)
+				s.answer = nil
+				s.Drain()
+				require.Len(s, s.accepted, 3)
+				assert.Equal(s, []time.Duration{0, wait}, s.calls[:2], "the other events wait too")
+			})
+		})
+	}
+}
+
+func TestRate(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.publish(100, 0)
+		s.Drain()
+		require.Len(s, s.calls, 100)
+		for i, at := range s.calls {
+			require.Equal(s, time.Duration(i)*time.Second/5, at)
+		}
+	})
+}
+
+func TestRejectionsAndRedirectsFailAtOnce(t *testing.T) {
+	for _, status := range []int{301, 302, 303, 307, 308, 400, 401, 404, 410, 422} {
+		runShop(t, func(s *shop) {
+			s.answer = func(*http.Request) (*http.Response, error) { return reply(status, "60") }
+			s.publish(1, 0)
+			s.Drain()
+			assert.Len(s, s.calls, 1)
+			require.Len(s, s.Failed(queue), 1)
+			assert.Equal(s, fmt.Sprintf("shop answered %d %s", status, http.StatusText(status)), s.Failed(queue)[0].Failure.Reason)
+		})
+	}
+}
+
+func TestServerErrorsHoldNoOtherEventBack(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.answer = func(r *http.Request) (*http.Response, error) {
+			if r.Header.Get("Idempotency-Key") == "9" {
+				return reply(http.StatusOK)
+			}
+			return reply(http.StatusInternalServerError)
+		}
+		s.publish(10, 0)
+		s.Advance(time.Hour)
+		assert.Equal(s, map[string]time.Duration{"9": 9 * time.Second / 5}, s.accepted)
+		assert.Empty(s, s.Failed(queue))
+	})
+}
+
+func TestEventsFailAfterADay(t *testing.T) {
+	for _, status := range []int{500, 503} {
+		runShop(t, func(s *shop) {
+			s.answer = func(*http.Request) (*http.Response, error) { return reply(status) }
+			s.publish(10, 0)
+			s.Advance(24*time.Hour - time.Second)
+			require.Empty(s, s.Failed(queue))
+			s.Advance(time.Minute)
+			require.Len(s, s.Failed(queue), 10)
+			for _, d := range s.Failed(queue) {
+				assert.Contains(s, d.Failure.Reason, ladder.ErrTooOld.Error())
+			}
+			assert.Less(s, s.calls[len(s.calls)-1], 24*time.Hour)
+		})
+	}
+}
+
+func TestUnusableIdentifiers(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.Enqueue(queue, amqp.Publishing{})
+		s.Enqueue(queue, amqp.Publishing{MessageId: "two\nlines"})
+		s.Drain()
+		assert.Empty(s, s.calls)
+		assert.Len(s, s.Failed(queue), 2)
+	})
+}
+
+// An endlessBody counts what is read from it.
+type endlessBody struct {
+	read   int
+	closed bool
+}
+
+func (b *endlessBody) Read(p []byte) (int, error) { b.read += len(p); return len(p), nil }
+func (b *endlessBody) Close() error               { b.closed = true; return nil }
+
+func TestEndlessResponse(t *testing.T) {
+	for status, read := range map[int]int{http.StatusOK: 64 << 10, http.StatusSwitchingProtocols: 0} {
+		runShop(t, func(s *shop) {
+			body := new(endlessBody)
+			s.answer = func(*http.Request) (*http.Response, error) {
+				return &http.Response{StatusCode: status, Body: body}, nil
+			}
+			s.publish(1, 0)
+			s.Drain()
+			assert.Equal(s, &endlessBody{read, true}, body)
+		})
+	}
+}
+
+func TestErrorsKeepTheURLSecret(t *testing.T) {
+	for _, bad := range []string{"", "secret", "ftp://127.0.0.1/secret", "https:///secret", "https://127.0.0.1/secret%"} {
+		_, err := newEndpoint("shop", bad, nil)
+		require.EqualError(t, err, "endpoint shop needs a valid http or https URL", bad)
+	}
+
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer server.Close()
+	e, err := newEndpoint("shop", "http://user:secret@"+server.Listener.Addr().String()+"/secret?token=secret", server.Client().Transport)
+	require.NoError(t, err)
+	err = e.send(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1"}})
+	_, unavailable := ladder.AsUnavailable(err)
+	require.True(t, unavailable, err)
+	assert.NotContains(t, err.Error(), "secret")
+}
+
+func TestRetryAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // its clock starts at midnight on 2000-01-01
+		for value, want := range map[string]time.Duration{
+			"30":                               30 * time.Second,
+			"Sat, 01 Jan 2000 00:01:30 GMT":    90 * time.Second,
+			"Saturday, 01-Jan-00 00:01:30 GMT": 90 * time.Second,
+			"Sat Jan  1 00:01:30 2000":         90 * time.Second,
+
+			"9223372037":                    math.MaxUint32 * time.Second, // too many seconds for a Duration
+			"99999999999999999999":          math.MaxUint32 * time.Second,
+			"Fri, 31 Dec 9999 23:59:59 GMT": math.MaxInt64,
+
+			"":                              0,
+			"0":                             0,
+			"-5":                            0,
+			"-99999999999999999999":         0,
+			"1.5":                           0,
+			"30s":                           0,
+			"soon":                          0,
+			"2000-01-01T00:01:30Z":          0,
+			"Fri, 31 Dec 1999 23:59:59 GMT": 0,
+		} {
+			assert.Equal(t, want, retryAfter(value), "%q", value)
+		}
+	})
+}
