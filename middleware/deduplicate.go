@@ -56,6 +56,11 @@ const (
 // message is tried again after ten seconds, or after the ladder's horizon if that is shorter. This
 // does not count as an attempt. If the handler panics or returns an error, the claim is released.
 //
+// The handler's [ladder.Unavailable] passes through. Claim can return such an error too, so that
+// the consumer holds back while the Claimer's database is down. The consumer cannot tell that the
+// handler was skipped: a duplicate uses a turn of the RateLimit, and as a probe it ends holding
+// back until the handler has failed again.
+//
 // The logger gets the errors of Claim and Complete, and each duplicate at level Info. A nil logger
 // means slog.Default(). An error or panic of Complete does not fail the message, or it would be
 // handled again. To an Observer a duplicate is a handled message; count duplicates in the Claimer.
