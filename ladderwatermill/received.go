@@ -40,7 +40,7 @@ func DeliveryOf(m *message.Message) *ladder.Delivery {
 // PassErrors is a middleware for a Router that passes the errors of handlers to the [Subscriber]. A
 // failed message then has the reason in its headers. A handler can return [ladder.Permanent] to
 // send a message to the failed queue at once, and [ladder.RetryAfter] to choose when it is
-// delivered again.
+// delivered again. With [ladder.Unavailable], the subscription holds back during an outage.
 func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 	return func(m *message.Message) ([]*message.Message, error) {
 		r := receivedFrom(m)

@@ -39,6 +39,8 @@ type Subscriber struct {
 //   - ShutdownTimeout: ten seconds. When a subscription ends, handlers can finish: their contexts
 //     last for four fifths of that time. Then unsettled messages go back to the queue.
 //
+// A RateLimit applies to each topic separately, for all subscribers of the group together.
+//
 // Queue, Destinations and HandlerTimeout must be empty: the first two come from the topic, and
 // middleware.Timeout replaces the third. An error wraps [ladder.ErrInvalidConfig].
 func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig) (*Subscriber, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -222,6 +223,59 @@ func TestPassErrors(t *testing.T) {
 	for range 3 {
 		assert.Equal(t, 1, <-attempts, "RetryAfter counts no attempt")
 	}
+}
+
+// TestUnavailable has an outage that lasts for more calls than the message has attempts.
+// DelayOnError makes the subscriber wrap the error.
+func TestUnavailable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.VHost(t))
+	attempts := make(chan int, 10)
+	var calls atomic.Int32
+	onError := middleware.DelayOnError{InitialInterval: 10 * time.Millisecond, MaxInterval: time.Second, Multiplier: 1}
+	stop := s.route(ladder.ConsumerConfig{Retry: ladder.ExponentialBackoff{MaxAttempts: 2}}, func(m *message.Message) ([]*message.Message, error) {
+		attempts <- ladderwatermill.DeliveryOf(m).Attempt
+		if calls.Add(1) < 3 {
+			return nil, ladder.UnavailableFor(errTest, 10*time.Millisecond)
+		}
+		return nil, nil
+	}, ladderwatermill.PassErrors, onError.Middleware)
+	defer stop()
+	s.publish("work", "m")
+	for _, want := range []int{1, 2, 2} {
+		assert.Equal(t, want, receive(t, attempts), "a probe counts no attempt")
+	}
+}
+
+// TestRateLimit allows one message an hour, which each topic gets.
+func TestRateLimit(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.VHost(t))
+	subscriber := s.subscriber("", ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 1, Per: time.Hour}})
+	for _, topic := range []string{"mail", "sms"} {
+		messages, err := subscriber.Subscribe(t.Context(), topic)
+		require.NoError(t, err)
+		s.publish(topic, "first")
+		s.publish(topic, "second")
+		receive(t, messages).Ack()
+		select {
+		case m := <-messages:
+			require.Fail(t, "it did not wait for its turn", m.UUID)
+		case <-time.After(300 * time.Millisecond): // time for an unexpected event
+		}
+	}
+}
+
+// TestMaxAge ends the retries of the default policy, which has no limit.
+func TestMaxAge(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.VHost(t))
+	stop := s.route(ladder.ConsumerConfig{MaxAge: 500 * time.Millisecond}, func(*message.Message) ([]*message.Message, error) {
+		return nil, errTest
+	})
+	defer stop()
+	s.publish("work", "m")
+	assert.Contains(t, s.take("work.failed").Failure.Reason, ladder.ErrTooOld.Error())
 }
 
 // TestForeignMessages consumes a queue of watermill-amqp, with messages that did not pass a ladder.
