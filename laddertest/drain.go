@@ -23,10 +23,12 @@ const runsPerDelivery = 10
 //
 // Drain also waits for the timers of package timertest, but not for its schedules, which never end.
 // It delivers the runs that fall due meanwhile. It does not wait for their retries, nor for the
-// messages and timers that their handlers publish, schedule or move. The next call of Drain does.
+// messages and timers that their handlers publish, schedule or move, nor for runs whose consumer
+// holds back or waits for its RateLimit. The next call of Drain does.
 //
 // Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
-// handler retries or publishes without end. A handler cannot call Drain.
+// handler retries or publishes without end, or stays [ladder.Unavailable]. A handler cannot call
+// Drain.
 func (b *Broker) Drain() {
 	b.t.Helper()
 	b.drive("Drain", time.Time{})
@@ -52,7 +54,8 @@ func (b *Broker) drive(name string, until time.Time) {
 		until = time.Now() // moves on while there is something to wait for
 	}
 	count := counter{t: b.t, ladder: b.ladder, name: name, draining: drain != 0}
-	b.sendTimers(0) // Drain waits for the runs that are due already
+	b.sendTimers(0)   // Drain waits for the runs that are due already
+	var queued *entry // a message that Drain waits for, possibly behind a long backlog of runs
 	for {
 		synctest.Wait()
 		b.sendTimers(drain)
@@ -61,10 +64,13 @@ func (b *Broker) drive(name string, until time.Time) {
 		case e != nil:
 			count.add(q, e)
 			b.deliver(q, e)
+			if e == queued {
+				queued = nil
+			}
 			if drain != 0 && e.origin.Drain != drain {
 				until = time.Now()
 			}
-		case drain != 0 && b.awaits(drain):
+		case drain != 0 && b.awaits(drain, &queued):
 			b.sleep(earlier(due, b.nextTimer()))
 			until = time.Now()
 		case time.Now().Before(until):
@@ -174,9 +180,10 @@ func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 	return nil, nil, wake
 }
 
-// awaits reports whether a call of Drain has a message or a timer to wait for.
-func (b *Broker) awaits(drain relay.Drain) bool {
-	if slices.ContainsFunc(b.attached(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
+// awaits reports whether a call of Drain has a message or a timer to wait for. It keeps a message
+// that it has found in queued, and does not search the queues again while that is set.
+func (b *Broker) awaits(drain relay.Drain, queued **entry) bool {
+	if *queued != nil || slices.ContainsFunc(b.attached(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
 		return true
 	}
 	b.mu.Lock()
@@ -185,7 +192,14 @@ func (b *Broker) awaits(drain relay.Drain) bool {
 		return true
 	}
 	b.arrive()
-	return slices.ContainsFunc(b.order, func(q *queue) bool {
-		return q.consumer != nil && slices.ContainsFunc(q.entries, func(e *entry) bool { return e.origin.Drain != drain })
-	})
+	for _, q := range b.order {
+		if q.consumer == nil {
+			continue
+		}
+		if i := slices.IndexFunc(q.entries, func(e *entry) bool { return e.origin.Drain != drain }); i >= 0 {
+			*queued = q.entries[i]
+			return true
+		}
+	}
+	return false
 }

@@ -283,6 +283,48 @@ func TestDrainEndsIfRunsTakeTooLong(t *testing.T) {
 	})
 }
 
+// TestDrainEndsBesideAGate has runs that wait for their consumer. Drain delivers those that are
+// ahead of its timer in the queue, and leaves the later ones to the next call.
+func TestDrainEndsBesideAGate(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		rate   ladder.Rate
+		outage time.Duration
+		end    time.Duration // of the first Drain
+	}{
+		"faster than the schedule": {rate: ladder.Rate{Messages: 2, Per: time.Hour}, end: 10*time.Hour + 30*time.Minute},
+		"slower than the schedule": {rate: ladder.Rate{Messages: 1, Per: 3 * time.Hour}, end: 31 * time.Hour},
+		"holds back":               {outage: 20 * time.Hour, end: 20 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(s *site) {
+				var handled []string
+				s.Consume(ladder.ConsumerConfig{
+					Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+					Queue:      "reports", Destinations: []string{"report"}, RateLimit: test.rate,
+					Retry: ladder.ExponentialBackoff{Jitter: -1, MaxAttempts: -1},
+				}, func(_ context.Context, d *ladder.Delivery) error {
+					if time.Since(start) < test.outage {
+						return ladder.Unavailable(errFailed)
+					}
+					handled = append(handled, string(d.Body))
+					return nil
+				})
+				must(s.timers.Repeat(s.Context(), nil, timer.Recurring{Destination: "report", Key: "hourly", Cron: "@hourly", Body: []byte("run")}))
+				must(s.timers.Schedule(s.Context(), nil, timer.Timer{Destination: "report", Delay: 10*time.Hour + time.Minute, Body: []byte("last")}))
+				s.Drain()
+				require.Contains(s, handled, "last")
+				require.InDelta(s, test.end, time.Since(start), float64(30*time.Second)) // the pause between probes
+
+				due := int(time.Since(start) / time.Hour)
+				s.Drain()
+				require.Len(s, handled, due+1)
+				require.Empty(s, s.Failed("reports"))
+			})
+		})
+	}
+}
+
 func TestDrainWaitsForRetriesOfRunsThatAreDue(t *testing.T) {
 	run(t, func(s *site) {
 		s.handler = func(context.Context, *ladder.Delivery) error { return errFailed }
