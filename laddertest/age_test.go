@@ -18,6 +18,7 @@ func TestMaxAgeEndsEveryKindOfRetry(t *testing.T) {
 	t.Parallel()
 	for _, down := range []error{errDown, ladder.RetryAfter(time.Minute), ladder.RetryAfter(24 * time.Hour), ladder.UnavailableFor(errDown, time.Minute)} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			config := ladder.ConsumerConfig{MaxAge: 10 * time.Minute, Retry: ladder.FixedSteps{time.Minute, time.Hour}}
 			p := consumeWith(b, config, 100*time.Hour, down)
 			publish(t, b, "work", time.Hour, "code")
@@ -38,6 +39,7 @@ func TestMaxAgeEndsEveryKindOfRetry(t *testing.T) {
 func TestOldMessagesUseNoTurns(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: 10 * time.Minute, RateLimit: ladder.Rate{Messages: 1, Per: time.Hour}}, 0, nil)
 		publishEvery(t, b, 100, 0)
 		publish(t, b, "work", 55*time.Minute, "fresh")
@@ -50,6 +52,7 @@ func TestOldMessagesUseNoTurns(t *testing.T) {
 func TestOldMessagesAreNoProbes(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: time.Minute}, time.Hour, ladder.Unavailable(errDown))
 		publishEvery(t, b, 600, time.Second)
 		b.Advance(10 * time.Minute)
@@ -77,6 +80,7 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 		"forged":                   {amqp.Publishing{Headers: amqp.Table{ladder.HeaderFirstDue: int64(1), ladder.HeaderExpires: int64(1)}}, now, time.Time{}},
 	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			time.Sleep(time.Hour)
 			calls := 0
 			b.Consume(ladder.ConsumerConfig{
@@ -97,6 +101,7 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 func TestMaxAgeRespectsAnExpiration(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{MaxAge: 24 * time.Hour, Retry: ladder.FixedSteps{30 * time.Second, time.Hour}}, 100*time.Hour, errDown)
 		b.Enqueue("work", amqp.Publishing{Expiration: "60000"})
 		b.Drain()

@@ -88,6 +88,7 @@ func TestOutageCostsNoMessageItsAttempts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			run(t, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
 				p := consumeWith(b, ladder.ConsumerConfig{}, 30*time.Minute, down)
 				publishEvery(t, b, 1800, time.Second)
 				b.Drain()
@@ -112,6 +113,7 @@ func TestOutageCostsNoMessageItsAttempts(t *testing.T) {
 func TestProbesDoubleTheirPauses(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{time.Hour}}, 2*time.Minute, ladder.Unavailable(errDown))
 		publishEvery(t, b, 7, 0)
 		b.Advance(10 * time.Minute)
@@ -129,6 +131,7 @@ func TestGivenTimeHoldsBackAtOnce(t *testing.T) {
 		{1000 * time.Hour, time.Hour},
 	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{}, time.Second, ladder.UnavailableFor(errDown, c.given))
 			publishEvery(t, b, 3, 0)
 			b.Drain()
@@ -147,6 +150,7 @@ func TestOtherResultsNeverHoldBack(t *testing.T) {
 		ladder.UnavailableFor(ladder.Permanent(errDown), time.Minute),
 	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{}, time.Hour, down)
 			publishEvery(t, b, 100, 0)
 			b.Advance(0)
@@ -160,6 +164,7 @@ func TestAnyOtherResultOfAProbeEndsTheHold(t *testing.T) {
 	t.Parallel()
 	for _, other := range []error{errDown, ladder.Permanent(errDown), ladder.RetryAfter(time.Hour)} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{time.Hour}}, time.Hour, ladder.Unavailable(errDown))
 			publishEvery(t, b, 20, 0)
 			b.Advance(0)
@@ -179,6 +184,7 @@ func TestMessageThatIsAlwaysUnavailableFails(t *testing.T) {
 			interval time.Duration
 		}{{3600, time.Second}, {12, 10 * time.Minute}, {0, 0}} {
 			run(t, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
 				p := consumeWith(b, ladder.ConsumerConfig{}, 0, down)
 				b.Enqueue("work", amqp.Publishing{Body: []byte("bad")}) // without an identifier
 				publishEvery(t, b, others.n, others.interval)
@@ -201,6 +207,7 @@ func TestQuietQueuesOutlastAnOutageToo(t *testing.T) {
 		outage   time.Duration
 	}{{1, 55 * time.Minute}, {5, 24 * time.Hour}} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{}, c.outage, ladder.Unavailable(errDown))
 			publishEvery(t, b, c.messages, 10*time.Minute)
 			b.Drain()
@@ -212,6 +219,7 @@ func TestQuietQueuesOutlastAnOutageToo(t *testing.T) {
 func TestHoldEndsWithoutAMessageToProbeWith(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{time.Hour, time.Hour}}, 90*time.Minute, ladder.Unavailable(errDown))
 		publishEvery(t, b, 5, 0)
 		b.Advance(6 * time.Minute)
@@ -226,6 +234,7 @@ func TestHoldEndsWithoutAMessageToProbeWith(t *testing.T) {
 func TestLateMessagesAreLoggedAgainAfterTheBacklog(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{}, 5*time.Minute, ladder.Unavailable(errDown))
 		publishEvery(t, b, 100, 0)
 		b.Drain()

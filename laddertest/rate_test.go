@@ -24,6 +24,7 @@ func TestRateLimitSpreadsTheMessages(t *testing.T) {
 		{Per: time.Hour}:                        0,
 	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{RateLimit: rate}, 0, nil)
 			publishEvery(t, b, 2000, 0)
 			b.Drain()
@@ -40,6 +41,7 @@ func TestRateLimitSpreadsTheMessages(t *testing.T) {
 func TestRateLimitSavesNoTurnsUp(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		p := consumeWith(b, ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 1}}, 0, nil)
 		b.Advance(100 * time.Second)
 		publishEvery(t, b, 3, 0)
@@ -52,6 +54,7 @@ func TestRetriesAndProbesCountTowardsTheRate(t *testing.T) {
 	t.Parallel()
 	for _, down := range []error{errDown, ladder.RetryAfter(0), ladder.Unavailable(errDown)} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 1, Per: time.Minute}}, 8*time.Minute, down)
 			publishEvery(t, b, 2, 0)
 			b.Drain()
@@ -63,6 +66,7 @@ func TestRetriesAndProbesCountTowardsTheRate(t *testing.T) {
 func TestWaitingForATurnIsNotPartOfHandlerTimeout(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		var left []time.Duration
 		b.Consume(ladder.ConsumerConfig{
 			Queue: "work", Destinations: []string{"work"}, RateLimit: ladder.Rate{Messages: 1, Per: time.Hour}, HandlerTimeout: time.Second,
@@ -80,6 +84,7 @@ func TestWaitingForATurnIsNotPartOfHandlerTimeout(t *testing.T) {
 func TestRateLimitOfOneQueueDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		consumeWith(b, ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 1, Per: time.Hour}}, 0, nil)
 		other := newRecorder()
 		b.Consume(ladder.ConsumerConfig{Queue: "other", Destinations: []string{"work"}}, other.handle)

@@ -129,7 +129,8 @@ func (c *Subscriber) turn(ctx context.Context, s *subscription) (gate.Turn, erro
 		turn, state := c.config.Gate.Take()
 		switch {
 		case turn.Granted():
-			if s.started++; s.started%s.prefetch == 0 {
+			s.started++
+			if s.started%s.prefetch == 0 {
 				s.waited = 0 // the messages that have waited so far have all started
 			}
 			return turn, nil
@@ -189,7 +190,8 @@ func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*su
 	c.retiring.Go(func() {
 		defer s.endAfter(ctx, c.config.ShutdownTimeout)()
 		c.awaitHandlers(ctx, s, started)
-		_ = c.quit(s.during.Sending, s) // if that fails, the broker requeues the messages
+		// If that fails, the broker requeues the messages.
+		_ = c.quit(s.during.Sending, s) //nolint:contextcheck // it outlasts ctx, as the handlers do
 		c.retire(ctx, s)
 	})
 	return nil, nil //nolint:nilnil // see above
@@ -211,7 +213,8 @@ func (c *Subscriber) awaitHandlers(ctx context.Context, s *subscription, started
 		_ = await.Sleep(ctx, quietTime) // for deliveries on their way; see finishArrived
 	}
 	flushed := time.Now()
-	for s.takesTurns && s.handlers.Load() > 0 && c.started.Load() == started && await.Sleep(s.during.Sending, pollTime) == nil {
+	for s.takesTurns && s.handlers.Load() > 0 && c.started.Load() == started && s.during.Sending.Err() == nil {
+		time.Sleep(pollTime)
 		if time.Since(flushed) > c.pause.longestHold || ctx.Err() != nil {
 			flushed = time.Now()
 			s.flushAcks()

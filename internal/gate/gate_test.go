@@ -58,12 +58,15 @@ func TestReportsKeepTheirOrder(t *testing.T) {
 			Began: func(error) { events <- "began" },
 			Ended: func(error, time.Duration) { time.Sleep(time.Minute); events <- "ended" },
 		})
-		go take(t, g).Unavailable("a", time.Second, errDown)
+		turn := take(t, g)
+		go turn.Unavailable("a", time.Second, errDown)
 		assert.Equal(t, "began", <-events)
 		time.Sleep(time.Second)
-		go take(t, g).Available()
+		turn = take(t, g)
+		go turn.Available()
 		synctest.Wait()
-		go take(t, g).Unavailable("b", time.Second, errDown)
+		turn = take(t, g)
+		go turn.Unavailable("b", time.Second, errDown)
 		assert.Equal(t, []string{"ended", "began"}, []string{<-events, <-events})
 	})
 }

@@ -98,7 +98,8 @@ func (s *service) handler(replica string) ladder.Handler {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.running--; err == nil {
+		s.running--
+		if err == nil {
 			s.done[d.MessageId]++
 		}
 		return err
