@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // ObjectPattern matches the names of all objects of a ladder.
@@ -25,6 +26,11 @@ func PublishPattern(l *ladder.Ladder) string {
 		return ObjectPattern(l) + "(level-|hold-|echo-|delivery$)"
 	}
 	return ObjectPattern(l) + "(level-|delivery$)"
+}
+
+// RosterPattern matches the queues in which the consumers with a RateLimit count each other.
+func RosterPattern(l *ladder.Ladder) string {
+	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
 }
 
 // AnyGeometry matches the part of an object's name that follows the ladder's name, such as

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,6 +24,12 @@ func (s *Snapshot) WithFewMembers(queues []string) []string {
 		members := len(s.Quorum[name].Members)
 		return members == 0 || members >= s.WantedMembers()
 	})
+}
+
+// Rosters returns the queues in which the consumers with a RateLimit count each other.
+func (s *Snapshot) Rosters(l *ladder.Ladder) []string {
+	roster := regexp.MustCompile(site.RosterPattern(l))
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
 }
 
 // HowToGrow returns the commands that give queues enough members, and no more.
