@@ -39,6 +39,8 @@ func (q consumerQueue) State() string {
 		return "paused"
 	case q.Consumers == nil:
 		return "not paused"
+	case *q.Consumers == 0 && q.Ready != nil && *q.Ready > 0:
+		return "no consumer, unless it holds back or waits for its rate"
 	case *q.Consumers == 0:
 		return "no consumer"
 	}

@@ -26,7 +26,8 @@ import (
 //
 // Under a message TTL, a replay lets only a few messages wait, and gives up if consumers take none
 // within half of the TTL. Those few can expire. It sends nothing to such a queue without a consumer
-// or a dead-letter exchange.
+// or a dead-letter exchange. A consumer that holds back or has a slow RateLimit counts only during
+// its turns.
 //
 // Only the management API shows a limit that a policy sets. Without it, a replay needs configure
 // permission for the queue to learn its arguments. It sends small portions, and gives up if a queue

@@ -72,7 +72,7 @@ func (q *queue) giveUpOnBacklog(waited time.Duration) error {
 		return q.full("messages would expire unnoticed: raise it to at least " + leastTTL.String() + ", or give the queue a dead-letter exchange")
 	case q.consumers == 0:
 		if waited > briefPatience || q.gate.Dry {
-			return q.full("no consumer, so messages would expire: start one, and " + rest)
+			return q.full("no consumer, so messages would expire: start one, and " + rest + orWaiting)
 		}
 	case waited > min(q.limits.ttl/2, patience):
 		return q.full(fmt.Sprintf("its consumers are too slow: the %d in it can expire. Add consumers or raise the TTL, and %s", q.ready, rest))

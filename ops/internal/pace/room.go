@@ -21,6 +21,9 @@ const (
 	askAgain = 2 * time.Second
 )
 
+// orWaiting ends an error about a queue without consumers.
+const orWaiting = " (a consumer that holds back or has a slow RateLimit does not count)"
+
 // An amount is a number of messages with their size.
 type amount struct{ messages, bytes int64 }
 
@@ -196,7 +199,7 @@ func (q *queue) giveUp(waited time.Duration) error {
 	case q.consumers > 0 && waited > patience:
 		return q.full(fmt.Sprintf("%s. It has not shrunk for %s: replay the rest when it has, or raise the limit", state, patience))
 	case q.consumers == 0 && (waited > wait || q.gate.Dry && q.weighed):
-		return q.full(state + ". It has no consumer: start one or raise the limit, and replay the rest")
+		return q.full(state + ". It has no consumer: start one or raise the limit, and replay the rest" + orWaiting)
 	}
 	return nil
 }

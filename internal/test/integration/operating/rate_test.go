@@ -1,0 +1,177 @@
+package operating_test
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// limited returns a consumer with a RateLimit.
+func (s *site) limited(url, queue string, passive bool, rate ladder.Rate) *ladder.Consumer {
+	s.Helper()
+	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: queue, Passive: passive, RateLimit: rate})
+	require.NoError(s, err)
+	return c
+}
+
+// collecting returns a handler that adds each message to got.
+func collecting(got *rig.Arrivals) ladder.Handler {
+	return func(_ context.Context, d *ladder.Delivery) error {
+		got.Add(d, d.Queue)
+		return nil
+	}
+}
+
+func numbered(i int) amqp.Publishing { return amqp.Publishing{MessageId: fmt.Sprint(i)} }
+
+func (s *site) hasQueue(name string) bool {
+	s.Helper()
+	_, err := rig.ChannelOn(s, s.conn).QueueDeclarePassive(name, true, false, false, false, nil)
+	if err != nil {
+		require.ErrorContains(s, err, "NOT_FOUND - no queue")
+	}
+	return err == nil
+}
+
+func TestPermissionsSufficeForARateLimit(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]ladder.Config{
+		"quorum": plus, "classic": rig.Slow(classic), "NServiceBus": foreign["NServiceBus"], "Celery": plusCelery, "Celery, classic": foreign["Celery, classic"],
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, brokertest.For(t).Broker, config)
+			// The roster of the second queue has a hash in its name.
+			for queue, passive := range map[string]bool{"active": false, "pass ive": true} {
+				require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: queue}))
+				s.put(queue, 3, numbered)
+				url, got := s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive)), &rig.Arrivals{}
+				stop := rig.StartConsumer(t, s.limited(url, queue, passive, ladder.Rate{Messages: 20}), collecting(got))
+				got.WaitFor(t, 3)
+				require.NoError(t, stop())
+			}
+		})
+	}
+}
+
+// Earlier versions printed these permissions for a passive consumer.
+func TestRateLimitWithEarlierPermissions(t *testing.T) {
+	t.Parallel()
+	start := func(t *testing.T, config ladder.Config, permissions func(prefix string) ops.Permissions) (*site, *ladder.Consumer) {
+		t.Helper()
+		s := newSite(t, brokertest.For(t).Broker, config)
+		require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "mailer"}))
+		s.put("mailer", 3, numbered)
+		c := s.limited(s.user(permissions(regexp.QuoteMeta(s.ladder.String()+"."))), "mailer", true, ladder.Rate{Messages: 20})
+		return s, c
+	}
+	t.Run("they suffice on a quorum ladder", func(t *testing.T) {
+		t.Parallel()
+		_, c := start(t, rig.Slow(), func(l string) ops.Permissions {
+			return ops.Permissions{Configure: "^" + l + "echo-", Write: "^(" + l + `(level-|hold-|echo-|delivery$)|amq\.default$)`, Read: "^(" + l + "echo|mailer$)"}
+		})
+		got := &rig.Arrivals{}
+		rig.StartConsumer(t, c, collecting(got))
+		got.WaitFor(t, 3)
+	})
+	for lacking, configure := range map[string]string{"configure": "echo-paused", "read": "echo-"} {
+		t.Run("Run fails without "+lacking, func(t *testing.T) {
+			t.Parallel()
+			s, c := start(t, rig.Slow(classic), func(l string) ops.Permissions {
+				return ops.Permissions{Configure: "^" + l + configure, Write: "^(" + l + `(level-|delivery$)|amq\.default$)`, Read: "^mailer$"}
+			})
+			err := c.Run(rig.Unhurried(t), collecting(&rig.Arrivals{}))
+			require.ErrorIs(t, err, ladder.ErrAccessRefused)
+			assert.Regexp(t, "RateLimit.*echo-rate.mailer.*; try `ladder .*permissions consumer --queue mailer --passive`", err.Error())
+			assert.Equal(t, 3, s.depth("mailer"))
+		})
+	}
+}
+
+func TestRosterIsNeitherAFaultNorAUsersQueue(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	// Their rosters end like the names of a failed queue and of a parking queue.
+	queues := []string{"payment.failed", "car.parking"}
+	for _, queue := range queues {
+		stop := rig.StartConsumer(t, s.limited(s.url, queue, false, ladder.Rate{Messages: 20}), collecting(&rig.Arrivals{}))
+		if queue == queues[0] {
+			require.NoError(t, stop())
+		}
+	}
+	s.healthy()
+	report := s.inspect()
+	assert.NotContains(t, fmt.Sprintf("%+v", *report), entry.RosterInfix)
+	assert.Len(t, report.Queues, len(queues)+1)
+	cleaned, err := s.operator.Clean(patience.Context(t))
+	require.NoError(t, err)
+	assert.Empty(t, cleaned.Queues)
+	for _, queue := range queues {
+		roster := entry.Of(s.ladder.String(), queue).Roster()
+		assert.True(t, s.hasQueue(roster))
+		require.ErrorContains(t, s.operator.Pause(patience.Context(t), roster), "belongs to the ladder")
+	}
+}
+
+func TestFaultRemovalTakesTheRosters(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		config ladder.Config
+		remove func(*ops.Operator, context.Context) error
+	}{
+		"Remove":                {rig.Slow(classic), (*ops.Operator).Remove},
+		"RemoveByForce":         {rig.Slow(), (*ops.Operator).RemoveByForce},
+		"RemoveByForce, Celery": {foreign["Celery, classic"], (*ops.Operator).RemoveByForce},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, brokertest.For(t).Broker, c.config)
+			other := s.beside(rig.Slow(classic, rig.Named("other")))
+			for _, s := range []*site{s, other} {
+				stop := rig.StartConsumer(t, s.limited(s.url, "mailer", false, ladder.Rate{Messages: 20}), collecting(&rig.Arrivals{}))
+				require.NoError(t, stop())
+			}
+			roster := entry.Of(s.ladder.String(), "mailer").Roster()
+			require.True(t, s.hasQueue(roster))
+			url := s.user(ops.OperatorPermissions(s.ladder))
+			require.NoError(t, c.remove(s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }), rig.Unhurried(t)))
+			assert.False(t, s.hasQueue(roster))
+
+			// Ladder.Remove cannot list rosters, and leaves them to expire.
+			require.NoError(t, other.ladder.Remove(rig.Unhurried(t), rig.ChannelOn(t, s.conn)))
+			assert.True(t, s.hasQueue(entry.Of(other.ladder.String(), "mailer").Roster()))
+		})
+	}
+}
+
+func TestReplayStopsInFrontOfASlowRate(t *testing.T) {
+	t.Parallel()
+	s, got := newSmallSite(t), &rig.Arrivals{}
+	s.failIn("jobs", amqp.Table{"x-max-length": 10}, 30)
+	rig.StartConsumer(t, s.limited(s.url, "jobs", true, ladder.Rate{Messages: 1, Per: time.Hour}), collecting(got))
+	s.put("jobs", 1, numbered)
+	got.WaitFor(t, 1)
+	s.until("the consumer waits for its next turn", func() bool {
+		consumers, err := s.operator.AwaitPause(patience.Context(t), "jobs", 0)
+		return err == nil && consumers == 0
+	})
+	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	require.NoError(t, err)
+	assert.Equal(t, []int{5, 25}, []int{result.Done, result.Kept})
+	require.Len(t, result.Errors, 1)
+	require.ErrorContains(t, result.Errors[0], "slow RateLimit")
+	s.waitForDepth("jobs", 5)
+}
