@@ -1,6 +1,7 @@
 package ladderui_test
 
 import (
+	"context"
 	"fmt"
 	"html"
 	"net/http"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -75,6 +77,26 @@ func TestManyGroups(t *testing.T) {
 	group := found(text, `group=(\w+)`)[0]
 	_, text = s.ask(http.MethodGet, "messages?queue=mailer.failed&group="+group, nil)
 	assert.Contains(t, text, "id-10099", "a group is found anywhere in the queue")
+}
+
+func TestMessagesThatAreTooOldShareAGroup(t *testing.T) {
+	t.Parallel()
+	const n = 1000
+	s := newSite(t, nil)
+	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 3})
+	require.NoError(t, err)
+	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "codes", MaxAge: 10 * time.Minute},
+		func(context.Context, *ladder.Delivery) error { return nil })
+	ch := s.channel()
+	for i := range n {
+		require.NoError(t, ch.Publish("", "codes", false, false, amqp.Publishing{Headers: amqp.Table{
+			ladder.HeaderFirstDue: christmas.Add(time.Duration(i) * time.Minute).UnixMilli(), ladder.HeaderFailureReason: "smtp: connection refused",
+		}}))
+	}
+	rig.WaitForCount(t, s.url, "codes.failed", n)
+	_, list := s.ask(http.MethodGet, "messages?queue=codes.failed", nil)
+	assert.Len(t, slices.Compact(found(list, `group=(\w+)`)), 1)
+	assert.Contains(t, list, "too old: it was first due at …, and MaxAge is …; the last error: smtp: connection refused")
 }
 
 func TestAGroupThatAnotherReaderHasIsNotEmpty(t *testing.T) {
