@@ -34,8 +34,8 @@ func (e *unavailableError) Unwrap() error { return e.err }
 // in the failed queue. If only one to four messages have failed during an hour of holding back, the
 // consumer suspects those, and their probes count too.
 //
-// Set ConsumerConfig.HandlerTimeout, because the consumer waits for a probe that hangs. Read
-// ConsumerConfig.Passive before you use Unavailable in a passive consumer.
+// Set ConsumerConfig.HandlerTimeout, because the consumer waits for a probe that hangs.
+// docs/outages.md says where the messages wait, and what that means for queues that expire.
 func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP

@@ -54,8 +54,7 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams
 	case flags.json():
 		err = writeJSON(with.out, map[string]any{"queue": c.Queue, "paused": true, "consumers": consumers})
 	case consumers == 0:
-		fmt.Fprintln(with.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.\n"+
-			"Only a consumer that holds back or has a slow RateLimit can take more, for up to 20 seconds.")
+		fmt.Fprintln(with.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.")
 	default:
 		fmt.Fprintf(with.out, "Still at work: %s. A consumer may be finishing its messages, or be on a node that is down: run the command again to see.\n"+
 			"It ignores the pause if it is of an earlier version, another library or another ladder, or lacks permission.\n",

@@ -48,7 +48,7 @@ func (c *Subscriber) size(s *subscription) {
 		s.prefetch = int(min(max(supply/state.Pace, 1), time.Duration(config.Prefetch)))
 	}
 	switch {
-	case s.temporary: // it is never replaced
+	case s.kept:
 		s.prefetch = max(s.prefetch, config.Concurrency)
 	case state.Holding || state.Pace > longestSupply:
 		s.prefetch, s.oneMessage = 1, true
@@ -71,7 +71,7 @@ func (s *subscription) suits(state gate.State) bool {
 // could delete a temporary queue, or hand a queue to the next single active consumer, which would
 // call the dependency again.
 func (s *subscription) stays(state gate.State) bool {
-	return s.temporary || s.singleActive && state.Holding && !s.oneMessage && !s.leaving
+	return !s.leaving && (s.kept || s.singleActive && state.Holding && !s.oneMessage)
 }
 
 // follow handles messages until running ends or a subscription fails, and replaces the subscription
@@ -103,11 +103,14 @@ func (c *Subscriber) awaitTurn(ctx context.Context, st *stint) error {
 	for existing.Err() == nil {
 		state := c.config.Gate.State()
 		wait := state.Wait - lead
-		if wait <= 0 {
-			if len(c.slots) < cap(c.slots) && c.working.Load() < int64(c.config.Prefetch) {
-				return nil
-			}
+		switch {
+		case wait > 0:
+		case len(c.slots) == cap(c.slots) || c.working.Load() >= int64(c.config.Prefetch):
 			wait = quietTime
+		case c.pause.hasBegun(ctx, st.on): // `ladder pause` may have seen no consumer, and returned
+			wait = c.pause.interval
+		default:
+			return nil
 		}
 		select {
 		case <-time.After(wait):

@@ -58,10 +58,11 @@ func within[T any](ctx context.Context, call func() (*T, error), discard func(*T
 func (c *Subscriber) begin(ctx context.Context, on *session.Session) (st *stint, err error) {
 	setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 	defer cancel()
-	if err := c.config.Declare(setup, on); err != nil {
+	noticed, err := c.config.Declare(setup, on)
+	if err != nil {
 		return nil, err
 	}
-	st = &stint{on: on, facts: c.learn(setup, on)}
+	st = &stint{on: on, facts: c.learn(setup, on, noticed)}
 	c.config.Learned(st.facts)
 	state := c.config.Gate.State()
 	if state.Pace > 0 && !c.WasReady() {
@@ -70,7 +71,7 @@ func (c *Subscriber) begin(ctx context.Context, on *session.Session) (st *stint,
 		}
 	}
 	if !st.facts.Temporary {
-		if st.paused, err = c.startsPaused(setup, on); st.paused || err != nil || state.Wait > lead {
+		if st.paused, err = c.startsPaused(setup, on); st.paused || err != nil || state.Wait > lead && !c.mustStay(st) {
 			return st, err
 		}
 	}
@@ -91,6 +92,7 @@ func (c *Subscriber) subscribe(ctx context.Context, st *stint) (*subscription, e
 // open returns a subscription that suits the gate. setup limits the calls to the broker.
 func (c *Subscriber) open(ctx, setup context.Context, st *stint) (*subscription, error) {
 	s := newSubscription(st.facts, st.on.Version())
+	s.kept = c.mustStay(st)
 	c.size(s)
 	if c.config.RespectsMarks() {
 		s.tag = entry.ConsumerTag
@@ -99,6 +101,12 @@ func (c *Subscriber) open(ctx, setup context.Context, st *stint) (*subscription,
 		return nil, session.Explain(err)
 	}
 	return s, nil
+}
+
+// mustStay reports whether the broker could delete the queue while it has no consumer. A passive
+// consumer cannot see that. It assumes so for a classic queue, because only those can be auto-delete.
+func (c *Subscriber) mustStay(st *stint) bool {
+	return st.facts.Temporary || c.config.Passive && st.facts.Classic
 }
 
 // work goes through a stint, but starts no handler before start is closed. It returns the last
@@ -120,18 +128,16 @@ func (c *Subscriber) work(ctx context.Context, st *stint, start <-chan struct{})
 	return c.serve(ctx, st)
 }
 
-// learn returns the facts of the consumer's queue. A passive consumer learns nothing.
-func (c *Subscriber) learn(ctx context.Context, on *session.Session) declare.Facts {
-	if c.config.Passive {
-		return declare.Facts{}
+// learn returns the facts of the consumer's queue. If the broker does not tell its arguments, or the
+// consumer is passive, those that Declare has noticed must do.
+func (c *Subscriber) learn(ctx context.Context, on *session.Session, noticed declare.Facts) declare.Facts {
+	if c.config.Passive || c.mute.Load() {
+		return noticed
 	}
-	facts, mute := declare.Facts{}, c.mute.Load()
-	if !mute {
-		facts, mute = declare.Learn(ctx, on, c.config.Queue, maps.Clone(c.config.Arguments))
-		c.mute.Store(mute)
-	}
-	if facts.Arguments == nil && c.config.IsTemporary() {
-		facts.Temporary = true
+	facts, mute := declare.Learn(ctx, on, c.config.Queue, maps.Clone(c.config.Arguments))
+	c.mute.Store(mute)
+	if facts.Arguments == nil {
+		facts.Temporary, facts.Classic = facts.Temporary || noticed.Temporary, noticed.Classic
 	}
 	return facts
 }

@@ -17,6 +17,8 @@ type Facts struct {
 	Arguments amqp.Table // nil if unknown
 	// Temporary is true if the queue is known to be auto-delete, to expire, or not to be durable.
 	Temporary bool
+	// Classic is true if the queue is known to be a classic one.
+	Classic bool
 }
 
 // SingleActive is the argument of a queue that has one active consumer at a time.
@@ -36,7 +38,9 @@ func Learn(ctx context.Context, on *session.Session, queue string, arguments map
 	for range 32 { // a queue has fewer arguments
 		err := on.Do(ctx, func(ch *amqp.Channel) error { return compare(ch, queue, arguments, life) })
 		if err == nil {
-			return Facts{Arguments: arguments, Temporary: facts.Temporary || arguments["x-expires"] != nil}, false
+			return Facts{
+				Arguments: arguments, Temporary: facts.Temporary || arguments["x-expires"] != nil, Classic: arguments["x-queue-type"] != "quorum",
+			}, false
 		}
 		argument, _, got, ok := Difference(err)
 		switch {

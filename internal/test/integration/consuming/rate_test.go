@@ -72,6 +72,19 @@ func TestTemporaryQueueSurvivesASlowRate(t *testing.T) {
 	}
 }
 
+// TestPassiveConsumerKeepsAnAutoDeleteQueue has a consumer that can only see the queue's type.
+func TestPassiveConsumerKeepsAnAutoDeleteQueue(t *testing.T) {
+	t.Parallel()
+	s := newService(t, brokertest.VHost(t), amqp.Table{"auto-delete": true})
+	require.NoError(t, s.ladder.Bind(patience.Context(t), rig.Declare(t, s.ladder, s.url), "work", s.ladder.RetryDestination("work")))
+	s.longestWait = 300 * time.Millisecond
+	s.send(2)
+	s.start("a", ladder.ConsumerConfig{Passive: true, RateLimit: ladder.Rate{Messages: 1, Per: 4 * time.Second}})
+	s.awaitAll()
+	assert.False(t, slices.ContainsFunc(s.list(), func(c call) bool { return c.copied }))
+	s.assertUndisturbed()
+}
+
 // TestSlowHandlersDoNotLowerTheRate needs more handlers at a time than one subscription prefetches.
 func TestSlowHandlersDoNotLowerTheRate(t *testing.T) {
 	t.Parallel()

@@ -57,3 +57,23 @@ func TestPauseAtAClosedGate(t *testing.T) {
 		})
 	}
 }
+
+// TestPauseBetweenTwoTurns pauses a consumer that has no subscription, and would notice the pause
+// by itself only after its next turn.
+func TestPauseBetweenTwoTurns(t *testing.T) {
+	t.Parallel()
+	s := sharedShift(t, nil)
+	s.send(10)
+	config := s.config(passiveUser)
+	config.RateLimit = ladder.Rate{Messages: 1, Per: 3100 * time.Millisecond}
+	c, err := ladder.NewConsumer(s.ladder, config)
+	require.NoError(t, err)
+	var calls atomic.Int64
+	rig.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { calls.Add(1); return nil })
+	s.eventually("a call", func() bool { return calls.Load() > 0 })
+	require.NoError(t, s.operator.Pause(patience.Context(t), workQueue))
+	s.unsubscribed()
+	before := calls.Load()
+	s.logged("queue is paused", 1)
+	assert.Equal(t, before, calls.Load())
+}
