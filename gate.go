@@ -65,7 +65,7 @@ func AsUnavailable(err error) (wait time.Duration, ok bool) {
 type Rate struct {
 	// Messages is the number of messages. Zero means no limit.
 	Messages int
-	// Per is the time. Defaults to one second.
+	// Per is the time, at least a millisecond. Defaults to one second.
 	Per time.Duration
 }
 
@@ -73,8 +73,8 @@ func (r Rate) validate() error {
 	switch {
 	case r.Messages < 0:
 		return invalidConfig("RateLimit.Messages", r.Messages, "must be positive")
-	case r.Per < 0:
-		return invalidConfig("RateLimit.Per", r.Per, "must be positive")
+	case r.Per < time.Millisecond:
+		return invalidConfig("RateLimit.Per", r.Per, "must be at least 1ms")
 	}
 	return nil
 }
@@ -103,8 +103,8 @@ func newGate(config ConsumerConfig, alone bool) *gate.Gate {
 			logger.Warn("ladder: a dependency is unavailable, consumer holds back", "queue", config.Queue, "error", fmt.Sprint(cause))
 			notify(HoldBackObserver.HoldBackBegan, HoldBackEvent{Queue: config.Queue, Err: cause})
 		},
-		Ended: func(cause error, lasted time.Duration) {
-			logger.Info("ladder: consumer no longer holds back", "queue", config.Queue, "lasted", lasted.Round(time.Millisecond).String())
+		Ended: func(cause error, lasted time.Duration, why string) {
+			logger.Info("ladder: consumer no longer holds back", "queue", config.Queue, "lasted", lasted.Round(time.Millisecond).String(), "reason", why)
 			notify(HoldBackObserver.HoldBackEnded, HoldBackEvent{Queue: config.Queue, Err: cause, Duration: lasted})
 		},
 	})

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/gate"
 )
@@ -25,6 +27,8 @@ const (
 	// longestWait limits how long the messages of one prefetch wait at the gate. A message can be part
 	// of two, and RabbitMQ supports no consumer_timeout below a minute.
 	longestWait = 20 * time.Second
+	// closingTime is how long the channel of an ended subscription may take to close.
+	closingTime = 10 * time.Second
 	// pollTime is how often the consumer looks whether handlers have finished.
 	pollTime = 10 * time.Millisecond
 	// parallelCopies limits how many messages are put back at the same time.
@@ -40,12 +44,17 @@ func (c *Subscriber) SetLongestWait(d time.Duration) { c.longestWait = d }
 // size fits a new subscription to the gate.
 func (c *Subscriber) size(s *subscription) {
 	config, state := &c.config, c.config.Gate.State()
-	s.prefetch, s.patience = config.Prefetch, c.longestWait
+	s.prefetch, s.patience, s.longestSupply = config.Prefetch, c.longestWait, longestSupply
 	if s.timeout > 0 {
 		s.patience = min(s.patience, s.timeout/3)
 	}
 	if state.Pace > 0 {
-		s.prefetch = int(min(max(supply/state.Pace, 1), time.Duration(config.Prefetch)))
+		turns := func(in time.Duration) int { return int(min(max(in/state.Pace, 1), time.Duration(config.Prefetch))) }
+		s.prefetch = turns(supply)
+		if c.slow || s.singleActive { // it also needs messages for the running handlers
+			s.prefetch = max(s.prefetch, min(s.prefetch+config.Concurrency, turns(s.patience/2)))
+			s.longestSupply = max(longestSupply, s.patience*3/4)
+		}
 	}
 	switch {
 	case s.kept:
@@ -64,7 +73,7 @@ func (s *subscription) suits(state gate.State) bool {
 	case s.leaving:
 		return !state.Holding && state.Wait <= s.patience
 	}
-	return !state.Holding && state.Pace <= longestSupply/time.Duration(s.prefetch)
+	return !state.Holding && state.Pace <= s.longestSupply/time.Duration(s.prefetch)
 }
 
 // stays reports whether the subscription must be kept even if it does not suit the gate. The broker
@@ -79,9 +88,7 @@ func (s *subscription) stays(state gate.State) bool {
 func (c *Subscriber) follow(ctx, running context.Context, st *stint, s *subscription) (_ *subscription, err error) {
 	for err == nil && running.Err() == nil {
 		if s == nil {
-			if err = c.awaitTurn(running, st); err == nil && running.Err() == nil {
-				s, err = c.subscribe(ctx, st)
-			}
+			s, err = c.resubscribe(ctx, running, st)
 			continue
 		}
 		switch err = c.take(running, s); {
@@ -94,6 +101,24 @@ func (c *Subscriber) follow(ctx, running context.Context, st *stint, s *subscrip
 		}
 	}
 	return s, err
+}
+
+// resubscribe returns a subscription when a handler can start soon, or nil if running ends first. If
+// the connection has no channel left, it waits for those of its earlier subscriptions. An error would
+// make the consumer leave the connection, and end their handlers.
+func (c *Subscriber) resubscribe(ctx, running context.Context, st *stint) (*subscription, error) {
+	for busy := time.Now(); ; _ = await.Sleep(running, quietTime) {
+		if err := c.awaitTurn(running, st); err != nil || running.Err() != nil {
+			return nil, err
+		}
+		s, err := c.subscribe(ctx, st)
+		if c.working.Load() > 0 {
+			busy = time.Now()
+		}
+		if !errors.Is(err, amqp.ErrChannelMax) || time.Since(busy) > closingTime {
+			return s, err
+		}
+	}
 }
 
 // awaitTurn waits without a subscription until a handler can start soon, or ctx ends.
@@ -154,13 +179,15 @@ func (c *Subscriber) turn(ctx context.Context, s *subscription) (gate.Turn, erro
 }
 
 // exhausted reports whether the broker sends no more messages, although another handler could
-// start. Handlers that take longer than the supply lasts would otherwise keep the rate down.
+// start. Handlers that take longer than the supply lasts would otherwise keep the rate down. A single
+// active consumer gains nothing from a second subscription.
 func (c *Subscriber) exhausted(ctx context.Context, s *subscription) bool {
 	if s.oneMessage {
 		return s.started > 0
 	}
-	for s.prefetch < c.config.Concurrency && !s.leaving && s.full() {
-		if state := c.config.Gate.State(); state.Wait == 0 && !s.stays(state) {
+	for s.prefetch < c.config.Concurrency && !s.singleActive && !s.leaving && s.full() {
+		if c.config.Gate.State().Wait == 0 {
+			c.slow = true
 			return true
 		}
 		if await.Sleep(ctx, pollTime) != nil {

@@ -16,7 +16,7 @@ type Config struct {
 	Alone bool
 	// Began and Ended are called in turn when holding back begins and ends, without a lock held.
 	Began func(cause error)
-	Ended func(cause error, lasted time.Duration)
+	Ended func(cause error, lasted time.Duration, why string)
 }
 
 // A Gate gives turns to the handlers of one consumer. It is safe for concurrent use.
@@ -124,7 +124,7 @@ func (g *Gate) Excuses(due time.Time) bool {
 // Stop ends a hold, and allows no further one.
 func (g *Gate) Stop() {
 	g.update(func(time.Time) {
-		g.stopped, g.hold = true, hold{}
+		g.stopped, g.hold = true, hold{ended: "the consumer stops"}
 	})
 }
 
@@ -144,7 +144,7 @@ func (g *Gate) update(change func(now time.Time)) {
 	if after.closed() {
 		g.report(func() { g.config.Began(after.cause) })
 	} else {
-		g.report(func() { g.config.Ended(before.cause, now.Sub(before.since)) })
+		g.report(func() { g.config.Ended(before.cause, now.Sub(before.since), after.ended) })
 	}
 }
 
@@ -180,7 +180,8 @@ func (g *Gate) watchIdle(on bool) {
 
 func (g *Gate) endIfIdle(now time.Time) {
 	if g.wait(now) == 0 && now.Sub(g.hold.next) >= idleTime && now.Sub(g.rate.lastOwed) >= idleTime {
-		g.hold = hold{streak: g.hold.streak} // it closes again at once if the outage goes on
+		// With the streak, it closes again at once if the outage goes on.
+		g.hold = hold{streak: g.hold.streak, ended: "no message to probe with"}
 	}
 	g.watchIdle(g.hold.closed())
 }

@@ -21,7 +21,9 @@ func newGate(interval time.Duration, events *[]string) *Gate {
 	return New(Config{
 		Interval: interval,
 		Began:    func(error) { *events = append(*events, "began") },
-		Ended:    func(_ error, lasted time.Duration) { *events = append(*events, fmt.Sprint("ended after ", lasted)) },
+		Ended: func(_ error, lasted time.Duration, _ string) {
+			*events = append(*events, fmt.Sprint("ended after ", lasted))
+		},
 	})
 }
 
@@ -56,7 +58,7 @@ func TestReportsKeepTheirOrder(t *testing.T) {
 		events := make(chan string)
 		g := New(Config{
 			Began: func(error) { events <- "began" },
-			Ended: func(error, time.Duration) { time.Sleep(time.Minute); events <- "ended" },
+			Ended: func(error, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
 		})
 		turn := take(t, g)
 		go turn.Unavailable("a", time.Second, errDown)

@@ -22,6 +22,7 @@ const (
 type hold struct {
 	streak    int      // results in a row that said "unavailable"
 	witnesses []string // their different messages, up to threshold
+	ended     string   // why it has opened
 
 	since time.Time // when it closed, or zero
 	cause error     // the result that closed it

@@ -44,6 +44,7 @@ type call struct {
 	at               time.Time
 	replica, id      string
 	requeued, copied bool
+	tag              uint64 // counts the deliveries of a channel
 }
 
 // newService declares the queue. The argument "auto-delete" stands for that property.
@@ -88,7 +89,7 @@ func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Co
 func (s *service) handler(replica string) ladder.Handler {
 	return func(_ context.Context, d *ladder.Delivery) (err error) {
 		s.mu.Lock()
-		s.calls = append(s.calls, call{time.Now(), replica, d.MessageId, d.Redelivered, !d.NotBefore.IsZero()})
+		s.calls = append(s.calls, call{time.Now(), replica, d.MessageId, d.Redelivered, !d.NotBefore.IsZero(), d.DeliveryTag})
 		s.running++
 		s.most = max(s.most, s.running)
 		answer := s.answer

@@ -19,6 +19,16 @@ import (
 
 func (s *service) roster() string { return entry.Of(s.ladder.String(), "work").Roster() }
 
+// subscriptions returns how many subscriptions have delivered messages.
+func (s *service) subscriptions() (n int) {
+	for _, c := range s.list() {
+		if c.tag == 1 {
+			n++
+		}
+	}
+	return n
+}
+
 // assertInOrder checks that the messages came one after another, straight from their queue.
 func (s *service) assertInOrder() {
 	s.t.Helper()
@@ -72,6 +82,17 @@ func TestTemporaryQueueSurvivesASlowRate(t *testing.T) {
 	}
 }
 
+// TestRateLimitWaitsForAChannel has a connection without a channel for a further subscription.
+func TestRateLimitWaitsForAChannel(t *testing.T) {
+	t.Parallel()
+	s := newService(t, brokertest.VHost(t), strict())
+	s.answers(func() error { time.Sleep(1500 * time.Millisecond); return nil })
+	s.start("a", ladder.ConsumerConfig{Connection: rig.Patient(s.url + "?channel_max=3"), RateLimit: ladder.Rate{Messages: 2}})
+	s.send(4)
+	s.awaitAll()
+	s.assertUndisturbed()
+}
+
 // TestPassiveConsumerKeepsAnAutoDeleteQueue has a consumer that can only see the queue's type.
 func TestPassiveConsumerKeepsAnAutoDeleteQueue(t *testing.T) {
 	t.Parallel()
@@ -97,6 +118,7 @@ func TestSlowHandlersDoNotLowerTheRate(t *testing.T) {
 			_, stop := s.start("a", ladder.ConsumerConfig{Concurrency: 35, Passive: passive, RateLimit: ladder.Rate{Messages: 10}})
 			s.send(45)
 			s.awaitCalls(35)
+			assert.LessOrEqual(t, s.subscriptions(), 2, "each needs a channel")
 			close(release)
 			s.awaitAll()
 			require.NoError(t, stop())
@@ -114,14 +136,17 @@ func TestSingleActiveConsumerHasTheWholeRate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t, brokertest.VHost(t), arguments)
-			config := ladder.ConsumerConfig{Concurrency: 1, RateLimit: ladder.Rate{Messages: 20}}
+			release := make(chan struct{})
+			s.answers(func() error { <-release; return nil })
 			for _, name := range []string{"a", "b", "c"} {
-				s.start(name, config)
+				s.start(name, ladder.ConsumerConfig{Concurrency: 25, RateLimit: ladder.Rate{Messages: 10}})
 			}
-			s.send(40)
+			s.send(30)
+			s.awaitCalls(25) // more than the turns of a second
+			close(release)
 			s.awaitAll()
 			s.awaitConsumers(s.roster(), 1)
-			s.assertInOrder()
+			assert.Equal(t, 1, s.subscriptions())
 			assert.False(t, slices.ContainsFunc(s.list(), func(c call) bool { return c.replica != "a" }))
 		})
 	}
