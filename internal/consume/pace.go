@@ -259,11 +259,12 @@ func (c *Subscriber) quit(ctx context.Context, s *subscription) error {
 	}
 	s.releaseAcks()
 	c.putBack(s)
-	return nil
+	return await.Call(ctx, s.requeue) // those that a shutdown has kept from being copied
 }
 
 // putBack returns the messages that have arrived to their queue, without counting a delivery. Where
-// a requeue could count, they go to the end of the queue as copies.
+// a requeue could count, they go to the end of the queue as copies. If a shutdown begins meanwhile,
+// the others stay in the subscription, because it may still be consuming and would get them again.
 func (c *Subscriber) putBack(s *subscription) {
 	s.waited = 0
 	copying := make(chan struct{}, parallelCopies)
@@ -274,12 +275,16 @@ func (c *Subscriber) putBack(s *subscription) {
 		}
 		return s.during.Running.Err() == nil
 	}
-	for _, raw := range s.arrived() {
+	messages := s.arrived()
+	for i, raw := range messages {
 		switch {
 		case s.during.Channel.Err() != nil:
 			return // the broker has requeued them
-		case s.requeueIsFree || !mayCopy():
+		case s.requeueIsFree:
 			_ = raw.Nack(false, true)
+		case !mayCopy():
+			s.uncopied = messages[i:]
+			return
 		default:
 			c.working.Add(1)
 			s.unsettled.Go(func() {

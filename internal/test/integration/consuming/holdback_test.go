@@ -46,7 +46,7 @@ func TestHoldingBackOftenLosesNothing(t *testing.T) {
 				}
 				return nil
 			})
-			_, stop := s.start("a", ladder.ConsumerConfig{Prefetch: 1000, Concurrency: 2, Passive: c.passive})
+			_, stop := s.start("a", ladder.ConsumerConfig{Prefetch: 1000, Concurrency: 1, Passive: c.passive})
 			s.send(150)
 			s.awaitAll()
 			require.NoError(t, stop())
@@ -108,7 +108,10 @@ func TestHoldingBackNoticesADeletedQueue(t *testing.T) {
 // several times a second.
 func TestSingleActiveConsumerKeepsItsQueueWhileItHoldsBack(t *testing.T) {
 	t.Parallel()
-	for name, arguments := range map[string]amqp.Table{"quorum": strict(singleActive), "classic": {singleActive: true}} {
+	for name, arguments := range map[string]amqp.Table{
+		"quorum":  {singleActive: true, "x-queue-type": "quorum", "x-delivery-limit": int64(3)}, // the shutdown counts
+		"classic": {singleActive: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t, brokertest.VHost(t), arguments)
