@@ -160,7 +160,7 @@ func TestFaultRemovalTakesTheRosters(t *testing.T) {
 func TestReplayStopsInFrontOfASlowRate(t *testing.T) {
 	t.Parallel()
 	s, got := newSmallSite(t), &rig.Arrivals{}
-	s.failIn("jobs", amqp.Table{"x-max-length": 10}, 30)
+	s.failIn("jobs", amqp.Table{"x-queue-type": "quorum", "x-max-length": 10}, 30)
 	rig.StartConsumer(t, s.limited(s.url, "jobs", true, ladder.Rate{Messages: 1, Per: time.Hour}), collecting(got))
 	s.put("jobs", 1, numbered)
 	got.WaitFor(t, 1)

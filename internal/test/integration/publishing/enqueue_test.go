@@ -24,13 +24,16 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 		{},
 		{
 			Body: []byte("17"), Headers: amqp.Table{"shop": "eu", "items": []any{int32(1)}, "BCC": []any{}}, ContentType: "text/plain",
-			MessageId: "17", Timestamp: time.Unix(1e9, 0), DeliveryMode: amqp.Persistent, Expiration: "3600000",
+			MessageId: "17", Timestamp: time.Unix(9e8, 0), DeliveryMode: amqp.Persistent, Expiration: "3600000",
 		},
 	}
 	got := make(chan ladder.Delivery, 1)
 	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error {
 		seen := *d
 		seen.Acknowledger, seen.ConsumerTag, seen.Body = nil, "", append([]byte{}, d.Body...)
+		if d.Timestamp.IsZero() && time.Since(d.FirstDue) < time.Hour {
+			seen.FirstDue = time.Time{} // it is the time of arrival, and the two clocks differ
+		}
 		got <- seen
 		return nil
 	}
