@@ -12,26 +12,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-func TestCause(t *testing.T) {
-	for reason, want := range map[string]string{
-		"":         "",
-		"no route": "no route",
-		"POST https://shop7.example/orders/4711: 503 Service Unavailable (order 404)": "POST https://shop7.example/orders/…: 503 Service Unavailable (order …)",
-		"status=429, after 1.5s":                        "status=429, after …",
-		"no mailbox anna.meyer@example.com":             "no mailbox …@example.com",
-		"invoice 550e8400-e29b-41d4-a716-446655440000.": "invoice ….",
-		"dial tcp 10.0.0.7:443: i/o timeout":            "dial tcp …:…: i/o timeout",
-		"https://bob:pw1@api2.example:8443/x/17":        "https://api2.example:8443/x/…",
-		"https://[2001:db8::1]/h: 503":                  "https://[2001:db8::1]/h: 503",
-		"see https://kunde-ü1.example":                  "see https://kunde-ü1.example",
-		"to <jürgen+7@ex.com>: response 502":            "to <…@ex.com>: response 502",
-		"a://":                                          "a://",
-		"Größe 17 fehlt":                                "Größe … fehlt",
-	} {
-		assert.Equal(t, want, string(appendCause(nil, reason)))
-	}
-}
-
 // bookOf returns a notebook with a batch for each note.
 func bookOf(notes ...journal.Note) *Notebook {
 	var b Notebook

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/text/cause"
 )
 
 // pageNotes is the number of notes on a full page.
@@ -58,16 +59,16 @@ func (w *pen) write(p *page, b *journal.Batch, n *journal.Note) {
 		w.sources[source] = s
 	}
 	reason := n.Reason + n.Comment // a note about a message has only one of them
-	w.cause = appendCause(w.cause[:0], reason)
+	w.cause = cause.Append(w.cause[:0], reason)
 	g, known := w.groups[string(w.cause)]
 	if !known {
 		reason = strings.Clone(reason)
-		cause := reason
-		if cause != string(w.cause) {
-			cause = string(w.cause)
+		general := reason
+		if general != string(w.cause) {
+			general = string(w.cause)
 		}
-		g, p.groups = len(p.groups), append(p.groups, group{cause, reason})
-		w.groups[cause] = g
+		g, p.groups = len(p.groups), append(p.groups, group{general, reason})
+		w.groups[general] = g
 	}
 	head, tail := shared(reason, p.groups[g].example)
 	middle := reason[head : len(reason)-tail]

@@ -1,4 +1,6 @@
-package notebook
+// Package cause removes what differs between messages from the reasons of failures, so that reasons
+// can be counted.
+package cause
 
 import (
 	"bytes"
@@ -7,17 +9,51 @@ import (
 	"strings"
 )
 
-// appendCause appends a reason without what differs between messages, so that reasons can be
-// counted. "…" replaces each word with a digit, and the part of an address before its @. The hosts
-// of URLs stay, because they say who is affected, and so do HTTP status codes.
-func appendCause(to []byte, reason string) []byte {
+// Append appends the cause of a reason. "…" replaces each word with a digit, and the part of an
+// address before its @. The hosts of URLs stay, because they say who is affected, and so do HTTP
+// status codes.
+func Append(to []byte, reason string) []byte { return appendCause(to, reason, func(string) {}) }
+
+// Of returns the cause of a reason, and the words with a digit that it lacks.
+func Of(reason string) (cause string, words []string) {
+	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
+	return string(text), words
+}
+
+// WithoutHosts replaces the host and path of each URL in a cause with "…", and returns the hosts.
+// Causes that differ only in who is affected then become equal.
+func WithoutHosts(cause string) (pattern string, hosts []string) {
+	var b strings.Builder
+	for {
+		before, rest, found := strings.Cut(cause, "://")
+		b.WriteString(before)
+		if !found {
+			return b.String(), hosts
+		}
+		url := strings.TrimRight(upTo(rest, endOfURL), ":.")
+		if host := upTo(url, "/?#"); host != "" {
+			hosts = append(hosts, host)
+		}
+		b.WriteString("://…")
+		cause = rest[len(url):]
+	}
+}
+
+const endOfURL = " \t\n\"'<>(),;"
+
+// upTo returns a text up to the first of some characters.
+func upTo(text, characters string) string {
+	if end := strings.IndexAny(text, characters); end >= 0 {
+		return text[:end]
+	}
+	return text
+}
+
+func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 	start := len(to)
 	for i := 0; i < len(reason); {
 		if strings.HasSuffix(reason[:i], "://") {
-			authority := reason[i:]
-			if end := strings.IndexAny(authority, "/?# \t\n\"'<>(),;"); end >= 0 {
-				authority = authority[:end]
-			}
+			authority := upTo(reason[i:], "/?#"+endOfURL)
 			to = append(to, authority[strings.LastIndexByte(authority, '@')+1:]...)
 			if i += len(authority); i == len(reason) {
 				break
@@ -33,6 +69,7 @@ func appendCause(to []byte, reason string) []byte {
 		end = max(end, i+1)
 		before, word, after := reason[:i], reason[i:end], reason[end:]
 		if digits && !isStatus(before, word, after) {
+			replaced(word)
 			word = "…"
 		}
 		to, i = append(to, word...), end

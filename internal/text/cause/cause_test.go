@@ -1,0 +1,61 @@
+package cause_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rabbitladder/ladder/internal/text/cause"
+)
+
+func TestCause(t *testing.T) {
+	t.Parallel()
+	for reason, want := range map[string]string{
+		"":         "",
+		"no route": "no route",
+		"POST https://shop7.example/orders/4711: 503 Service Unavailable (order 404)": "POST https://shop7.example/orders/…: 503 Service Unavailable (order …)",
+		"status=429, after 1.5s":                        "status=429, after …",
+		"no mailbox anna.meyer@example.com":             "no mailbox …@example.com",
+		"invoice 550e8400-e29b-41d4-a716-446655440000.": "invoice ….",
+		"dial tcp 10.0.0.7:443: i/o timeout":            "dial tcp …:…: i/o timeout",
+		"https://bob:pw1@api2.example:8443/x/17":        "https://api2.example:8443/x/…",
+		"https://[2001:db8::1]/h: 503":                  "https://[2001:db8::1]/h: 503",
+		"see https://kunde-ü1.example":                  "see https://kunde-ü1.example",
+		"to <jürgen+7@ex.com>: response 502":            "to <…@ex.com>: response 502",
+		"a://":                                          "a://",
+		"Größe 17 fehlt":                                "Größe … fehlt",
+	} {
+		assert.Equal(t, want, string(cause.Append(nil, reason)))
+	}
+}
+
+func TestPatternsAndValues(t *testing.T) {
+	t.Parallel()
+	for reason, want := range map[string][3]string{
+		"POST https://hooks.shop24.example/v1/in: 403 Forbidden (order 17)": {"POST https://…: 403 Forbidden (order …)", "hooks.shop24.example", "v1 17"},
+		`Post "https://user:secret@a.example:8443/?id=7": EOF`:              {`Post "https://…": EOF`, "a.example:8443", "7"},
+		"http://a.example redirects to http://b.example.":                   {"http://… redirects to http://….", "a.example b.example", ""},
+		"dial tcp 10.0.0.7:443: refused":                                    {"dial tcp …:…: refused", "", "10.0.0.7 443"},
+		"file:///tmp/a ://":                                                 {"file://… ://…", "", ""},
+	} {
+		general, words := cause.Of(reason)
+		pattern, hosts := cause.WithoutHosts(general)
+		assert.Equal(t, want, [3]string{pattern, strings.Join(hosts, " "), strings.Join(words, " ")}, reason)
+	}
+}
+
+func FuzzCause(f *testing.F) {
+	f.Add("POST https://user@hooks.shop24.example/v1: 403 Forbidden (order 17, a@b.example)")
+	f.Fuzz(func(t *testing.T, reason string) {
+		general, words := cause.Of(reason)
+		assert.Equal(t, "before"+general, string(cause.Append([]byte("before"), reason)))
+		for _, word := range words {
+			assert.Contains(t, reason, word)
+		}
+		_, hosts := cause.WithoutHosts(general)
+		for _, host := range hosts {
+			assert.Contains(t, general, host)
+		}
+	})
+}
