@@ -111,3 +111,6 @@ func (h *handler) summarize(ctx context.Context, q queue, most int) (summary, er
 	})
 	return all.largest(groupsAtHome, messages, scan, q, s), err
 }
+
+// exactMessages is the size up to which the overview groups a queue.
+const exactMessages = 10_000

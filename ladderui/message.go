@@ -31,6 +31,8 @@ type message struct {
 	ContentType, Encoding  string
 	Origin                 sheet.Origin // of a failed message
 
+	hosts, words []string // the parts of Reason that Why lacks
+
 	headers    amqp.Table
 	body       []byte // as in the message; see decoded
 	unsearched bool   // a search could not decide about it
@@ -54,25 +56,6 @@ func (k key) compare(other key) int {
 	return cmp.Or(cmp.Compare(k.at, other.at), cmp.Compare(k.hash, other.hash))
 }
 
-// general returns a reason without the words that differ between messages: those with digits, and
-// mail addresses.
-func general(reason string) string {
-	var b strings.Builder
-	for reason != "" {
-		end := strings.IndexAny(reason, " \t\r\n\"'(),;=")
-		if end < 0 {
-			end = len(reason)
-		}
-		if word := reason[:max(end, 1)]; strings.ContainsAny(word, "0123456789@") {
-			b.WriteString("…")
-		} else {
-			b.WriteString(word)
-		}
-		reason = reason[max(end, 1):]
-	}
-	return b.String()
-}
-
 func failed(d *ladder.Delivery) message {
 	m := message{
 		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: d.Timestamp, Last: d.Timestamp,
@@ -81,7 +64,7 @@ func failed(d *ladder.Delivery) message {
 	if d.Failure != nil {
 		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
 	}
-	m.Why = cmp.Or(general(m.Reason), "no reason recorded: RabbitMQ moved them here itself")
+	m.Why, m.hosts, m.words = split(m.Reason)
 	return m.identified(d.CorrelationId)
 }
 

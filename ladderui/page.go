@@ -17,6 +17,7 @@ import (
 	"html"
 	"html/template"
 	"io"
+	"io/fs"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -129,11 +130,24 @@ var headers = map[string]string{
 	"Content-Type":            "text/html; charset=utf-8",
 }
 
-//go:embed *.html page.css page.js
+//go:embed *.html *.css page.js
 var files embed.FS
 
-// assets has the files that the page loads, with their types.
-var assets = map[string]string{"page.css": "text/css", "page.js": "text/javascript"}
+// An asset is a file that the page loads.
+type asset struct{ contentType, text string }
+
+var assets = map[string]asset{"page.css": {"text/css", joined("*.css")}, "page.js": {"text/javascript", joined("page.js")}}
+
+// joined returns the embedded files that match a pattern as one.
+func joined(pattern string) string {
+	var all strings.Builder
+	names, _ := fs.Glob(files, pattern)
+	for _, name := range names {
+		text, _ := files.ReadFile(name)
+		all.Write(text)
+	}
+	return all.String()
+}
 
 var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "*.html"))
 
@@ -194,10 +208,9 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		refuse(w, http.StatusMethodNotAllowed, "This page accepts only GET and POST.")
 	case r.ParseForm() != nil: // a part of a search could match more than the whole
 		refuse(w, http.StatusBadRequest, "Nothing was done: the address or the form is malformed, or the form has over 10 MB.")
-	case assets[name] != "":
-		w.Header().Set("Content-Type", assets[name])
-		text, _ := files.ReadFile(name)
-		_, _ = w.Write(text)
+	case assets[name].text != "":
+		w.Header().Set("Content-Type", assets[name].contentType)
+		_, _ = io.WriteString(w, assets[name].text)
 	case name == "waiting":
 		h.answerWaiting(w, r)
 	case name == "messages.csv":

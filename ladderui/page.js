@@ -4,21 +4,33 @@
 
 const at = (id) => document.getElementById(id);
 
-// localize rewrites times in a form that the page also accepts as input.
+const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+const aheadAt = (instant) => -instant.getTimezoneOffset() * 60000;
+const clockAt = (instant) => new Date(+instant + aheadAt(instant)).toISOString().slice(0, -5).replace("T", " ");
+
+// localize rewrites times. The long form is one that the page also accepts as input.
 function localize(root) {
+  const today = clockAt(new Date()).slice(0, 11);
   for (const time of root.querySelectorAll("time")) {
-    const instant = new Date(time.dateTime.replace(" ", "T")), ahead = -instant.getTimezoneOffset() * 60000;
-    if (!ahead) continue;
-    const clock = new Date(+instant + ahead).toISOString().slice(0, 19).replace("T", " ");
-    time.textContent = clock + (ahead > 0 ? " +" : " -") + new Date(Math.abs(ahead)).toISOString().slice(11, 16);
+    const instant = new Date(time.dateTime.replace(" ", "T")), ahead = aheadAt(instant);
+    if (isNaN(instant)) continue;
+    if (time.matches(".moment")) time.textContent = clockAt(instant).replace(today, "");
+    else if (ahead) time.textContent = clockAt(instant) + (ahead > 0 ? " +" : " -") + new Date(Math.abs(ahead)).toISOString().slice(11, 16);
+  }
+  for (const label of root.querySelectorAll("[data-at]")) { // in a chart
+    const instant = new Date(label.dataset.at * 1000);
+    label.textContent = label.textContent.replace(/^(\w{3} )?\d\d:\d\d/, (_, day) => (day ? instant.toDateString().slice(0, 4) : "") + clockAt(instant).slice(11, 16));
+  }
+  if (!zone || zone === "Etc/Unknown") return;
+  for (const field of root.querySelectorAll("[name=zone]")) field.value ||= zone;
+  for (const name of root.querySelectorAll(".zone")) name.textContent = zone;
+  for (const link of root.querySelectorAll("a[data-zoned]")) {
+    const address = new URL(link.getAttribute("href"), location);
+    if (!address.searchParams.get("zone")) address.searchParams.set("zone", zone);
+    link.setAttribute("href", address);
   }
 }
 localize(document);
-const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-if (zone && zone !== "Etc/Unknown") {
-  for (const field of document.querySelectorAll("[name=zone]")) field.value ||= zone;
-  for (const name of document.querySelectorAll(".zone")) name.textContent = zone;
-}
 
 // The second click of a double click could reach another replica, or the next page.
 for (const button of document.querySelectorAll("[data-once]")) {

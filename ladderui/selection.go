@@ -6,7 +6,6 @@ import (
 	"html/template"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	_ "time/tzdata" // containers often have no time zones
@@ -108,7 +107,3 @@ func (s selection) parked(p ops.Parked) (m message, selected bool) {
 	}
 	return m, selected
 }
-
-func (s selection) inGroup(m message) bool { return s.Group == "" || s.Group == groupID(m) }
-
-func groupID(m message) string { return strconv.FormatUint(hash(nil, m.Why), 16) }

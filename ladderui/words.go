@@ -14,16 +14,18 @@ import (
 
 // functions has the functions for the templates.
 var functions = template.FuncMap{
-	"words":  commandline.InWords,
-	"count":  count,
-	"number": number[int],
-	"known":  numberOr,
-	"when":   func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
-	"utc":    utc,
-	"plain":  plain,
-	"escape": url.QueryEscape, // browsers change line breaks in form values
-	"parts":  parts,
-	"random": rand.Text,
+	"words":   commandline.InWords,
+	"count":   count,
+	"number":  number[int],
+	"known":   numberOr,
+	"when":    func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
+	"utc":     utc,
+	"short":   short,
+	"plain":   plain,
+	"shorten": shorten,
+	"escape":  url.QueryEscape, // browsers change line breaks in form values
+	"parts":   parts,
+	"random":  rand.Text,
 }
 
 // A part is a piece of a text for people: plain, a command, or a time that page.js shows in the
@@ -47,6 +49,11 @@ func parts(text string) (all []part) {
 }
 
 func utc(t time.Time) string { return t.UTC().Format(time.DateTime) }
+
+// short omits the date of a time if that is today.
+func short(t time.Time) string {
+	return strings.TrimPrefix(utc(t), time.Now().UTC().Format(time.DateOnly+" "))
+}
 
 // plain returns an error without the prefix of the library's errors.
 func plain(err error) string { return strings.ReplaceAll(err.Error(), "ladder: ", "") }

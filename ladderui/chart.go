@@ -1,0 +1,162 @@
+package ladderui
+
+import (
+	"html/template"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A chart has a stacked bar for each of some periods that follow each other.
+type chart struct {
+	Title  string
+	Series []series
+	Bars   []bar
+	end    time.Time
+}
+
+// A series is one colour of a chart. Class is "main", "second", "warn" or "bad".
+type series struct{ Name, Class string }
+
+// A bar has a number for each series. Link is optional.
+type bar struct {
+	From   time.Time
+	Values []int
+	Link   template.URL
+}
+
+// newChart returns an empty chart. edges has the beginning of each bar, and the end of the last.
+// Bars of a day are labelled with their date in the zone of the edges.
+func newChart(title string, edges []time.Time, series ...series) chart {
+	c := chart{Title: title, Series: series, end: edges[len(edges)-1]}
+	for _, from := range edges[:len(edges)-1] {
+		c.Bars = append(c.Bars, bar{From: from, Values: make([]int, len(series))})
+	}
+	return c
+}
+
+// evenEdges returns the edges of n bars with one length.
+func evenEdges(from time.Time, length time.Duration, n int) (edges []time.Time) {
+	for i := range n + 1 {
+		edges = append(edges, from.Add(time.Duration(i)*length).UTC())
+	}
+	return edges
+}
+
+// add adds n to a series in the bar that covers a time, if there is one.
+func (c chart) add(at time.Time, series, n int) {
+	i, begins := slices.BinarySearchFunc(c.Bars, at, func(b bar, at time.Time) int { return b.From.Compare(at) })
+	if !begins {
+		i--
+	}
+	if i >= 0 && at.Before(c.end) {
+		c.Bars[i].Values[series] += n
+	}
+}
+
+// Total returns the sum of a series.
+func (c chart) Total(series int) (total int) {
+	for _, b := range c.Bars {
+		total += b.Values[series]
+	}
+	return total
+}
+
+// Daily reports whether each bar is a day. page.js shows the times of other charts in the reader's
+// zone.
+func (c chart) Daily() bool { return c.barLength() > 20*time.Hour }
+
+func (c chart) barLength() time.Duration {
+	return c.end.Sub(c.Bars[0].From) / time.Duration(len(c.Bars))
+}
+
+// Label returns a short name for the beginning of a bar.
+func (c chart) Label(b bar) string {
+	switch {
+	case c.Daily():
+		return b.From.Format("Jan 2")
+	case c.barLength() > time.Hour:
+		return b.From.UTC().Format("Mon 15:04")
+	}
+	return b.From.UTC().Format("15:04")
+}
+
+// A drawing has the shapes of a chart. Its numbers are percentages of the area, so that it fits any
+// width without stretching its texts.
+type drawing struct {
+	Top, Half int // the numbers on the axis
+	Columns   []column
+}
+
+type column struct {
+	Bar      bar
+	X, Width string
+	Pieces   []piece
+	Labelled bool // on the axis
+}
+
+type piece struct{ Class, Y, Height string }
+
+// Drawing lays the chart out.
+func (c chart) Drawing() drawing {
+	highest := 0
+	for _, b := range c.Bars {
+		highest = max(highest, sum(b.Values))
+	}
+	d := drawing{Half: roundUp((highest + 1) / 2)}
+	d.Top = 2 * d.Half
+	width := 100 / float64(len(c.Bars))
+	for i, b := range c.Bars {
+		col := column{Bar: b, X: percent(width * float64(i)), Width: percent(width * 0.86), Labelled: i%((len(c.Bars)+3)/4) == 0}
+		y := 100.0
+		for s, n := range b.Values {
+			if n > 0 {
+				height := max(1.5, 100*float64(n)/float64(d.Top)) // one message among thousands stays visible
+				y -= height
+				col.Pieces = append(col.Pieces, piece{c.Series[s].Class, percent(y), percent(height)})
+			}
+		}
+		d.Columns = append(d.Columns, col)
+	}
+	return d
+}
+
+// roundUp returns the least round number that is at least n, and positive.
+func roundUp(n int) int {
+	for power := 1; ; power *= 10 {
+		for _, digit := range []int{1, 2, 3, 4, 5, 6, 8} {
+			if digit*power >= n {
+				return digit * power
+			}
+		}
+	}
+}
+
+func percent(x float64) string { return strconv.FormatFloat(x, 'f', 2, 64) + "%" }
+
+func sum(values []int) (total int) {
+	for _, n := range values {
+		total += n
+	}
+	return total
+}
+
+// A sparkline is a small line without axes. It begins at zero.
+type sparkline []int
+
+// Points returns the line in an area of 100 by 20.
+func (s sparkline) Points() string {
+	var points []string
+	top := max(1, slices.Max(s))
+	for i, n := range s {
+		x, y := 100*float64(i)/float64(max(1, len(s)-1)), 19-18*float64(n)/float64(top)
+		points = append(points, strconv.FormatFloat(x, 'f', 1, 64)+","+strconv.FormatFloat(y, 'f', 1, 64))
+	}
+	return strings.Join(points, " ")
+}
+
+// Text says what the line shows.
+func (s sparkline) Text() string {
+	return "from " + number(s[0]) + " to " + number(s[len(s)-1]) + ", at most " + number(slices.Max(s))
+}
