@@ -3,6 +3,8 @@ package management
 import (
 	"context"
 	"fmt"
+	"net/url"
+	"slices"
 	"time"
 )
 
@@ -58,4 +60,47 @@ func (c *Client) History(ctx context.Context, vhost, queue string, age, step tim
 		samples[i] = Sample{at, length.Sample, h.PastReady.at(at), h.PastUnacknowledged.at(at), h.PastReductions.at(at)}
 	}
 	return h.Queue, samples, err
+}
+
+// A Course has the past of a queue, oldest first. The last samples cover only a part of a step.
+type Course struct {
+	Name string
+	// Messages has the lengths. Settled has the numbers of messages that consumers have finished so far.
+	Messages, Settled []Point
+	// Published counts the messages that clients have published to the queue. It lacks dead letters.
+	Published int64
+}
+
+// A Point is a number at an instant, in ms since 1970.
+type Point struct{ At, N int64 }
+
+type course struct {
+	Name     string `json:"name"`
+	Messages series `json:"messages_details"`
+	Stats    struct {
+		Published    int64  `json:"publish"`
+		Acknowledged series `json:"ack_details"`
+		Unasked      series `json:"deliver_no_ack_details"`
+	} `json:"message_stats"`
+}
+
+func (c course) name() string { return c.Name }
+
+// Courses lists the past of the queues whose names match a regular expression. A queue without
+// statistics has no samples. See [Client.History] for what RabbitMQ keeps.
+func (c *Client) Courses(ctx context.Context, vhost, pattern string, age, step time.Duration) ([]Course, error) {
+	const columns = "columns=name,messages_details,message_stats.publish,message_stats.ack_details,message_stats.deliver_no_ack_details"
+	options := fmt.Sprintf("%s&lengths_age=%d&lengths_incr=%d&msg_rates_age=%[2]d&msg_rates_incr=%[3]d", columns, age/time.Second, step/time.Second)
+	listed, err := matching[course](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, options)
+	all := make([]Course, len(listed))
+	for i, q := range listed {
+		all[i] = Course{Name: q.Name, Published: q.Stats.Published}
+		for _, s := range slices.Backward(q.Messages.Samples) {
+			all[i].Messages = append(all[i].Messages, Point{s.Timestamp, s.Sample})
+		}
+		for _, s := range slices.Backward(q.Stats.Acknowledged.Samples) {
+			all[i].Settled = append(all[i].Settled, Point{s.Timestamp, s.Sample + q.Stats.Unasked.at(s.Timestamp)})
+		}
+	}
+	return all, err
 }

@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -33,6 +34,7 @@ func Look(ctx context.Context, at *site.Site) (*Snapshot, error) {
 		if s.Broker.Version == "" {
 			s.Broker.Version = with.Version()
 		}
+		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, with.Cluster())
 		return lookAMQP(ctx, at, with, s)
 	})
 }

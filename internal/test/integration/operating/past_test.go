@@ -1,0 +1,55 @@
+package operating_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestBacklogsShowThePastOfQueues(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	const name = "Größe (a|b)/ ?#%"
+	ch, err := s.conn.Channel()
+	require.NoError(t, err)
+	for _, queue := range []string{name, name + ".failed"} {
+		_, err = ch.QueueDeclare(queue, true, false, false, false, nil)
+		require.NoError(t, err)
+	}
+	for range 30 {
+		require.NoError(t, ch.Publish("", name, false, false, amqp.Publishing{}))
+	}
+	var names []string // more than fit into one request
+	for i := range 40 {
+		names = append(names, fmt.Sprint(strings.Repeat("ü", 100), i))
+	}
+	var all map[string]ops.Backlog
+	s.until("the statistics show the growth", func() bool {
+		all, err = s.operator.Backlogs(patience.Context(t), time.Hour, append(names, name)...)
+		require.NoError(t, err)
+		b := all[name]
+		return b.Published == 30 && b.Growth > 0 && b.Lengths[len(b.Lengths)-1] == 30
+	})
+	require.Len(t, all, 1)
+	b := all[name]
+	assert.InDelta(t, b.Growth, b.In, 0)
+	assert.Zero(t, b.Out)
+	assert.Zero(t, b.Lengths[0])
+	assert.Equal(t, time.Minute, b.Step)
+	assert.WithinDuration(t, time.Now(), b.From.Add(time.Duration(len(b.Lengths)-1)*b.Step), 2*time.Minute)
+
+	_, err = s.operator.Backlogs(patience.Context(t), 2*time.Hour, name)
+	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+	assert.ErrorContains(t, err, "age 2h0m0s: must be from 5m to 1h")
+}

@@ -1,0 +1,104 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+)
+
+// A Backlog is the recent past of a queue, from the broker's statistics.
+type Backlog struct {
+	// Lengths has the numbers of ready and unacknowledged messages, oldest first. The first is from
+	// From, and the others follow at intervals of Step. The last one is some seconds old.
+	Lengths []int64       `json:"lengths"`
+	From    time.Time     `json:"from"`
+	Step    time.Duration `json:"step_ns"`
+	// In and Out are messages a second over the last half minute. Out counts those that consumers
+	// have acknowledged, which includes failed attempts. RabbitMQ does not count the messages that
+	// arrive from a ladder, so In is Out plus the growth of the queue.
+	In  float64 `json:"in"`
+	Out float64 `json:"out"`
+	// Growth is how many messages a second the queue has gained in that time. It is negative if the
+	// queue shrinks.
+	Growth float64 `json:"growth"`
+	// Published counts the messages that clients have published directly to the queue.
+	Published int64 `json:"published"`
+}
+
+const (
+	rateStep   = 5 * time.Second // the broker's shortest
+	rateWindow = 30 * time.Second
+	// namesAtOnce keeps a pattern below the 1,024 bytes that RabbitMQ 4.3 accepts.
+	namesAtOnce = 1000 // bytes
+)
+
+// Backlogs returns the past of some queues by name. RabbitMQ keeps an hour by default, and age must
+// be from five minutes to that. The result lacks queues that are missing or have no statistics. An
+// error wraps [ladder.ErrInvalidConfig] if the operator has no ManagementURL.
+func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...string) (map[string]Backlog, error) {
+	switch {
+	case o.site.Management == nil:
+		return nil, fmt.Errorf("%w: ManagementURL is empty: only the management API has the past of a queue", ladder.ErrInvalidConfig)
+	case age < 5*time.Minute || age > time.Hour:
+		return nil, fmt.Errorf("%w: age %s: must be from 5m to 1h", ladder.ErrInvalidConfig, age)
+	}
+	step := 2 * rateStep
+	if age > 10*time.Minute {
+		step = time.Minute
+	}
+	all := map[string]Backlog{}
+	for _, pattern := range patternsFor(queues) {
+		long, err := o.site.Management.Courses(ctx, o.site.VHost, pattern, age.Truncate(step), step)
+		if err != nil {
+			return nil, err
+		}
+		short, err := o.site.Management.Courses(ctx, o.site.VHost, pattern, rateWindow+rateStep, rateStep)
+		if err != nil {
+			return nil, err
+		}
+		for _, past := range long {
+			if i := slices.IndexFunc(short, func(c management.Course) bool { return c.Name == past.Name }); i >= 0 && len(past.Messages) > 0 {
+				all[past.Name] = backlogOf(past, short[i], step)
+			}
+		}
+	}
+	return all, nil
+}
+
+func backlogOf(long, short management.Course, step time.Duration) Backlog {
+	b := Backlog{From: time.UnixMilli(long.Messages[0].At), Step: step, Published: short.Published}
+	for _, p := range long.Messages {
+		b.Lengths = append(b.Lengths, p.N)
+	}
+	b.Growth, b.Out = slope(short.Messages), max(0, slope(short.Settled))
+	b.In = max(0, b.Out+b.Growth)
+	return b
+}
+
+// slope returns the change in a second. It ignores the last point, which covers a part of a step.
+func slope(points []management.Point) float64 {
+	if len(points) < 3 {
+		return 0
+	}
+	first, last := points[0], points[len(points)-2]
+	return 1000 * float64(last.N-first.N) / float64(max(1, last.At-first.At))
+}
+
+// patternsFor returns regular expressions that together match exactly these names.
+func patternsFor(names []string) (patterns []string) {
+	for _, name := range names {
+		quoted, last := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD")), len(patterns)-1
+		if last >= 0 && len(patterns[last])+len(quoted) < namesAtOnce {
+			patterns[last] += "|" + quoted
+		} else {
+			patterns = append(patterns, quoted)
+		}
+	}
+	return each(patterns, func(names string) string { return "^(" + names + ")$" })
+}
