@@ -60,7 +60,7 @@ type Action struct {
 type Intent struct {
 	// By is the person or the job. The journal does not check it.
 	By string
-	// Filter says in words how the messages were chosen.
+	// Filter says in words how the messages were chosen. [Operator.PauseFor] puts its time here.
 	Filter string
 	// Note says why. A drop has its own note, which takes precedence.
 	Note string

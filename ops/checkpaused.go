@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -13,20 +14,52 @@ import (
 
 // checkPaused reports each paused queue, so that no pause is forgotten.
 func (d *diagnosis) checkPaused() {
-	for names, q := range d.snapshot.Consumers.Paused {
+	for names, pause := range d.snapshot.Consumers.Paused {
+		q, about := pause.Queue, aboutPause(pause, time.Now())
 		name := cmp.Or(q.Name, names.Target())
 		if name == "" {
 			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
-				"It pauses a queue that does not exist. A new queue with that name would be paused, too.",
+				"It pauses a queue that does not exist. A new queue with that name would be paused, too."+about,
 				"Run `ladder resume` with the queue's name, or delete this exchange and "+string(names.PauseHint())+".")
 			continue
 		}
-		problem := "It is paused, but does not exist. A new queue with this name would be paused, too."
+		problem := "It is paused, but does not exist. A new queue with this name would be paused, too." + about
 		if q.Name != "" {
-			problem = "It is paused. " + pausedState(q) + d.pauseRisks(q)
+			problem = "It is paused." + about + " " + pausedState(q) + d.pauseRisks(q)
 		}
 		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
 	}
+}
+
+// pauseGrace is how long after its end a pause is overdue. It allows for the broker's five seconds,
+// and for clocks that differ.
+const pauseGrace = time.Minute
+
+// aboutPause says what is known of a pause. Each sentence begins with a space.
+func aboutPause(p survey.Pause, now time.Time) string {
+	const layout = "2006-01-02 15:04:05 MST"
+	moment := func(t time.Time) string { return t.UTC().Format(layout) + " (" + commandline.FromNow(t.Sub(now)) + ")" }
+	var about strings.Builder
+	if !p.Since.IsZero() {
+		fmt.Fprintf(&about, " The pause began at %s.", moment(p.Since))
+	}
+	switch {
+	case p.Until.IsZero():
+	case now.Sub(p.Until) > pauseGrace:
+		fmt.Fprintf(&about, " The pause is overdue: it should have ended at %s. Nodes that are down, a changed policy or imported definitions can cause that.",
+			moment(p.Until))
+	default:
+		fmt.Fprintf(&about, " The pause ends at %s.", moment(p.Until))
+	}
+	switch {
+	case p.By != "" && p.Note != "":
+		fmt.Fprintf(&about, " %q set it, with the note %q.", p.By, p.Note)
+	case p.By != "":
+		fmt.Fprintf(&about, " %q set it.", p.By)
+	case p.Note != "":
+		fmt.Fprintf(&about, " Its note is %q.", p.Note)
+	}
+	return about.String()
 }
 
 func pausedState(q management.Queue) string {

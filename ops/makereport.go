@@ -123,8 +123,11 @@ func (o *Operator) reportDestinations(s *survey.Snapshot) []Destination {
 
 func (o *Operator) reportQueues(s *survey.Snapshot) []ConsumerQueue {
 	return each(s.Consumers.Queues, func(q management.Queue) ConsumerQueue {
-		_, paused := s.Consumers.Paused[entry.Of(o.site.Ladder.String(), q.Name)]
-		return ConsumerQueue{Queue: q.Name, Ready: q.Ready, Unacknowledged: q.Unacknowledged, Consumers: q.Consumers, Paused: paused}
+		pause, paused := s.Consumers.Paused[entry.Of(o.site.Ladder.String(), q.Name)]
+		return ConsumerQueue{
+			Queue: q.Name, Ready: q.Ready, Unacknowledged: q.Unacknowledged, Consumers: q.Consumers,
+			Paused: paused, PausedSince: pause.Since, PausedUntil: pause.Until, PausedBy: pause.By, PauseNote: pause.Note,
+		}
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 )
 
 // A Mark stores one bit on the broker. It is an internal fanout exchange that is bound to itself.
+// Operators set the marks of a pause in another way, so that they can expire.
 type Mark string
 
 // Exists reports whether the mark is set. The broker logs an error if that was not expected.

@@ -11,7 +11,18 @@ const (
 	hintInfix   = ".echo-paused"
 )
 
-var ofPaused = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + anyID + `$`)
+// The arguments that describe a pause. Times have the format of RFC 3339.
+const (
+	PausedSince = "since" // of the marks
+	PausedUntil = "until" // of their bindings to the timer
+	PausedBy    = "by"    // of the note
+	PausedWhy   = "note"  // of the note
+)
+
+var (
+	ofPaused  = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + anyID + `$`)
+	ofAnyMark = regexp.MustCompile(`^(.+?)\.(?:level|echo)-paused` + anyID + `$`)
+)
 
 // Paused exists while the queue's consumers must take no messages.
 func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
@@ -19,6 +30,23 @@ func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
 // PauseHint exists whenever [Names.Paused] does: it is set first and cleared last. Passive users have
 // configure permission for "echo-", so they can look for it without an error in the broker's log.
 func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
+
+// PauseNote names the exchange whose arguments say who has paused the queue, and why.
+func (n Names) PauseNote() string { return n.Ladder + ".pause-note" + n.id }
+
+// PauseTimer names the empty queue whose expiry ends a pause.
+func (n Names) PauseTimer() string { return n.Ladder + ".pause-timer" + n.id }
+
+// PauseLock names the exclusive queue that an operator holds while it replaces the timer.
+func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
+
+// NoteOfMark returns the [Names.PauseNote] that belongs to either mark of a pause, in any ladder.
+func NoteOfMark(exchange string) (note string, ok bool) {
+	if found := ofAnyMark.FindStringSubmatch(exchange); found != nil {
+		return Names{found[1], found[2]}.PauseNote(), true
+	}
+	return "", false
+}
 
 // ParsePaused is the inverse of [Names.Paused].
 func ParsePaused(ladder, exchange string) (Names, bool) {

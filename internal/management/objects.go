@@ -203,6 +203,17 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 	return found[0], nil
 }
 
+// ExchangeArguments returns the arguments of the exchanges whose names match a regular expression,
+// by name.
+func (c *Client) ExchangeArguments(ctx context.Context, vhost, pattern string) (map[string]Definition, error) {
+	found, err := matching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), pattern, "columns=name,arguments")
+	arguments := make(map[string]Definition, len(found))
+	for _, e := range found {
+		arguments[e.Name] = e.Arguments
+	}
+	return arguments, err
+}
+
 // A Binding routes messages from the exchange Source to Destination.
 type Binding struct {
 	Source      string `json:"source"`

@@ -119,8 +119,17 @@ func (b *Broker) deleteExchanges(vhost string, names []string) error {
 
 // Exchanges returns the names of all exchanges of a virtual host.
 func (b *Broker) Exchanges(ctx context.Context, vhost string) ([]string, error) {
+	return b.names(ctx, "exchanges", vhost)
+}
+
+// Queues returns the names of a virtual host's queues.
+func (b *Broker) Queues(ctx context.Context, vhost string) ([]string, error) {
+	return b.names(ctx, "queues", vhost)
+}
+
+func (b *Broker) names(ctx context.Context, kind, vhost string) ([]string, error) {
 	var all []struct{ Name string }
-	err := b.manage(ctx, http.MethodGet, "/api/exchanges/"+url.PathEscape(vhost)+"?columns=name", nil, &all)
+	err := b.manage(ctx, http.MethodGet, "/api/"+kind+"/"+url.PathEscape(vhost)+"?columns=name", nil, &all)
 	names := make([]string, len(all))
 	for i, e := range all {
 		names[i] = e.Name

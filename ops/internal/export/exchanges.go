@@ -13,7 +13,8 @@ import (
 // An Exchange is an internal fanout exchange of a ladder. RabbitMQ does not export these.
 type Exchange struct {
 	Reference
-	Arguments map[string]any // can be nil
+	Arguments  map[string]any // can be nil
+	AutoDelete bool
 }
 
 // Lacking returns the objects that the file uses but does not define: the internal exchanges of
@@ -26,7 +27,9 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 		}
 		known[r] = true
 		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
-			internal = append(internal, Exchange{r, arguments})
+			// The marks of a pause are auto-delete, except those of earlier versions, which have no note.
+			note, isMark := entry.NoteOfMark(r.Name)
+			internal = append(internal, Exchange{r, arguments, isMark && known[Reference{ladder.ToExchange, r.VHost, note}]})
 		} else if i < len(bound) {
 			others = append(others, r)
 		}

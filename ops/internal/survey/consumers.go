@@ -15,19 +15,18 @@ import (
 // Consumers describes the users' queues.
 type Consumers struct {
 	Queues []management.Queue // those that are bound or paused; nil without the management API
-	// Paused has the paused queues. One that does not exist has no Name.
-	Paused map[entry.Names]management.Queue
+	Paused map[entry.Names]Pause
 }
 
 // lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
 // most, however many there are.
 func lookAtConsumerQueues(ctx context.Context, at *site.Site, s *Snapshot) error {
-	paused, err := listPaused(ctx, at)
+	paused, err := listPauses(ctx, at, s)
 	if err != nil {
 		return err
 	}
 	wanted := namesOfBound(at, s)
-	for _, names := range paused {
+	for names := range paused {
 		if wanted[names] == "" {
 			wanted[names] = names.Target()
 		}
@@ -36,12 +35,13 @@ func lookAtConsumerQueues(ctx context.Context, at *site.Site, s *Snapshot) error
 	if err != nil {
 		return err
 	}
-	s.Consumers.Queues, s.Consumers.Paused = []management.Queue{}, map[entry.Names]management.Queue{}
+	s.Consumers.Queues, s.Consumers.Paused = []management.Queue{}, paused
 	for names, name := range wanted {
 		q, exists := found[names]
-		isPaused := slices.Contains(paused, names)
+		pause, isPaused := paused[names]
 		if isPaused {
-			s.Consumers.Paused[names] = q
+			pause.Queue = q
+			paused[names] = pause
 		}
 		if !exists {
 			q.Name = name
@@ -52,17 +52,6 @@ func lookAtConsumerQueues(ctx context.Context, at *site.Site, s *Snapshot) error
 	}
 	slices.SortFunc(s.Consumers.Queues, func(a, b management.Queue) int { return strings.Compare(a.Name, b.Name) })
 	return nil
-}
-
-func listPaused(ctx context.Context, at *site.Site) (paused []entry.Names, err error) {
-	prefix := regexp.QuoteMeta(string(entry.Names{Ladder: at.Ladder.String()}.Paused()))
-	marks, err := at.Management.Names(ctx, "exchanges", at.VHost, regexp.MustCompile("^"+prefix))
-	for _, mark := range marks {
-		if names, ok := entry.ParsePaused(at.Ladder.String(), mark); ok {
-			paused = append(paused, names)
-		}
-	}
-	return paused, err
 }
 
 // namesOfBound returns the users' queues that the delivery exchange leads to. A name is "" if only

@@ -3,11 +3,13 @@ package operating_test
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -65,4 +67,15 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	require.NoError(t, err)
 	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
 	assert.ElementsMatch(t, exchanges(s.vhost), exchanges(restored.Vhost))
+
+	// A restored pause for a time still ends with its timer.
+	require.NoError(t, s.operator.PauseFor(rig.Unhurried(t), boundQueue, time.Hour))
+	completed, err = ops.CompleteDefinitions(call(http.MethodGet, "definitions", s.vhost, "", nil))
+	require.NoError(t, err)
+	assert.Empty(t, completed.Missing)
+	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
+	timed := entry.Of(s.ladder.String(), boundQueue)
+	require.Contains(t, fmt.Sprint(exchanges(restored.Vhost)), timed.Paused())
+	call(http.MethodDelete, "queues", restored.Vhost, "/"+timed.PauseTimer(), nil)
+	assert.NotContains(t, fmt.Sprint(exchanges(restored.Vhost)), timed.Paused())
 }

@@ -1,0 +1,170 @@
+package operating_test
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// reported returns what a glance says about a queue.
+func (s *site) reported(queue string) ops.ConsumerQueue {
+	s.Helper()
+	report, err := s.operator.Glance(patience.Context(s))
+	require.NoError(s, err)
+	i := slices.IndexFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == queue })
+	require.GreaterOrEqual(s, i, 0)
+	return report.Queues[i]
+}
+
+// pauseObjects returns the exchanges and queues of all pauses.
+func (s *site) pauseObjects() []string {
+	s.Helper()
+	queues, err := s.broker.Queues(patience.Context(s), s.vhost)
+	require.NoError(s, err)
+	return slices.DeleteFunc(append(s.exchanges(), queues...), func(name string) bool { return !strings.Contains(name, "pause") })
+}
+
+func TestTheBrokerEndsAPause(t *testing.T) {
+	t.Parallel()
+	s, g, ctx := sharedShift(t, nil), newGate(), rig.Unhurried(t)
+	close(g.open)
+	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
+	require.NoError(t, o.Pause(ctx, workQueue))
+	s.send(3)
+	for _, kind := range []string{declaringUser, passiveUser, earlyPassiveUser} {
+		s.start(s.config(kind), g.handle)
+	}
+	s.logged("queue is paused", 3)
+
+	var operators sync.WaitGroup
+	for range 3 {
+		operators.Go(func() { assert.NoError(t, o.PauseFor(ctx, workQueue, time.Hour)) })
+	}
+	operators.Go(func() { assert.NoError(t, o.Pause(ctx, workQueue)) })
+	operators.Wait()
+	require.NotContains(t, s.log.String(), "queue is resumed")
+
+	end := time.Now().Add(2 * time.Second)
+	require.NoError(t, o.PauseFor(ctx, workQueue, 2*time.Second))
+	o.Close()
+	s.eventually("a message is taken", func() bool { return g.started.Load() > 0 })
+	assert.False(t, time.Now().Before(end), "the pause ended early")
+	s.logged("queue is resumed", 3)
+	s.eventually("nothing is left", func() bool { return len(s.pauseObjects()) == 0 })
+}
+
+func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	blind, began := s.newOperator(withoutAPI), time.Now()
+	require.NoError(t, blind.With(ops.Intent{By: "anna", Note: "<b>down</b>\n"}).PauseFor(ctx, boundQueue, time.Hour))
+	first := s.reported(boundQueue)
+	assert.WithinRange(t, first.PausedSince, began, time.Now())
+	assert.WithinRange(t, first.PausedUntil.Add(-time.Hour), began, time.Now())
+	found, report := s.reports(ops.QueuePaused, "queue "+boundQueue, `"anna" set it, with the note "<b>down</b>\n".`)
+	assert.Regexp(t, `began at 20.* UTC .* ends at 20.* UTC \(in `, found.Problem)
+	assert.Len(t, report.Findings, 1)
+
+	require.NoError(t, blind.With(ops.Intent{By: "bob"}).PauseFor(ctx, boundQueue, 365*24*time.Hour))
+	q := s.reported(boundQueue)
+	assert.WithinRange(t, q.PausedUntil.Add(-365*24*time.Hour), began, time.Now())
+	assert.Equal(t, []string{"anna", "<b>down</b>\n"}, []string{q.PausedBy, q.PauseNote})
+
+	require.NoError(t, blind.With(ops.Intent{By: "bob", Note: strings.Repeat("ü\xff", 100_000)}).Pause(ctx, boundQueue))
+	q = s.reported(boundQueue)
+	assert.Equal(t, first.PausedSince, q.PausedSince)
+	assert.Zero(t, q.PausedUntil)
+	assert.Equal(t, "bob", q.PausedBy)
+	assert.InDelta(t, 1020, len(q.PauseNote), 4)
+
+	// The timer of the earlier pause no longer counts.
+	s.do(func(ch *amqp.Channel) error {
+		_, err := ch.QueueDelete(entry.Of(s.ladder.String(), boundQueue).PauseTimer(), false, false, false)
+		return err
+	})
+	assert.True(t, s.reported(boundQueue).Paused)
+
+	require.NoError(t, blind.PauseFor(ctx, boundQueue, time.Hour))
+	require.NoError(t, blind.Resume(ctx, boundQueue))
+	assert.Empty(t, s.pauseObjects())
+	require.NoError(t, blind.PauseFor(ctx, boundQueue, time.Hour))
+	assert.Empty(t, s.reported(boundQueue).PauseNote)
+	require.NoError(t, s.operator.RemoveByForce(ctx))
+	assert.Empty(t, s.pauseObjects())
+}
+
+func TestPauseForBesideAnEarlierVersion(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	names := entry.Of(s.ladder.String(), boundQueue)
+	s.mark(names.PauseHint())
+	s.mark(names.Paused())
+	q := s.reported(boundQueue)
+	assert.True(t, q.Paused)
+	assert.Zero(t, q.PausedSince)
+	s.pause(boundQueue)
+
+	require.NoError(t, s.operator.PauseFor(ctx, boundQueue, time.Hour))
+	q = s.reported(boundQueue)
+	assert.Zero(t, q.PausedSince)
+	assert.NotZero(t, q.PausedUntil)
+	deleteQueue(names.PauseTimer())(s) // as its expiry does
+	assert.Empty(t, s.pauseObjects())
+
+	require.NoError(t, s.operator.With(ops.Intent{Note: "old"}).PauseFor(ctx, boundQueue, time.Hour))
+	s.do(func(ch *amqp.Channel) error { // as an earlier version resumes
+		require.NoError(t, ch.ExchangeDelete(string(names.Paused()), false, false))
+		return ch.ExchangeDelete(string(names.PauseHint()), false, false)
+	})
+	assert.Equal(t, []string{names.PauseTimer()}, s.pauseObjects())
+}
+
+func TestPauseForRefuses(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow(classic)), patience.Context(t)
+	for _, d := range []time.Duration{-time.Hour, 0, time.Millisecond, 366 * 24 * time.Hour} {
+		err := s.operator.PauseFor(ctx, boundQueue, d)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		require.ErrorContains(t, err, "between 1s and 365d")
+	}
+	setPolicy("queues", "pause-timer", false, map[string]any{"expires": 60_000})(s)
+	err := s.operator.PauseFor(ctx, boundQueue, time.Hour)
+	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+	require.ErrorContains(t, err, "must not set expires")
+	assert.Empty(t, s.pauseObjects())
+	s.pause(boundQueue)
+}
+
+func TestFaultPauseEndsAfterARestart(t *testing.T) {
+	t.Parallel()
+	const d = 40 * time.Second
+	broker, ctx := brokertest.Private(t), t.Context()
+	s := newShift(t, broker, broker.URL(broker.LastingVHost(t)), nil)
+	require.NoError(t, s.operator.With(ops.Intent{Note: "why"}).PauseFor(ctx, workQueue, d))
+	q := s.reported(workQueue)
+	require.NoError(t, broker.Stop(ctx))
+	require.NoError(t, broker.Start(ctx))
+	t.Logf("restarted %s before the end", time.Until(q.PausedUntil))
+	for paused := true; paused; time.Sleep(time.Second / 2) {
+		var err error
+		paused, err = s.operator.IsPaused(ctx, workQueue)
+		require.NoError(t, err)
+		require.True(t, paused || time.Now().After(q.PausedUntil), "the pause ended early")
+		require.Less(t, time.Since(q.PausedUntil), d+patience.Limit)
+	}
+	t.Logf("ended %s late", time.Since(q.PausedUntil))
+	assert.Empty(t, s.pauseObjects())
+}

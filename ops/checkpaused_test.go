@@ -1,0 +1,19 @@
+package ops
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rabbitladder/ladder/ops/internal/survey"
+)
+
+func TestAPauseIsOverdueAfterAMinute(t *testing.T) {
+	t.Parallel()
+	end := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+	assert.Empty(t, aboutPause(survey.Pause{}, end))
+	assert.Equal(t, " The pause ends at 2026-05-04 12:00:00 UTC (in 1h).", aboutPause(survey.Pause{Until: end}, end.Add(-time.Hour)))
+	assert.NotContains(t, aboutPause(survey.Pause{Until: end}, end.Add(time.Minute)), "overdue")
+	assert.Contains(t, aboutPause(survey.Pause{Until: end}, end.Add(2*time.Minute)), "overdue: it should have ended at 2026-05-04 12:00:00 UTC (2m ago)")
+}

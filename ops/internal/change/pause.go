@@ -1,0 +1,167 @@
+package change
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// A Pause sets the marks of a pause. They are auto-delete, so they last as long as they have a
+// binding: to themselves, or to a timer, which is a queue that expires. Each step can be repeated,
+// and an interruption leaves a pause without an end.
+type Pause struct {
+	*site.Site
+	Names    entry.Names
+	By, Note string
+	For      time.Duration // 0 means no end
+}
+
+// Set begins the pause, or changes its end.
+//
+// It starts over after a collision. A consumer's look deletes a mark that is not bound yet. If the
+// look meets the binding, RabbitMQ 4.3.6 can close our connection with an internal error.
+func (p Pause) Set(ctx context.Context) error {
+	for end := time.Now().Add(10 * time.Second); ; {
+		err := p.Connected(ctx, func(s *session.Session) error { return p.set(ctx, s) })
+		refused, ok := errors.AsType[*amqp.Error](err)
+		collided := ok && (refused.Code == amqp.InternalError || refused.Code == amqp.ResourceLocked || refused.Code == amqp.NotFound)
+		if !collided || time.Now().After(end) || await.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func (p Pause) set(ctx context.Context, s *session.Session) error {
+	if p.For > 0 {
+		// Otherwise one operator could unbind the marks while another replaces the timer.
+		if err := step(ctx, s, "declare queue "+p.Names.PauseLock(), p.lock); err != nil {
+			return err
+		}
+	}
+	for _, mark := range p.marks() {
+		if err := p.setMark(ctx, s, mark); err != nil {
+			return err
+		}
+	}
+	err := step(ctx, s, "declare exchange "+p.Names.PauseNote(), p.storeNote)
+	if err == nil && p.For > 0 {
+		err = step(ctx, s, "declare queue "+p.Names.PauseTimer(), p.startTimer)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; the queue is paused, and may stay so until it is resumed", err)
+	}
+	return nil
+}
+
+// marks returns the marks in the order in which they are set.
+func (p Pause) marks() []string {
+	return []string{string(p.Names.PauseHint()), string(p.Names.Paused())}
+}
+
+// lock declares a queue that only this connection can have, and that ends with it.
+func (p Pause) lock(ch *amqp.Channel) error {
+	_, err := ch.QueueDeclare(p.Names.PauseLock(), false, false, true, false, amqp.Table{"x-queue-type": "classic"})
+	return err
+}
+
+// setMark binds a mark to itself. The broker keeps the arguments of the first declaration, and does
+// not compare them, so the time stays that of the first pause.
+func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) error {
+	bind := func(ch *amqp.Channel) error { return ch.ExchangeBind(mark, "", mark, false, nil) }
+	err := step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
+		if err := ch.ExchangeDeclare(mark, "fanout", true, true, true, false, stamp(entry.PausedSince, time.Now())); err != nil {
+			return err
+		}
+		return bind(ch)
+	})
+	if argument, _, _, _ := declare.Difference(err); argument != "auto_delete" {
+		return err
+	}
+	// An earlier version has set the mark, which therefore cannot end by itself. The calls that
+	// replace it wait for no answer, so that it is missing as briefly as possible.
+	return step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
+		if p.For > 0 {
+			if err := errors.Join(ch.ExchangeDelete(mark, false, true), ch.ExchangeDeclare(mark, "fanout", true, true, true, true, nil)); err != nil {
+				return err
+			}
+		}
+		return bind(ch)
+	})
+}
+
+// storeNote declares the exchange that says who has paused, and why. Its only binding leads to the
+// mark, so the broker deletes it with that. Without a note, an existing exchange stays as it is.
+func (p Pause) storeNote(ch *amqp.Channel) error {
+	name := p.Names.PauseNote()
+	if p.Note != "" {
+		if err := ch.ExchangeDelete(name, false, false); err != nil {
+			return err
+		}
+	}
+	if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, amqp.Table{entry.PausedBy: p.By, entry.PausedWhy: p.Note}); err != nil {
+		return err
+	}
+	return ch.ExchangeBind(string(p.Names.Paused()), "", name, false, nil)
+}
+
+// startTimer replaces the timer, and then makes it the only binding of the marks.
+func (p Pause) startTimer(ch *amqp.Channel) error {
+	timer := p.Names.PauseTimer()
+	if _, err := ch.QueueDelete(timer, false, false, false); err != nil {
+		return err
+	}
+	until := stamp(entry.PausedUntil, time.Now().Add(p.For))
+	expires := (p.For + time.Millisecond - 1).Milliseconds()
+	if _, err := ch.QueueDeclare(timer, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-expires": expires}); err != nil {
+		return err
+	}
+	for _, mark := range p.marks() {
+		if err := ch.QueueBind(timer, "", mark, false, until); err != nil {
+			return err
+		}
+	}
+	for _, mark := range p.marks() {
+		if err := ch.ExchangeUnbind(mark, "", mark, false, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Resume deletes the objects of a pause.
+func Resume(ctx context.Context, at *site.Site, names entry.Names) error {
+	return at.Connected(ctx, func(s *session.Session) error {
+		for _, mark := range []entry.Mark{names.Paused(), names.PauseHint()} {
+			if err := mark.Clear(ctx, s); err != nil {
+				return err
+			}
+		}
+		// The pause has ended, even if this fails. The note is left only after an interrupted pause,
+		// and a timer that stays does no harm.
+		_ = s.Do(ctx, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete(names.PauseTimer(), false, false, false)
+			return errors.Join(err, ch.ExchangeDelete(names.PauseNote(), false, false))
+		})
+		return nil
+	})
+}
+
+func stamp(argument string, t time.Time) amqp.Table {
+	return amqp.Table{argument: t.UTC().Format(time.RFC3339Nano)}
+}
+
+func step(ctx context.Context, s *session.Session, what string, call func(*amqp.Channel) error) error {
+	if err := s.Do(ctx, call); err != nil {
+		return site.During(ctx, what, session.Explain(err))
+	}
+	return nil
+}
