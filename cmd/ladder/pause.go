@@ -14,8 +14,9 @@ import (
 
 type pauseCommand struct {
 	Queue string        `arg:"" help:"The queue. It must exist."`
+	For   *duration     `help:"End the pause after this time, such as 1h or 2d. Without it, the pause lasts until you resume the queue." placeholder:"DURATION"`
 	Wait  time.Duration `default:"20s" help:"How long to wait for the consumers to stop."`
-	noteFlag
+	Note  string        `help:"Why you do this. The pause and the journal keep the first 1 KiB." placeholder:"TEXT"`
 }
 
 // Help is what kong adds to the command's help.
@@ -24,12 +25,24 @@ func (pauseCommand) Help() string {
 messages that they have. Due messages and retries wait in the queue. The pause survives restarts of programs
 and of the broker, and lasts until you resume the queue.
 
+With --for, the broker ends the pause by itself, also after this command has exited. Pausing a paused queue
+sets the new end, or removes the end if there is no --for. "ladder inspect" shows the times, your name and
+the note.
+
 The command waits until the queue has no consumers. If some remain, the exit code is 1, and the queue stays
 paused. Earlier versions and other libraries ignore a pause.
 
 Examples:
   ladder pause mailer
+  ladder pause mailer --for 1h --note "the mail provider is down"
   ladder resume mailer`
+}
+
+type pauseResult struct {
+	Consumers int       `json:"consumers"`
+	Paused    bool      `json:"paused"`
+	Until     time.Time `json:"paused_until,omitzero"`
+	Queue     string    `json:"queue"`
 }
 
 // Run runs the command.
@@ -42,18 +55,28 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams
 		return err
 	}
 	defer o.Close()
-	if err := o.With(flags.intent("", c.Note)).Pause(ctx, c.Queue); err != nil {
+	acting, result := o.With(flags.intent("", c.Note)), pauseResult{Queue: c.Queue, Paused: true}
+	state := "paused. To end the pause"
+	if c.For == nil {
+		err = acting.Pause(ctx, c.Queue)
+	} else {
+		err = acting.PauseFor(ctx, c.Queue, time.Duration(*c.For))
+		result.Until = time.Now().Add(time.Duration(*c.For)).UTC().Truncate(time.Second)
+		state = fmt.Sprintf("paused for %s, until %s. To end the pause earlier", c.For, result.Until.Format("2006-01-02 15:04:05 MST"))
+	}
+	if err != nil {
 		return err
 	}
 	if !flags.json() {
-		fmt.Fprintf(with.out, "%s is paused. %s\n", c.Queue, commandline.Complete("To end the pause, run "+commandline.For("resume", c.Queue)+".", l))
+		fmt.Fprintf(with.out, "%s is %s, run %s.\n", c.Queue, state, commandline.Complete(commandline.For("resume", c.Queue), l))
 	}
 	consumers, err := o.AwaitPause(ctx, c.Queue, c.Wait)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s is paused, but its consumers could not be counted: %w", c.Queue, err)
 	case flags.json():
-		err = writeJSON(with.out, map[string]any{"queue": c.Queue, "paused": true, "consumers": consumers})
+		result.Consumers = consumers
+		err = writeJSON(with.out, result)
 	case consumers == 0:
 		fmt.Fprintln(with.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.")
 	default:
@@ -106,7 +129,7 @@ func keepPaused(ctx context.Context, to *ops.Operator, old *ops.Report, with str
 		if !q.Paused {
 			continue
 		}
-		switch err := to.Pause(ctx, q.Queue); {
+		switch err := copyPause(ctx, to, q); {
 		case errors.Is(err, ladder.ErrTopologyMissing), errors.Is(err, ladder.ErrInvalidConfig):
 			fmt.Fprintf(with.err, "%s is paused only in %s: %v\n", q.Queue, old.Ladder, err)
 		case err != nil:
@@ -116,6 +139,24 @@ func keepPaused(ctx context.Context, to *ops.Operator, old *ops.Report, with str
 		}
 	}
 	return nil
+}
+
+// copyPause repeats a pause with its note and its end. It never shortens a pause that the new ladder
+// has already. If the end cannot be set there, the pause has none.
+func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error {
+	to = to.With(ops.Intent{By: q.PausedBy, Note: q.PauseNote})
+	if q.PausedUntil.IsZero() {
+		return to.Pause(ctx, q.Queue)
+	}
+	if paused, err := to.IsPaused(ctx, q.Queue); paused || err != nil {
+		return err
+	}
+	left := max(time.Until(q.PausedUntil), 0).Truncate(time.Second) + time.Second
+	err := to.PauseFor(ctx, q.Queue, left)
+	if errors.Is(err, ladder.ErrInvalidConfig) {
+		return to.Pause(ctx, q.Queue)
+	}
+	return err
 }
 
 // warnOfOldPauses names the pauses that end with the old ladder. The consumers use the new one by
