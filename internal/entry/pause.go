@@ -40,10 +40,10 @@ func (n Names) PauseTimer() string { return n.Ladder + ".pause-timer" + n.id }
 // PauseLock names the exclusive queue that an operator holds while it replaces the timer.
 func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
 
-// NoteOfMark returns the [Names.PauseNote] that belongs to either mark of a pause, in any ladder.
-func NoteOfMark(exchange string) (note string, ok bool) {
+// TimerOfMark returns the [Names.PauseTimer] that belongs to either mark of a pause, in any ladder.
+func TimerOfMark(exchange string) (timer string, ok bool) {
 	if found := ofAnyMark.FindStringSubmatch(exchange); found != nil {
-		return Names{found[1], found[2]}.PauseNote(), true
+		return Names{found[1], found[2]}.PauseTimer(), true
 	}
 	return "", false
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
-// A Pause sets the marks of a pause. They are auto-delete, so they last as long as they have a
-// binding: to themselves, or to a timer, which is a queue that expires. Each step can be repeated,
-// and an interruption leaves a pause without an end.
+// A Pause sets the marks of a pause. Those of a pause for a time are auto-delete, so they last as
+// long as they have a binding: to themselves, or to a timer, which is a queue that expires. Each step
+// can be repeated, and an interruption leaves a pause without an end.
 type Pause struct {
 	*site.Site
 	Names    entry.Names
@@ -77,8 +77,9 @@ func (p Pause) lock(ch *amqp.Channel) error {
 // not compare them, so the time stays that of the first pause.
 func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) error {
 	bind := func(ch *amqp.Channel) error { return ch.ExchangeBind(mark, "", mark, false, nil) }
+	since := stamp(entry.PausedSince, time.Now())
 	err := step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
-		if err := ch.ExchangeDeclare(mark, "fanout", true, true, true, false, stamp(entry.PausedSince, time.Now())); err != nil {
+		if err := ch.ExchangeDeclare(mark, "fanout", true, p.For > 0, true, false, since); err != nil {
 			return err
 		}
 		return bind(ch)
@@ -86,11 +87,11 @@ func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) err
 	if argument, _, _, _ := declare.Difference(err); argument != "auto_delete" {
 		return err
 	}
-	// An earlier version has set the mark, which therefore cannot end by itself. The calls that
-	// replace it wait for no answer, so that it is missing as briefly as possible.
+	// The mark is of the other kind. A binding makes one that is auto-delete last, but a lasting one must
+	// be replaced. Those calls wait for no answer, so that it is missing as briefly as possible.
 	return step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
 		if p.For > 0 {
-			if err := errors.Join(ch.ExchangeDelete(mark, false, true), ch.ExchangeDeclare(mark, "fanout", true, true, true, true, nil)); err != nil {
+			if err := errors.Join(ch.ExchangeDelete(mark, false, true), ch.ExchangeDeclare(mark, "fanout", true, true, true, true, since)); err != nil {
 				return err
 			}
 		}

@@ -27,9 +27,9 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 		}
 		known[r] = true
 		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
-			// The marks of a pause are auto-delete, except those of earlier versions, which have no note.
-			note, isMark := entry.NoteOfMark(r.Name)
-			internal = append(internal, Exchange{r, arguments, isMark && known[Reference{ladder.ToExchange, r.VHost, note}]})
+			// The marks of a pause for a time are auto-delete.
+			timer, isMark := entry.TimerOfMark(r.Name)
+			internal = append(internal, Exchange{r, arguments, isMark && known[Reference{ladder.ToQueue, r.VHost, timer}]})
 		} else if i < len(bound) {
 			others = append(others, r)
 		}

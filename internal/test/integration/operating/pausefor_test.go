@@ -42,7 +42,7 @@ func TestTheBrokerEndsAPause(t *testing.T) {
 	s, g, ctx := sharedShift(t, nil), newGate(), rig.Unhurried(t)
 	close(g.open)
 	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
-	require.NoError(t, o.Pause(ctx, workQueue))
+	require.NoError(t, o.PauseFor(ctx, workQueue, 2*time.Hour))
 	s.send(3)
 	for _, kind := range []string{declaringUser, passiveUser, earlyPassiveUser} {
 		s.start(s.config(kind), g.handle)
@@ -117,9 +117,15 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 	assert.Zero(t, q.PausedSince)
 	s.pause(boundQueue)
 
+	require.NoError(t, s.operator.Resume(ctx, boundQueue))
+	s.pause(boundQueue)
+	s.mark(names.PauseHint()) // an earlier version can repeat a pause without an end
+	s.mark(names.Paused())
+	assert.NotZero(t, s.reported(boundQueue).PausedSince)
+
 	require.NoError(t, s.operator.PauseFor(ctx, boundQueue, time.Hour))
 	q = s.reported(boundQueue)
-	assert.Zero(t, q.PausedSince)
+	assert.NotZero(t, q.PausedSince)
 	assert.NotZero(t, q.PausedUntil)
 	deleteQueue(names.PauseTimer())(s) // as its expiry does
 	assert.Empty(t, s.pauseObjects())
