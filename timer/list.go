@@ -86,17 +86,20 @@ func (o ListOptions) checked(destination string) (ListOptions, error) {
 // search returns the condition for Contains, and the arguments of a statement that lists a page.
 func (o ListOptions) search(destination string) (search string, args []any) {
 	args = []any{destination, o.After, o.Prefix, o.Limit}
-	// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
-	switch {
-	case o.Contains == "":
-	case utf8.RuneCountInString(o.Contains) == len(o.Contains):
-		search = ` AND (strpos(lower(key), $5::text) > 0 OR NOT starts_with(key, $3::text))`
-		args = append(args, strings.ToLower(o.Contains))
-	default:
-		search = ` AND (encode(convert_to(key, 'UTF8'), 'hex') ~ $5::text OR NOT starts_with(key, $3::text))`
-		args = append(args, inAnyCase(o.Contains))
+	if o.Contains == "" {
+		return "", args
 	}
-	return search, args
+	// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
+	format, value := containsSQL(o.Contains)
+	return ` AND (` + fmt.Sprintf(format, "$5::text") + ` OR NOT starts_with(key, $3::text))`, append(args, value)
+}
+
+// containsSQL returns the condition that a key contains a text, with %s in place of its argument.
+func containsSQL(text string) (format, argument string) {
+	if utf8.RuneCountInString(text) == len(text) {
+		return `strpos(lower(key), %s) > 0`, strings.ToLower(text)
+	}
+	return `encode(convert_to(key, 'UTF8'), 'hex') ~ %s`, inAnyCase(text)
 }
 
 // query returns the statement that lists a page of timers, and its arguments.
@@ -125,7 +128,7 @@ func inAnyCase(text string) string {
 }
 
 // List returns a page of the timers of a destination, sorted by key, including those that are being
-// sent or are unsendable. An empty page is the end of the list.
+// sent or are unsendable. An empty page is the end of the list. [Timers.ListDue] sorts by time.
 func (t *Timers) List(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
 	options, err := options.checked(destination)
 	if err != nil {

@@ -155,7 +155,9 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 	options := timer.ListOptions{
 		Prefix: oneOf(c, "", "", "a", key), After: oneOf(c, "", "", c.key()), Contains: oneOf(c, "", "", "", "k", "\u212a", "Ä", "b%"), Limit: c.IntN(4),
 	}
-	switch call := oneOf(c, "List", "List", "Schedules", "Count", "Status", "Destinations"); call {
+	switch call := oneOf(c, "List", "List", "Schedules", "Count", "Status", "Destinations", "Due"); call {
+	case "Due":
+		return c.readDue(ctx, timer.Filter{Destination: oneOf(c, "", destination), Prefix: options.Prefix, Contains: options.Contains})
 	case "List":
 		options.Unsendable = c.IntN(4) == 0
 		entries, err := c.timers.List(ctx, c.db, destination, options)
@@ -180,5 +182,26 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 	default:
 		destinations, err := c.timers.Destinations(ctx, c.db)
 		return []any{call, destinations, err}
+	}
+}
+
+// readDue reads by due time. Its limits are 20 minutes after a whole hour from start, when nothing
+// is due.
+func (c *caller) readDue(ctx context.Context, filter timer.Filter) []any {
+	at := func(hours time.Duration) time.Time { return c.start.Add(hours*time.Hour + 20*time.Minute) }
+	filter.Since, filter.Until = oneOf(c, time.Time{}, at(-1), at(0)), oneOf(c, time.Time{}, at(1), at(200))
+	forecast, forecastErr := c.timers.Forecast(ctx, c.db, filter, at(0), at(24))
+	filter.Unsendable = c.IntN(4) == 0
+	counts, countErr := c.timers.CountDue(ctx, c.db, filter, at(0), at(24))
+	var listed []string
+	for options := (timer.DueOptions{Limit: 3, BodyBytes: c.IntN(6)}); ; {
+		entries, err := c.timers.ListDue(ctx, c.db, filter, options)
+		if len(entries) == 0 {
+			slices.Sort(listed) // the order within an hour depends on the clock
+			return []any{"Due", listed, entries == nil, err, counts, countErr, forecast, forecastErr}
+		}
+		for _, e := range entries {
+			listed, options.After = append(listed, fmt.Sprint(e.Destination, e.Key, c.due(e.Due), e.Unsendable, e.Body, e.Size, e.Headers)), e
+		}
 	}
 }

@@ -20,12 +20,14 @@ func (m *memory) Page(ctx context.Context, _ timer.DB, destination string, optio
 	return locked(ctx, m, func() ([]timer.Entry, error) {
 		entries := []timer.Entry{}
 		for r := range page(&m.timers, destination, options) {
-			entries = append(entries, timer.Entry{
-				Key: r.key, MessageID: r.id, Due: r.due, Attempts: r.attempts, Error: r.failure, Unsendable: r.unsendable,
-			})
+			entries = append(entries, r.entry())
 		}
 		return entries, nil
 	})
+}
+
+func (r *row) entry() timer.Entry {
+	return timer.Entry{Key: r.key, MessageID: r.id, Due: r.due, Attempts: r.attempts, Error: r.failure, Unsendable: r.unsendable}
 }
 
 func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination string, options timer.ListOptions) ([]timer.ScheduleEntry, time.Time, error) {

@@ -1,0 +1,206 @@
+package timer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// A Filter selects what [Timers.ListDue], [Timers.CountDue] and [Timers.Forecast] look at. Its zero
+// value selects everything.
+type Filter struct {
+	// Destination selects one destination. Defaults to "", which selects all.
+	Destination string
+	// Prefix, Contains and Unsendable are those of [ListOptions].
+	Prefix, Contains string
+	Unsendable       bool
+	// Since and Until select what is due at Since or later, and before Until. Each defaults to no
+	// limit.
+	Since, Until time.Time
+}
+
+// DueOptions selects a page of [Timers.ListDue]. Its zero value selects the first page.
+type DueOptions struct {
+	// After is the last entry of the previous page. Only its Due, Destination, Key and MessageID
+	// matter, and the timer need not exist any more. Defaults to the first page.
+	After DueEntry
+	// Limit is the number of timers on a page. Defaults to 100.
+	Limit int
+	// BodyBytes is the number of bytes to return of each body. Defaults to 0, which also omits the
+	// content type and the headers.
+	BodyBytes int
+}
+
+// A DueEntry is a timer in a list by due time.
+type DueEntry struct {
+	Destination string `json:"destination"`
+	Entry
+	// ContentType, Headers and Body are those of the message, if DueOptions.BodyBytes is set. Body
+	// has at most that many bytes.
+	ContentType string            `json:"content_type,omitempty"`
+	Headers     map[string]string `json:"headers,omitempty"`
+	Body        []byte            `json:"body,omitempty"`
+	// Size is the size of the whole body in bytes.
+	Size int `json:"size"`
+}
+
+// check validates a filter, and the times that divide its period.
+func (f Filter) check(splits ...time.Time) error {
+	err := errors.Join(checkKey(f.Prefix), checkKey(f.Contains))
+	if f.Destination != "" {
+		err = errors.Join(checkDestination(f.Destination), err)
+	}
+	switch {
+	case err != nil:
+		return err
+	case !f.Until.IsZero() && !f.Until.After(f.Since):
+		return fmt.Errorf("%w: Until %v: must be later than Since %v", ladder.ErrInvalidConfig, f.Until, f.Since)
+	case !slices.IsSortedFunc(splits, time.Time.Compare):
+		return fmt.Errorf("%w: splits %v: must be sorted, the earliest first", ladder.ErrInvalidConfig, splits)
+	}
+	return nil
+}
+
+// arguments are those of a statement whose conditions vary. It has only the conditions that it
+// needs, so that PostgreSQL can choose the best index.
+type arguments []any
+
+// add adds an argument of an SQL type, and returns its placeholder.
+func (a *arguments) add(value any, sqlType string) string {
+	*a = append(*a, value)
+	return "$" + strconv.Itoa(len(*a)) + "::" + sqlType
+}
+
+func (a *arguments) addTime(at time.Time) string { return a.add(ceil(at).UTC(), "timestamptz") }
+
+// names returns the condition for destinations and keys, which also applies to schedules.
+func (f Filter) names(args *arguments) string {
+	condition := "true"
+	if f.Destination != "" {
+		condition += " AND destination = " + args.add(f.Destination, "text")
+	}
+	if f.Prefix != "" {
+		condition += fmt.Sprintf(" AND key >= %[1]s AND starts_with(key, %[1]s)", args.add(f.Prefix, "text"))
+	}
+	if f.Contains != "" {
+		format, value := containsSQL(f.Contains)
+		condition += " AND " + fmt.Sprintf(format, args.add(value, "text"))
+	}
+	return condition
+}
+
+// conditions returns the conditions for the table of timers and for the outbox.
+func (f Filter) conditions(args *arguments) (timers, outbox string) {
+	both := f.names(args)
+	if !f.Since.IsZero() {
+		both += " AND due >= " + args.addTime(f.Since)
+	}
+	if !f.Until.IsZero() {
+		both += " AND due < " + args.addTime(f.Until)
+	}
+	if f.Unsendable {
+		return "false", both + " AND retry_at = '-infinity'"
+	}
+	return both, both
+}
+
+// dueFormat has the conditions for the two tables, the limit, and the columns of the content.
+const dueFormat = `
+SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
+    SELECT destination, key, message_id, due, attempts, error, unsendable, octet_length(body) AS size%[4]s FROM (
+        (SELECT ` + movedSQL + `, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
+        WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
+        UNION ALL
+        (SELECT ` + movedSQL + `, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
+        WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
+    ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
+) AS page`
+
+// ListDue returns a page of timers, including those that are being sent or are unsendable. They are
+// sorted by due time, then by destination, key and MessageID. An empty page is the end of the list.
+// A timer that is moved between two calls can be on both pages, or on neither.
+func (t *Timers) ListDue(ctx context.Context, db DB, filter Filter, options DueOptions) ([]DueEntry, error) {
+	after := options.After
+	switch err := errors.Join(filter.check(), checkKey(after.Destination), checkKey(after.Key), checkKey(after.MessageID)); {
+	case err != nil:
+		return nil, err
+	case options.Limit < 0:
+		return nil, fmt.Errorf("%w: Limit %d: must be positive", ladder.ErrInvalidConfig, options.Limit)
+	case options.BodyBytes < 0:
+		return nil, fmt.Errorf("%w: BodyBytes %d: must be positive", ladder.ErrInvalidConfig, options.BodyBytes)
+	}
+	options.Limit = cmp.Or(options.Limit, defaultLimit)
+	return t.store.DuePage(ctx, db, filter, options)
+}
+
+func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options DueOptions) (entries []DueEntry, err error) {
+	var args arguments
+	var later, content, page string
+	timers, outbox := filter.conditions(&args)
+	if e := options.After; !e.Due.IsZero() {
+		later = fmt.Sprintf(` AND due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > (%s, %s, %s))`,
+			args.addTime(e.Due), args.add(e.Destination, "text"), args.add(e.Key, "text"), args.add(e.MessageID, "text"))
+	}
+	if options.BodyBytes > 0 {
+		content = `, content_type, headers, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
+	}
+	statement := fmt.Sprintf(dueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
+	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal([]byte(page), &entries)
+	return entries, err
+}
+
+// countDueFormat has the conditions for the two tables, and the number of a timer's period.
+const countDueFormat = `
+SELECT coalesce(json_object_agg(period, n), '{}')::text FROM (
+    SELECT %[3]s AS period, count(*) AS n
+    FROM (SELECT due FROM ladder.timers WHERE %[1]s UNION ALL SELECT due FROM ladder.outbox WHERE %[2]s) AS selected GROUP BY 1
+) AS counted`
+
+// CountDue counts the timers that [Timers.ListDue] lists. The splits are sorted times that divide
+// the filter's period, such as the beginnings of days. The result has one number for each part: the
+// first counts the timers before the first split. Without splits, the only number is the total.
+//
+// CountDue reads every timer that it counts.
+func (t *Timers) CountDue(ctx context.Context, db DB, filter Filter, splits ...time.Time) ([]int, error) {
+	if err := filter.check(splits...); err != nil {
+		return nil, err
+	}
+	return t.store.DueCounts(ctx, db, filter, splits)
+}
+
+func (p postgres) DueCounts(ctx context.Context, db DB, filter Filter, splits []time.Time) ([]int, error) {
+	var args arguments
+	timers, outbox := filter.conditions(&args)
+	period, answer := "0", ""
+	if len(splits) > 0 {
+		texts := make([]string, len(splits)) // not all drivers take arrays
+		for i, at := range splits {
+			texts[i] = ceil(at).UTC().Format(time.RFC3339Nano)
+		}
+		// As a subquery, the text is parsed once, not for each row.
+		period = `width_bucket(due, (SELECT ` + args.add("{"+strings.Join(texts, ",")+"}", "text") + `::timestamptz[]))`
+	}
+	if err := p.queryRow(ctx, db, fmt.Sprintf(countDueFormat, timers, outbox, period), args...).Scan(&answer); err != nil {
+		return nil, err
+	}
+	var byPeriod map[int]int
+	if err := json.Unmarshal([]byte(answer), &byPeriod); err != nil {
+		return nil, err
+	}
+	counts := make([]int, len(splits)+1)
+	for i, n := range byPeriod {
+		counts[i] = n
+	}
+	return counts, nil
+}

@@ -1,0 +1,164 @@
+package timer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/cron"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// These limit the work of a forecast. A step finds one run of all schedules with the same times.
+const (
+	forecastSchedules = 50_000
+	forecastSteps     = 1_000_000
+)
+
+// A Forecast says when schedules will run. Paused schedules have no runs.
+type Forecast struct {
+	// Schedules counts the selected schedules, including those without a run in the period.
+	Schedules int
+	// First has the first run in the period of each schedule that has one. It is sorted by time,
+	// destination and key.
+	First []Run
+	// Runs counts the runs in each part of the period. It is nil if the period has no end.
+	Runs []int
+	// Incomplete is true if there may be more runs: the forecast has reached a limit, this program
+	// cannot read a schedule's Cron or Zone, or the user may not read the table of schedules.
+	Incomplete bool
+}
+
+// A Run is a time at which a schedule is due.
+type Run struct {
+	Destination, Key string
+	Cron, Zone       string
+	Due              time.Time
+}
+
+// Forecast returns the coming runs of schedules in the filter's period, which splits divide as for
+// [Timers.CountDue]. An overdue schedule has one run for all that it has missed. Filter.Unsendable
+// does not apply to schedules. With tables that are too old for schedules, the forecast is empty.
+//
+// Forecast reads the 50,000 schedules that run next, and computes up to a million runs, the earliest
+// part first. Schedules with the same Cron and Zone share that work.
+func (t *Timers) Forecast(ctx context.Context, db DB, filter Filter, splits ...time.Time) (Forecast, error) {
+	if err := filter.check(splits...); err != nil {
+		return Forecast{}, err
+	}
+	if filter.Unsendable {
+		return Forecast{}, fmt.Errorf("%w: Unsendable: selects timers, not schedules", ladder.ErrInvalidConfig)
+	}
+	stored, err := t.store.Upcoming(ctx, db, filter, forecastSchedules)
+	if err != nil {
+		return Forecast{}, err
+	}
+	f := Forecast{Schedules: stored.Total, Incomplete: stored.Unseen || len(stored.Active) == forecastSchedules}
+	rhythms := f.findFirst(stored, filter)
+	if !filter.Until.IsZero() {
+		f.countRuns(rhythms, stored.Now, filter.Until, splits)
+	}
+	return f, nil
+}
+
+// A rhythm stands for the schedules with the same times and the same next run.
+type rhythm struct {
+	times     cron.Schedule // zero if it is unreadable
+	next      time.Time     // zero if it is unknown
+	schedules int
+}
+
+// advance moves to the first run after a time.
+func (r *rhythm) advance(after, now time.Time) {
+	if after.Before(now) {
+		after = now
+	}
+	r.next = r.times.Next(after)
+}
+
+func (r *rhythm) runsBefore(end time.Time) bool { return !r.next.IsZero() && r.next.Before(end) }
+
+// findFirst sets f.First, and returns the rhythms at their first runs in the period.
+func (f *Forecast) findFirst(stored storage.Upcoming, filter Filter) (rhythms []*rhythm) {
+	type identity struct {
+		cron, zone string
+		next       int64
+	}
+	known := map[identity]*rhythm{}
+	for _, s := range stored.Active {
+		id := identity{s.Cron, s.Zone, s.Next.UnixMicro()}
+		r := known[id]
+		if r == nil {
+			r = &rhythm{next: s.Next}
+			if times, err := cron.Parse(s.Cron, s.Zone); err == nil {
+				r.times = times
+			} else {
+				f.Incomplete = true
+			}
+			if r.next.Before(filter.Since) {
+				r.advance(filter.Since.Add(-1), stored.Now)
+			}
+			known[id], rhythms = r, append(rhythms, r)
+		}
+		r.schedules++
+		if r.runsBefore(filter.Until) || filter.Until.IsZero() && !r.next.IsZero() {
+			f.First = append(f.First, Run{s.Destination, s.Key, s.Cron, s.Zone, r.next.UTC()})
+		}
+	}
+	slices.SortFunc(f.First, func(a, b Run) int {
+		return cmp.Or(a.Due.Compare(b.Due), strings.Compare(a.Destination, b.Destination), strings.Compare(a.Key, b.Key))
+	})
+	return rhythms
+}
+
+// countRuns sets f.Runs.
+func (f *Forecast) countRuns(rhythms []*rhythm, now, until time.Time, splits []time.Time) {
+	f.Runs = make([]int, len(splits)+1)
+	steps := 0
+	for i := range f.Runs {
+		end := until
+		if i < len(splits) && splits[i].Before(until) {
+			end = splits[i]
+		}
+		for _, r := range rhythms {
+			for ; r.runsBefore(end); r.advance(r.next, now) {
+				if steps++; steps > forecastSteps {
+					f.Incomplete = true
+					return
+				}
+				f.Runs[i] += r.schedules
+			}
+		}
+	}
+}
+
+// upcomingFormat has the condition for names, the one for the next run, and the limit. Like
+// schedulesFormat, it limits next to times that JSON can hold.
+const upcomingFormat = `
+SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(active), '[]')::text, clock_timestamp() FROM (
+    SELECT destination, key, cron, zone, least(greatest(next, '1970-01-01Z'), '9000-01-01Z') AS next
+    FROM ladder.recurring AS r WHERE %[1]s AND NOT paused AND isfinite(next)%[2]s ORDER BY r.next, destination, key LIMIT %[3]s
+) AS active`
+
+func (p postgres) Upcoming(ctx context.Context, db DB, filter Filter, limit int) (u storage.Upcoming, err error) {
+	access, err := p.scheduleAccess(ctx, db)
+	if err != nil || !access.readable {
+		return storage.Upcoming{Unseen: access.used}, p.explained(err)
+	}
+	var args arguments
+	var soon, active string
+	if !filter.Until.IsZero() {
+		soon = " AND next < " + args.addTime(filter.Until)
+	}
+	statement := fmt.Sprintf(upcomingFormat, filter.names(&args), soon, args.add(limit, "bigint"))
+	if err := p.queryRow(ctx, db, statement, args...).Scan(&u.Total, &active, &u.Now); err != nil {
+		return u, err
+	}
+	err = json.Unmarshal([]byte(active), &u.Active)
+	return u, err
+}
