@@ -10,15 +10,17 @@ import (
 // keysPerPage is the size of a page of timers or schedules.
 const keysPerPage = 100
 
-// A listing is a page of timers or schedules, sorted by destination and key.
+// A listing is a page of timers or schedules.
 type listing struct {
 	Destinations        []string
 	Destination, Search string // Destination is "" for all
 	Unsendable, Stopped bool
+	Since, Until, Zone  string // as typed; only timers have a period
 	CanAct              bool
 	Next                template.URL
 	page                string
 	from, after         string // the destination and the key that the previous page ended with
+	due, id             string // for timers, also its due time and its message's id
 }
 
 func newListing(r *request, page string) listing {
@@ -26,13 +28,19 @@ func newListing(r *request, page string) listing {
 	return listing{
 		Unsendable: page == "timers" && query.Get("unsendable") != "", Stopped: page == "schedules" && query.Get("stopped") != "",
 		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange,
-		page: page, from: query.Get("from"), after: query.Get("after"),
+		page: page, from: query.Get("from"), after: query.Get("after"), due: query.Get("due"), id: query.Get("id"),
+		Since: strings.TrimSpace(query.Get("since")), Until: strings.TrimSpace(query.Get("until")), Zone: query.Get("zone"),
 	}
 }
 
 // Link returns the address of this page, with some parameters changed.
 func (l *listing) Link(changes ...string) template.URL {
-	pairs := []string{"destination", l.Destination, "search", l.Search, "from", l.from, "after", l.after}
+	return l.First(append([]string{"from", l.from, "after", l.after, "due", l.due, "id", l.id}, changes...)...)
+}
+
+// First is Link for the first page of the list.
+func (l *listing) First(changes ...string) template.URL {
+	pairs := []string{"destination", l.Destination, "search", l.Search, "since", l.Since, "until", l.Until, "zone", l.Zone}
 	if l.Unsendable {
 		pairs = append(pairs, "unsendable", "1")
 	}
@@ -41,6 +49,9 @@ func (l *listing) Link(changes ...string) template.URL {
 	}
 	return address(l.page, append(pairs, changes...)...)
 }
+
+// Paged reports whether this page is not the first.
+func (l *listing) Paged() bool { return l.from != "" }
 
 // selected returns the destination that the user has selected, or else all.
 func (l *listing) selected() []string {

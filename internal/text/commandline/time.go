@@ -24,10 +24,20 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 // ParsePeriod parses the limits of the period from <= t < to. Each is empty for no limit, a time as
 // for [ParseTime], or a duration before now such as "2h". A date alone as until includes that day.
 func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
-	if from, err = parseLimit(since, zone, now, false); err != nil {
+	return parsePeriod(since, until, zone, now, false)
+}
+
+// ParseComingPeriod is [ParsePeriod] for things that are due: "2h" is two hours after now. Only
+// "2h ago" is in the past.
+func ParseComingPeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
+	return parsePeriod(since, until, zone, now, true)
+}
+
+func parsePeriod(since, until string, zone *time.Location, now time.Time, coming bool) (from, to time.Time, err error) {
+	if from, err = parseLimit(since, zone, now, coming, false); err != nil {
 		return time.Time{}, time.Time{}, fmt.Errorf("since %w", err)
 	}
-	if to, err = parseLimit(until, zone, now, true); err != nil {
+	if to, err = parseLimit(until, zone, now, coming, true); err != nil {
 		return time.Time{}, time.Time{}, fmt.Errorf("until %w", err)
 	}
 	if !from.IsZero() && !to.IsZero() && !to.After(from) {
@@ -36,15 +46,21 @@ func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from,
 	return from, to, nil
 }
 
-func parseLimit(text string, zone *time.Location, now time.Time, isEnd bool) (time.Time, error) {
+func parseLimit(text string, zone *time.Location, now time.Time, coming, isEnd bool) (time.Time, error) {
 	if tidy(text) == "" {
 		return time.Time{}, nil
 	}
-	if ago, err := ParseDuration(strings.TrimSuffix(tidy(text), " ago")); err == nil {
-		if ago < 0 {
+	duration, ago := strings.CutSuffix(tidy(text), " ago")
+	if d, err := ParseDuration(duration); err == nil {
+		switch {
+		case d < 0 && coming:
+			return time.Time{}, fmt.Errorf(`%.100q is negative: write "2h ago" for a time in the past`, text)
+		case d < 0:
 			return time.Time{}, fmt.Errorf("%.100q is negative: write 2h for two hours ago", text)
+		case coming && !ago:
+			return now.Add(d), nil
 		}
-		return now.Add(-ago), nil
+		return now.Add(-d), nil
 	}
 	typed, err := scanTime(text, zone)
 	if errors.Is(err, errNoTime) {

@@ -1,0 +1,105 @@
+package ladderui
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// An outlook has the numbers of all timers and schedules, and what is due soon.
+type outlook struct {
+	Timers, Schedules int
+	Day               chart
+}
+
+func (h *handler) loadOutlook(ctx context.Context) (outlook, error) {
+	day := hourlyChart(&listing{page: "timers"}, time.Now().UTC())
+	totals, err := h.Timers.CountDue(ctx, h.Database, timer.Filter{})
+	if err != nil {
+		return outlook{}, err
+	}
+	schedules, err := h.countDue(ctx, timer.Filter{}, &day)
+	return outlook{totals[0], schedules, day}, err
+}
+
+// The series of a chart of what is due.
+const (
+	timerSeries = iota
+	runSeries
+)
+
+func newDueChart(title string, edges []time.Time) chart {
+	return newChart(title, edges, series{"timers", "main"}, series{"runs of schedules", "second"})
+}
+
+// hourlyChart returns an empty chart of the next 24 hours. Its bars follow the hours in the zone of
+// now, so the first and the last are shorter.
+func hourlyChart(l *listing, now time.Time) chart {
+	now = now.Truncate(time.Minute)
+	edges := evenEdges(now.Add(-time.Duration(now.Minute())*time.Minute), time.Hour, 25)
+	edges[0], edges[25] = now.UTC(), now.Add(24*time.Hour).UTC()
+	edges = slices.CompactFunc(edges, time.Time.Equal)
+	c := newDueChart("Due in the next 24 hours", edges)
+	typed := func(at time.Time) string { return at.In(now.Location()).Format(commandline.WithOffset) }
+	for i := range c.Bars {
+		c.Bars[i].Link = l.First("since", typed(edges[i]), "until", typed(edges[i+1]))
+	}
+	return c
+}
+
+// dailyChart returns an empty chart of today and the following 29 days, in the zone of now.
+func dailyChart(l *listing, now time.Time) chart {
+	edges := make([]time.Time, 31)
+	for i := range edges {
+		start, _ := commandline.ParseTime(dateAfter(now, i), now.Location()) // it knows days without a midnight
+		edges[i] = start.In(now.Location())
+	}
+	zone := now.Location().String()
+	c := newDueChart("Due in the next 30 days ("+zone+")", edges)
+	for i := range c.Bars {
+		c.Bars[i].Link = l.First("since", dateAfter(now, i), "until", dateAfter(now, i), "zone", zone)
+	}
+	return c
+}
+
+// dateAfter returns the date that is some days after that of now.
+func dateAfter(now time.Time, days int) string {
+	return time.Date(now.Year(), now.Month(), now.Day()+days, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
+}
+
+// countDue fills charts with the timers and runs that a filter selects, whatever its period. It
+// returns the number of selected schedules.
+func (h *handler) countDue(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
+	var edges []time.Time
+	for _, c := range charts {
+		for _, b := range c.Bars {
+			edges = append(edges, b.From)
+		}
+		edges = append(edges, c.end)
+	}
+	slices.SortFunc(edges, time.Time.Compare)
+	edges = slices.CompactFunc(edges, time.Time.Equal)
+	last := len(edges) - 1
+	filter.Since, filter.Until = edges[0], edges[last]
+	timers, err := h.Timers.CountDue(ctx, h.Database, filter, edges[1:last]...)
+	if err != nil {
+		return 0, err
+	}
+	forecast, err := h.Timers.Forecast(ctx, h.Database, filter, edges[1:last]...)
+	if err != nil {
+		return 0, err
+	}
+	for _, c := range charts {
+		for i, from := range edges[:last] {
+			c.add(from, timerSeries, timers[i])
+			c.add(from, runSeries, forecast.Runs[i])
+		}
+		if forecast.Incomplete {
+			c.Series[runSeries].Name = "or more runs of schedules (not all were counted)"
+		}
+	}
+	return forecast.Schedules, nil
+}
