@@ -58,16 +58,24 @@ func (f filter) explain(result ops.Result) ops.Result {
 	return result
 }
 
-func (f filterFlags) filter() (filter, error) {
+// check refuses flags that are blank, or given too often.
+func (f filterFlags) check() error {
 	for name, values := range map[string][]string{"message-id": f.MessageID, "search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
 		if len(values) > 1 && name != "message-id" && name != "except" {
-			return filter{}, fmt.Errorf("%w: --%s %q: must be given only once", errUsage, name, values)
+			return fmt.Errorf("%w: --%s %q: must be given only once", errUsage, name, values)
 		}
 		for _, value := range values {
 			if err := checkNotBlank(name, &value); err != nil {
-				return filter{}, err
+				return err
 			}
 		}
+	}
+	return nil
+}
+
+func (f filterFlags) filter() (filter, error) {
+	if err := f.check(); err != nil {
+		return filter{}, err
 	}
 	only := func(values []string) string { return strings.Join(values, "") }
 	since, until, err := commandline.ParsePeriod(only(f.Since), only(f.Until), time.Local, time.Now())

@@ -19,16 +19,23 @@ import (
 )
 
 type timersListCommand struct {
-	Destination string  `arg:"" optional:"" help:"The destination. Default: list the destinations that have timers or schedules."`
-	Prefix      string  `help:"Only timers whose keys begin with this."`
-	Search      *string `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
-	Unsendable  bool    `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
-	Most        int     `help:"The most timers to list. With -o csv, the default is all." default:"100"`
+	Destination string   `arg:"" optional:"" help:"The destination. Default: all with --since, --until or --unsendable. Otherwise, list the destinations that have timers or schedules."`
+	Prefix      string   `help:"Only timers whose keys begin with this."`
+	Search      *string  `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
+	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours from now." placeholder:"TIME"`
+	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
+	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
+	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100"`
 }
 
 // Help is what kong adds to the command's help.
 func (timersListCommand) Help() string {
-	return `Examples:
+	return `Timers are sorted by key. With --since or --until they are sorted by due time, and their total follows. CSV is always sorted by
+due time. Unlike in other commands, a duration counts from now into the future: write "2h ago" for the past.
+
+Examples:
+  ladder timers list --until 24h
+  ladder timers list reminders --since 2026-12-24 --until 2026-12-24 -o csv > due.csv
   ladder timers list reminders --prefix trial-ending:
   ladder timers list --unsendable`
 }
@@ -52,10 +59,11 @@ func unsendableHint(destinations []string) string {
 // Run runs the command.
 func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
 	most, err := limitOf(c.Most, flags, parsed)
-	switch err = cmp.Or(err, checkNotBlank("search", c.Search)); {
+	filter, filterErr := c.filter()
+	switch err = cmp.Or(err, checkNotBlank("search", c.Search), filterErr); {
 	case err != nil:
 		return err
-	case c.Destination != "" || c.Unsendable:
+	case c.Destination != "" || c.Unsendable || c.hasPeriod():
 	case c.Search != nil:
 		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)
 	default:
@@ -64,7 +72,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	var zones []string      // of the listed times; clocks can change between two timers
 	var unsendable []string // destinations
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
-	err = pagedList[timer.Entry, listedTimer]{
+	list := pagedList[timer.Entry, listedTimer]{
 		what: "timers", destination: c.Destination, options: options, most: most,
 		page: (*timer.Timers).List,
 		key:  func(e timer.Entry) string { return e.Key },
@@ -78,7 +86,17 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			return listedTimer{destination, e}
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
-	}.run(ctx, flags, with)
+	}
+	if c.hasPeriod() || flags.csv() {
+		err = list.show(with, func(yield func(listedTimer) bool) (bool, error) {
+			return readDue(ctx, flags, filter, most, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
+		})
+	} else {
+		err = list.run(ctx, flags, with)
+	}
+	if err == nil && c.hasPeriod() {
+		err = printTotal(ctx, flags, with, filter)
+	}
 	if err == nil && len(zones) > 0 && !flags.json() && !flags.csv() {
 		fmt.Fprintf(with.err, "Times are in this machine's zone (%s).\n", strings.Join(zones, ", "))
 	}

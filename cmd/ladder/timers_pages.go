@@ -44,9 +44,14 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with str
 			destinations = []string{"any"}
 		}
 	}
+	return l.show(with, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
+}
+
+// show prints the rows that read yields, and says if there are more.
+func (l pagedList[E, Row]) show(with streams, read func(yield func(Row) bool) (more bool, err error)) error {
 	var more bool
 	err := printList(with.out, l.print, func(yield func(Row) bool) (err error) {
-		more, err = l.read(ctx, flags, destinations, yield)
+		more, err = read(yield)
 		return err
 	})
 	switch {
