@@ -32,7 +32,7 @@ const (
 )
 
 func newDueChart(title string, edges []time.Time) chart {
-	return newChart(title, edges, series{"timers", "main"}, series{"runs of schedules", "second"})
+	return newChart(title, edges, series{"timers", "main"}, series{"scheduled runs", "second"})
 }
 
 // hourlyChart returns an empty chart of the next 24 hours. Its bars follow the hours in the zone of
@@ -58,7 +58,7 @@ func dailyChart(l *listing, now time.Time) chart {
 		edges[i] = start.In(now.Location())
 	}
 	zone := now.Location().String()
-	c := newDueChart("Due in the next 30 days ("+zone+")", edges)
+	c := newDueChart("Next 30 days ("+zone+")", edges)
 	for i := range c.Bars {
 		c.Bars[i].Link = l.First("since", dateAfter(now, i), "until", dateAfter(now, i), "zone", zone)
 	}
@@ -98,7 +98,7 @@ func (h *handler) countDue(ctx context.Context, filter timer.Filter, charts ...*
 			c.add(from, runSeries, forecast.Runs[i])
 		}
 		if forecast.Incomplete {
-			c.Series[runSeries].Name = "or more runs of schedules (not all were counted)"
+			c.Series[runSeries].Name = "or more scheduled runs (not all were counted)"
 		}
 	}
 	return forecast.Schedules, nil

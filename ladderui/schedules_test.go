@@ -36,7 +36,9 @@ func TestScheduleButtons(t *testing.T) {
 	s.repeat(destination, "digest")
 	page := s.open("explain", true)
 	page.click(`//a[.="Schedules"]`)
-	page.sees("digest", "0 12 1 7 * in Asia/Tokyo", "-07-01 05:00:00 +02:00")
+	page.sees("email.welcome · digest", "active")
+	page.click(details)
+	page.sees("0 12 1 7 * in Asia/Tokyo", "-07-01 05:00:00 +02:00")
 	require.False(t, eval[bool](page, `document.querySelector("[value=run]").dispatchEvent(new MouseEvent("click", {detail: 2, cancelable: true}))`),
 		"the second click of a double click must do nothing")
 	page.click(`//button[.="Run now"]`)
@@ -46,11 +48,14 @@ func TestScheduleButtons(t *testing.T) {
 	page.sees("digest got an extra run at")
 	require.NotContains(t, eval[string](page, `location.search`), "again")
 	require.Zero(t, s.takeRuns())
+	page.click(details)
 	page.click(`//button[.="Pause"]`)
+	page.click(details)
 	page.sees("digest is paused", "Paused.")
 	page.click(`//button[.="Resume"]`)
+	page.click(details)
 	page.sees("digest is resumed", "Next runs")
-	page.click(`//summary`)
+	page.click(`//summary[.="End…"]`)
 	page.sees("and its unsendable runs", "at its start creates it again")
 	page.click(`//button[.="End this schedule"]`)
 	page.sees("digest is ended", "There are no schedules")
@@ -96,7 +101,7 @@ func TestFindSchedules(t *testing.T) {
 	s.exec(`INSERT INTO ladder.recurring SELECT chr(97 + i / 60), 'Key-' || 1000 + i, cron, zone, skip_late, paused, next, content_type, headers, body
 		FROM ladder.recurring, generate_series(1, 129) AS i`)
 	_, first := s.ask(http.MethodGet, "schedules", nil)
-	require.Equal(t, 100, strings.Count(first, "<article"))
+	require.Equal(t, 100, strings.Count(first, `class="more"`))
 	second := s.get(html.UnescapeString(regexp.MustCompile(`href="([^"]*)">More schedules`).FindStringSubmatch(first)[1]))
 	contains(t, second, "Key-1100", "Key-1129")
 	require.NotRegexp(t, "Key-1099|More schedules", second)
@@ -158,6 +163,7 @@ func TestSchedulesWithoutTheGrant(t *testing.T) {
 	t.Cleanup(pool.Close)
 	s.restart(pool)
 	s.checkOnlyTimersWork(t, "the user needs SELECT, INSERT, UPDATE and DELETE")
+	contains(t, s.get("timers?period=week"), "0 or more scheduled runs", "Not all runs were counted")
 }
 
 func (s *timerSite) checkOnlyTimersWork(t *testing.T, advice string) {
@@ -165,6 +171,7 @@ func (s *timerSite) checkOnlyTimersWork(t *testing.T, advice string) {
 	contains(t, s.get("schedules"), advice)
 	s.schedule(destination, "a:1", "b:1")
 	contains(t, s.get("schedules"), advice)
+	contains(t, s.get("timers?period=week"), "2 timers", "Due in the next 24 hours", "0 schedules")
 	contains(t, s.form("timers", "cancel")(), "a:1 is cancelled", "b:1")
 	contains(t, s.form(prefixPath("b:", "move", "1h"), "")(), "Moved 1 timer")
 }

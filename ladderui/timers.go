@@ -7,22 +7,47 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
 
+// shownBody is the number of bytes that the page shows of a timer's body.
+const shownBody = 2 << 10
+
 type timerPage struct {
 	listing
+	Filter    timer.Filter
+	Periods   []duePeriod
+	Charts    []chart
+	Listed    bool // Total and Timers are known
+	Total     int
 	Timers    []listedTimer
-	Stuck     []string // destinations with unsendable timers
+	Forecast  *timer.Forecast // of the selected period, if there is one
+	Stuck     []string        // destinations with unsendable timers
 	MoreStuck bool
 	Together  *together
 }
 
-type listedTimer struct {
-	timer.Entry
-	Destination string
+// Runs returns the first runs of the schedules that the page names.
+func (p *timerPage) Runs() []timer.Run {
+	return p.Forecast.First[:min(len(p.Forecast.First), keysPerPage)]
+}
+
+type listedTimer struct{ timer.DueEntry }
+
+// Text returns the beginning of the body.
+func (t listedTimer) Text() string {
+	body, cut := t.Body, t.Size > len(t.Body)
+	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // the cut can split a character
+		body = t.Body[:len(t.Body)-i]
+	}
+	text := message{ContentType: t.ContentType, body: body}.preview(2 * shownBody)
+	if cut {
+		text += "…"
+	}
+	return text
 }
 
 // timers shows timers, after changing one for a POST.
@@ -37,17 +62,75 @@ func (h *handler) timers(r *request) (_ any, err error) {
 	if err := h.findUnsendable(ctx, page); err != nil {
 		return nil, err
 	}
-	err = page.fill(func(destination string, options timer.ListOptions) (keys []string, err error) {
-		entries, err := h.Timers.List(ctx, h.Database, destination, options)
-		for _, e := range entries {
-			page.Timers, keys = append(page.Timers, listedTimer{e, destination}), append(keys, e.Key)
-		}
-		return keys, err
-	})
-	if err != nil {
-		return nil, err
+	now, err := page.selectPeriod(r.URL.Query().Get("period"))
+	if err == nil {
+		err = h.listTimers(ctx, page)
 	}
-	return page, nil
+	if err == nil && !page.Unsendable {
+		err = h.lookAhead(ctx, page, now)
+	}
+	return page, err // the form stays, so that the user can correct it
+}
+
+// listTimers adds the timers of this page, and the total of all pages.
+func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
+	after, err := h.previous(ctx, &page.listing)
+	if err != nil {
+		return err
+	}
+	entries, err := h.Timers.ListDue(ctx, h.Database, page.Filter, timer.DueOptions{After: after, Limit: keysPerPage + 1, BodyBytes: shownBody})
+	if err != nil {
+		return err
+	}
+	total, err := h.Timers.CountDue(ctx, h.Database, page.Filter)
+	if err != nil {
+		return err
+	}
+	if len(entries) > keysPerPage {
+		entries = entries[:keysPerPage]
+		last := entries[keysPerPage-1]
+		page.Next = page.First("from", last.Destination, "after", last.Key, "due", last.Due.UTC().Format(time.RFC3339Nano), "id", last.MessageID)
+	}
+	page.Total, page.Listed = total[0], true
+	for _, e := range entries {
+		page.Timers = append(page.Timers, listedTimer{e})
+	}
+	return nil
+}
+
+// previous returns the timer that the previous page ended with. If a link has only its key and the
+// timer is gone, the list starts again.
+func (h *handler) previous(ctx context.Context, l *listing) (e timer.DueEntry, err error) {
+	e.Destination, e.Key, e.MessageID = l.from, l.after, l.id
+	switch {
+	case l.due != "":
+		if e.Due, err = time.Parse(time.RFC3339Nano, l.due); err != nil {
+			return e, fmt.Errorf("due %.100q in the address is not a time in RFC 3339", l.due)
+		}
+	case l.from != "":
+		var found []timer.Entry
+		if found, err = h.withKey(ctx, l.from, l.after); len(found) > 0 {
+			e.Entry = found[0]
+		}
+	}
+	return e, err
+}
+
+// lookAhead adds the charts, and the schedules that run in the selected period.
+func (h *handler) lookAhead(ctx context.Context, page *timerPage, now time.Time) error {
+	hours, days := hourlyChart(&page.listing, now), dailyChart(&page.listing, now)
+	if _, err := h.countDue(ctx, page.Filter, &hours, &days); err != nil {
+		return err
+	}
+	page.Charts = []chart{hours, days}
+	if page.Since+page.Until == "" {
+		return nil
+	}
+	forecast, err := h.Timers.Forecast(ctx, h.Database, page.Filter)
+	if err == nil {
+		page.Forecast = &forecast
+	}
+	return err
 }
 
 // change changes the timer that a form names.
@@ -92,7 +175,7 @@ func (h *handler) cancel(r *request, destination, key string) (string, error) {
 	case verdict == timer.Cancelled:
 		done, changed = "is cancelled: its message will not be sent.", 1
 	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isLeaving):
-		done, changed = "is deleted, but an earlier attempt may have delivered its message.", 1
+		done, changed = "is cancelled, but an earlier attempt may have delivered its message.", 1
 	case verdict == timer.TooLate:
 		done = "is already being sent: it is too late."
 	}

@@ -44,7 +44,7 @@ func (h *handler) deleteUnsendable(r *request, destination, key string) (string,
 	case !slices.ContainsFunc(entries, isUnsendable):
 		return "", errNotUnsendable
 	case slices.ContainsFunc(entries, isWaiting):
-		return "", errors.New("nothing was done: a waiting timer has the same key. Cancel that one to delete both, or wait until it is sent")
+		return "", errors.New("nothing was done: a waiting timer has the same key. Cancel that one to cancel both, or wait until it is sent")
 	}
 	return h.cancel(r, destination, key)
 }

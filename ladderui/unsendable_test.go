@@ -29,7 +29,7 @@ func TestFindUnsendableTimers(t *testing.T) {
 	contains(t, s.get("timers"), "for a, b, c, d, e and other destinations")
 }
 
-func TestSendAgainAsksAboutLongerKeys(t *testing.T) {
+func TestResendAsksAboutLongerKeys(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
 	for _, key := range []string{hostile, "order:4", "order:42", "order:5"} {
@@ -46,7 +46,7 @@ func TestSendAgainAsksAboutLongerKeys(t *testing.T) {
 	resend := s.form("timers?unsendable=1", "resend")
 	contains(t, resend(), hostile+" is back with the relays")
 	contains(t, resend(), "not unsendable any more")
-	contains(t, s.form("timers?unsendable=1", "resend")(), "Nothing was sent yet", "together with them:\norder:42")
+	contains(t, s.form("timers?unsendable=1", "resend")(), "Nothing was resent yet", "together with them:\norder:42")
 	form := url.Values{"do": {"resend together"}, "destination": {destination}}
 	contains(t, s.text(http.MethodPost, "timers", form), "nothing was done") // an empty key would select all
 	require.Len(t, unsendable(), 3)
@@ -55,14 +55,14 @@ func TestSendAgainAsksAboutLongerKeys(t *testing.T) {
 	require.Equal(t, []string{"order:5"}, unsendable())
 }
 
-func TestDeleteUnsendableTimers(t *testing.T) {
+func TestCancelUnsendableTimers(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
 	s.claimed(destination, hostile, 1, "-infinity")
 	contains(t, s.form("timers", "delete")(), hostile+" is cancelled: its message will not be sent")
 	s.claimed(destination, "tried", 2, "-infinity")
 	contains(t, s.get("timers"), "An earlier attempt may have delivered")
-	contains(t, s.form("timers", "delete")(), "tried is deleted, but an earlier attempt may have delivered", "There are no timers")
+	contains(t, s.form("timers", "delete")(), "tried is cancelled, but an earlier attempt may have delivered", "There are no timers")
 
 	s.claimed(destination, "pay", 2, "-infinity")
 	stale := s.form("timers", "delete")
@@ -71,7 +71,7 @@ func TestDeleteUnsendableTimers(t *testing.T) {
 	s.claimed(destination, "pay", 2, "-infinity")
 	contains(t, stale(), "a waiting timer has the same key")
 	require.Len(t, s.list(destination), 2)
-	contains(t, s.form("timers", "cancel")(), "pay is deleted, but an earlier attempt", "There are no timers")
+	contains(t, s.form("timers", "cancel")(), "pay is cancelled, but an earlier attempt", "There are no timers")
 }
 
 func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
@@ -86,5 +86,5 @@ func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
 	s.exec(`UPDATE ladder.timers SET due = now() - interval '1 h'`)
 	_, form := s.fields(prefixPath("pay:", "move", "1h"), "")
 	require.Equal(t, "pay%3A2", form.Get("witness"), "only a timer that moves can show a second move")
-	contains(t, s.form("timers", "cancel")(), "pay:1 is cancelled: its message will not be sent")
+	contains(t, s.form("timers?search=pay:1", "cancel")(), "pay:1 is cancelled: its message will not be sent")
 }
