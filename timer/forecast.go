@@ -127,7 +127,8 @@ func (f *Forecast) countRuns(rhythms []*rhythm, now, until time.Time, splits []t
 		}
 		for _, r := range rhythms {
 			for ; r.runsBefore(end); r.advance(r.next, now) {
-				if steps++; steps > forecastSteps {
+				steps++
+				if steps > forecastSteps {
 					f.Incomplete = true
 					return
 				}

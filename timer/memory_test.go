@@ -201,7 +201,7 @@ func (c *caller) readDue(ctx context.Context, filter timer.Filter) []any {
 			return []any{"Due", listed, entries == nil, err, counts, countErr, forecast, forecastErr}
 		}
 		for _, e := range entries {
-			listed, options.After = append(listed, fmt.Sprint(e.Destination, e.Key, c.due(e.Due), e.Unsendable, e.Body, e.Size, e.Headers)), e
+			listed, options.After = append(listed, fmt.Sprint(e.Destination, e.Key, c.due(e.Due), e.Unsendable, string(e.Body), e.Size, e.Headers)), e
 		}
 	}
 }
