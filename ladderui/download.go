@@ -5,19 +5,22 @@ import (
 	"errors"
 	"mime"
 	"net/http"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// download writes all selected messages as CSV.
+// download writes all selected messages as CSV, oldest first.
 func (h *handler) download(w http.ResponseWriter, r *request) {
 	s, err := parseSelection(r)
 	if err != nil {
 		refuse(w, http.StatusBadRequest, plain(err))
 		return
 	}
+	// The first write follows the whole scan, and cannot renew a deadline that has passed by then.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	file := &attachment{ResponseWriter: patient{w}, name: s.Queue + ".csv"}
 	switch err := h.export(file, r, s); {
 	case err == nil:
@@ -44,7 +47,8 @@ func (h *handler) export(file *attachment, r *request, s selection) error {
 	})
 }
 
-func writeSheet[T any](out *sheet.Writer[T], selects func(T) (message, bool), scan func(func(T) bool) (ops.Scan, error)) error {
+func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), scan func(func(T) bool) (ops.Scan, error)) error {
+	defer out.Discard()
 	var unwritten error
 	seen, err := scan(func(m T) bool {
 		if _, selected := selects(m); selected {

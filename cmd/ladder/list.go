@@ -16,7 +16,6 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -109,8 +108,7 @@ const listBuffer = 8 << 20
 func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
 	buffer := bufio.NewWriterSize(raw(out), listBuffer)
 	var readErr error
-	hidden := struct{ io.Writer }{buffer} // package csv would adopt a bufio.Writer, and flush it
-	writeErr := write(shield{hidden}, func(yield func(T) bool) {
+	writeErr := write(shield{untilError{buffer, &readErr}}, func(yield func(T) bool) {
 		// A closed pipe would end the process before it has put the messages back in order.
 		broken := make(chan os.Signal, 1)
 		signal.Notify(broken, syscall.SIGPIPE)
@@ -125,6 +123,20 @@ func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, r
 		return errors.Join(err, errReported) // as after `| head`
 	}
 	return err
+}
+
+// An untilError writes nothing once there is an error, so that a sorted part of a list cannot pass
+// for the whole. It also hides a bufio.Writer, which package csv would adopt and flush.
+type untilError struct {
+	out io.Writer
+	err *error
+}
+
+func (u untilError) Write(b []byte) (int, error) {
+	if *u.err != nil {
+		return 0, *u.err
+	}
+	return u.out.Write(b)
 }
 
 // writeJSONList is writeJSON for a list. It converts one value at a time, to save memory.
@@ -144,9 +156,15 @@ func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) S
 	return err
 }
 
+// A sheetOf is a writer of package sheet.
+type sheetOf[T any] interface {
+	Write(row T) error
+	Close() error
+}
+
 // writeCSV writes a list to a sheet. A sheet escapes control characters itself, and needs the raw
 // stream for its line endings.
-func writeCSV[T any](to *sheet.Writer[T], list iter.Seq[T]) error {
+func writeCSV[T any](to sheetOf[T], list iter.Seq[T]) error {
 	for value := range list {
 		if err := to.Write(value); err != nil {
 			return err

@@ -2,6 +2,7 @@ package sheet
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -22,18 +23,18 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// Failed returns a writer for failed messages, with times in zone.
-func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
+// Failed returns a writer for failed messages, in the order of their last failure. Times are in
+// zone.
+func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 	heading := []string{
 		"message_id", "correlation_id", "destination", "queue", "attempts",
 		"first_failure", "first_failure_zone", "last_failure", "last_failure_zone", "reason",
 	}
 	heading = slices.Concat(heading, contentHeading, []string{"exchange", "routing_key", "claimed_user", "dead_lettered_by"})
-	return New(w, heading, func(d *ladder.Delivery) []string {
-		var f ladder.Failure
-		if d.Failure != nil {
-			f = *d.Failure
-		}
+	failure := func(d *ladder.Delivery) *ladder.Failure { return cmp.Or(d.Failure, &ladder.Failure{}) }
+	at := func(d *ladder.Delivery) time.Time { return failure(d).Last }
+	return newSorted(w, heading, at, func(d *ladder.Delivery) []string {
+		f := failure(d)
 		first, firstZone := Time(f.First, zone)
 		last, lastZone := Time(f.Last, zone)
 		o := OriginOf(d)
@@ -44,10 +45,12 @@ func Failed(w io.Writer, zone *time.Location) *Writer[*ladder.Delivery] {
 	})
 }
 
-// Parked returns a writer for parked messages, with times in zone.
-func Parked(w io.Writer, zone *time.Location) *Writer[ops.Parked] {
+// Parked returns a writer for parked messages, in the order in which they were due. Times are in
+// zone.
+func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
-	return New(w, append(heading, contentHeading...), func(p ops.Parked) []string {
+	at := func(p ops.Parked) time.Time { return p.NotBefore }
+	return newSorted(w, append(heading, contentHeading...), at, func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
 		return append([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
 			contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)...)

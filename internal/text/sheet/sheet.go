@@ -1,4 +1,4 @@
-// Package sheet writes lists as CSV for spreadsheets, one row at a time.
+// Package sheet writes lists as CSV for spreadsheets. A list can be larger than the memory.
 //
 // A file is UTF-8 with a byte order mark, has commas between cells and ends its lines with CRLF.
 // Publishers control the text of messages, so no cell can be a formula or have control characters.

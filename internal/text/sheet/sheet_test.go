@@ -3,8 +3,12 @@ package sheet_test
 import (
 	"bytes"
 	"encoding/csv"
+	"fmt"
 	"io"
 	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -101,6 +105,43 @@ func TestAnErrorOfTheFileIsReturned(t *testing.T) {
 	from, to := io.Pipe()
 	require.NoError(t, from.Close())
 	w := sheet.Parked(to, time.UTC)
-	require.ErrorIs(t, w.Write(ops.Parked{}), io.ErrClosedPipe)
+	require.NoError(t, w.Write(ops.Parked{}))
+	require.ErrorIs(t, sheet.New(to, nil, func(string) []string { return nil }).Write(""), io.ErrClosedPipe)
 	require.ErrorIs(t, w.Close(), io.ErrClosedPipe)
+}
+
+func TestMessagesAreSortedByTimeAndThenByID(t *testing.T) { // no t.Parallel: it sets TMPDIR
+	folder := t.TempDir()
+	t.Setenv("TMPDIR", folder)
+	write := func(out io.Writer, n int) error {
+		w := sheet.Parked(out, time.UTC)
+		for _, i := range rand.Perm(n) {
+			// Later messages have lower IDs, except within each three of the same time.
+			p := ops.Parked{MessageID: fmt.Sprintf("%03d-%d", 999-i/3, i%3), NotBefore: time.UnixMilli(int64(i / 3))}
+			p.Message.Body = bytes.Repeat([]byte("a"), 30_000)
+			if err := w.Write(p); err != nil {
+				return err
+			}
+		}
+		return w.Close()
+	}
+	for _, n := range []int{30, 600} { // in memory, and in three runs
+		var out bytes.Buffer
+		require.NoError(t, write(&out, n))
+		rows, err := csv.NewReader(&out).ReadAll()
+		require.NoError(t, err)
+		require.Len(t, rows, 1+n)
+		for i, row := range rows[1:] {
+			require.Equal(t, fmt.Sprintf("%03d-%d", 999-i/3, i%3), row[0])
+		}
+	}
+	left, err := os.ReadDir(folder)
+	require.NoError(t, err)
+	assert.Empty(t, left)
+
+	t.Setenv("TMPDIR", filepath.Join(folder, "missing"))
+	require.NoError(t, write(io.Discard, 30), "a short list needs no file")
+	var out bytes.Buffer
+	require.ErrorContains(t, write(&out, 300), "needs a temporary file")
+	assert.Zero(t, out.Len())
 }

@@ -1,0 +1,190 @@
+package sheet
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"time"
+)
+
+// sortedBytes is how much of a list a sorter keeps in memory.
+const sortedBytes = 8 << 20
+
+// A line is a row as it will be in the file, with its time in ms since 1970.
+type line struct {
+	At   int64
+	Text []byte
+}
+
+func (l line) compare(other line) int {
+	if l.At != other.At {
+		return cmp.Compare(l.At, other.At)
+	}
+	return bytes.Compare(l.Text, other.Text)
+}
+
+// A sorter orders lines by their time, and then by their text. Lines without a time come last. It
+// moves long lists to a temporary file, in sorted runs that it merges at the end.
+type sorter struct {
+	lines []line
+	size  int // of lines
+	file  *os.File
+	ends  []int64 // of the runs in file
+}
+
+func (s *sorter) add(at time.Time, text []byte) error {
+	l := line{at.UnixMilli(), bytes.Clone(text)}
+	if at.IsZero() {
+		l.At = math.MaxInt64
+	}
+	s.lines, s.size = append(s.lines, l), s.size+len(text)
+	if s.size < sortedBytes {
+		return nil
+	}
+	if err := s.spill(); err != nil {
+		return fmt.Errorf("sorting a list of over %d MiB needs a temporary file: %w", sortedBytes>>20, err)
+	}
+	return nil
+}
+
+// spill appends the lines in memory to the file, as a run.
+func (s *sorter) spill() (err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp("", "ladder-*"); err != nil {
+			return err
+		}
+		// The bodies must not outlast a process that is killed. Windows refuses this; see discard.
+		_ = os.Remove(s.file.Name())
+	}
+	slices.SortFunc(s.lines, line.compare)
+	out := bufio.NewWriter(s.file)
+	encoder := gob.NewEncoder(out)
+	for _, l := range s.lines {
+		if err := encoder.Encode(l); err != nil {
+			return err
+		}
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	end, err := s.file.Seek(0, io.SeekCurrent)
+	s.lines, s.size, s.ends = nil, 0, append(s.ends, end)
+	return err
+}
+
+// A run is a sorted part of a list. next returns io.EOF at its end.
+type run struct {
+	first line
+	next  func() (line, error)
+}
+
+// runs returns the lines in memory and each part of the file.
+func (s *sorter) runs() []run {
+	slices.SortFunc(s.lines, line.compare)
+	runs := []run{{next: func() (l line, err error) {
+		if len(s.lines) == 0 {
+			return l, io.EOF
+		}
+		l, s.lines = s.lines[0], s.lines[1:]
+		return l, nil
+	}}}
+	var start int64
+	for _, end := range s.ends {
+		decoder := gob.NewDecoder(io.NewSectionReader(s.file, start, end-start))
+		runs, start = append(runs, run{next: func() (l line, err error) {
+			err = decoder.Decode(&l)
+			return l, err
+		}}), end
+	}
+	return runs
+}
+
+// writeTo writes all lines in order.
+func (s *sorter) writeTo(out io.Writer) error {
+	var waiting []run // sorted by their first lines, the next one last
+	advance := func(r run) (err error) {
+		if r.first, err = r.next(); errors.Is(err, io.EOF) {
+			return nil
+		}
+		at, _ := slices.BinarySearchFunc(waiting, r, func(a, b run) int { return b.first.compare(a.first) })
+		waiting = slices.Insert(waiting, at, r)
+		return err
+	}
+	for _, r := range s.runs() {
+		if err := advance(r); err != nil {
+			return err
+		}
+	}
+	for len(waiting) > 0 {
+		r := waiting[len(waiting)-1]
+		waiting = waiting[:len(waiting)-1]
+		if _, err := out.Write(r.first.Text); err != nil {
+			return err
+		}
+		if err := advance(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *sorter) discard() {
+	if s.file != nil {
+		_ = s.file.Close() // nothing will read it
+		_ = os.Remove(s.file.Name())
+	}
+	*s = sorter{}
+}
+
+// A Sorted is a [Writer] that orders its rows by time, whatever order they come in. It writes
+// nothing before Close.
+type Sorted[T any] struct {
+	rows    *Writer[T] // writes to encoded
+	encoded bytes.Buffer
+	out     io.Writer
+	time    func(T) time.Time
+	sorter  sorter
+	heading []byte
+}
+
+func newSorted[T any](w io.Writer, heading []string, at func(T) time.Time, row func(T) []string) *Sorted[T] {
+	s := &Sorted[T]{out: w, time: at}
+	s.rows = New(&s.encoded, heading, row)
+	_ = s.rows.Close() // it only flushes, and a buffer cannot fail
+	s.heading = bytes.Clone(s.encoded.Bytes())
+	return s
+}
+
+// Write adds a row.
+func (s *Sorted[T]) Write(value T) error {
+	s.encoded.Reset()
+	if err := cmp.Or(s.rows.Write(value), s.rows.Close()); err != nil {
+		return err
+	}
+	if err := s.sorter.add(s.time(value), s.encoded.Bytes()); err != nil {
+		s.Discard()
+		return err
+	}
+	return nil
+}
+
+// Close writes the heading and the rows. It does not close the [io.Writer].
+func (s *Sorted[T]) Close() error {
+	defer s.Discard()
+	out := bufio.NewWriter(s.out)
+	_, _ = out.Write(s.heading) // Flush returns the error
+	if err := s.sorter.writeTo(out); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+// Discard frees the rows of a list that will not be written. After Close, it does nothing.
+func (s *Sorted[T]) Discard() { s.sorter.discard() }
