@@ -2,138 +2,176 @@ package ladderui
 
 import (
 	"cmp"
+	"context"
 	"errors"
-	"slices"
+	"fmt"
+	"html/template"
+	"net/url"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// act retries, sends or deletes messages. "retry all" retries the whole selection, "retry selected"
-// the ticked messages, and "retry" with a key a single one. "delete all" deletes only those that
-// the page had counted.
-func (h *handler) act(r *request, q queue, s selection) (done string, err error) {
-	action, which, _ := strings.Cut(r.PostForm.Get("do"), " ")
-	if action != "delete" && action != q.Verb() {
+// The actions on failed and parked messages have the names of the commands.
+const (
+	replay = "replay"
+	drop   = "drop"
+)
+
+// verbs has the actions by their names in forms. Pages of earlier versions use the other names.
+var verbs = map[string]string{replay: replay, drop: drop, "retry": replay, "send": replay, "delete": drop}
+
+// An order says what to do with the messages that have certain keys.
+type order struct {
+	verb string
+	keys []key
+	// to replaces the destination of parked messages, or the queue of failed ones. It can be "".
+	to           string
+	rate         float64 // messages a second; 0: no limit
+	filter, note string  // for the journal
+}
+
+// pressed returns the action of a list's button, and its object: "all", "selected" for the ticked
+// messages, or a key.
+func pressed(r *request) (verb, which string) {
+	verb, which, _ = strings.Cut(r.PostForm.Get("do"), " ")
+	return verbs[verb], which
+}
+
+// askFirst returns the address of the confirmation, if the button of a list needs one.
+func (*handler) askFirst(r *request) (template.URL, error) {
+	verb, which := pressed(r)
+	s, err := parseSelection(r)
+	if err != nil || verb == "" {
+		return "", nil //nolint:nilerr // the list reports it
+	}
+	link, ticked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
+	switch {
+	case which == "all":
+		return link, nil
+	case which != "selected" || len(ticked) == 0:
+		return "", nil
+	case len(ticked) == 1 && verb == replay && !r.PostForm.Has("stranded"):
+		return "", nil
+	}
+	return withTicked(link, ticked), nil
+}
+
+func withTicked(link template.URL, ids []string) template.URL {
+	if len(ids) == 0 {
+		return link
+	}
+	return link + template.URL("&"+url.Values{"id": ids}.Encode()) //nolint:gosec // G203: it is escaped
+}
+
+// actOnOne replays or drops the one message that the button of a list means.
+func (h *handler) actOnOne(r *request, q queue, s selection) (done string, err error) {
+	verb, which := pressed(r)
+	if which == "selected" {
+		if which = r.PostForm.Get("id"); which == "" {
+			return "", errors.New("select at least one message first")
+		}
+	}
+	k, ok := parseKey(which)
+	if verb == "" || !ok {
 		return "", errUnknown(r)
 	}
-	c := &choice{progress: r.counter("Checked"), all: which == "all" && action != "delete"}
-	var keys []key
-	if !c.all {
-		if keys, err = h.keys(r, q, s, which); err != nil {
-			return "", err
-		}
-		c.want(keys)
-	}
-	if which == "all" {
-		keys = nil // the selection says which they are
-	}
+	o := order{verb: verb, keys: []key{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describe(r, q, k)}
+	return h.act(r, q, s, o)
+}
+
+// act carries out an order.
+func (h *handler) act(r *request, q queue, s selection, o order) (done string, err error) {
 	ctx, cancel := r.lasting()
 	defer cancel()
-	filter, to := h.describe(ctx, r, q, s, keys), strings.TrimSpace(r.PostForm.Get("to"))
-	if action == "send" && to != "" {
-		filter = "to " + to + ": " + filter
+	defer h.glances.forget()
+	progress := r.counter("Checked")
+	if o.rate > 0 {
+		progress = func(int) {} // messages are checked long before their turn
+		defer r.countDown(o)()
 	}
-	o, note := h.acting(r, filter).Until(c.done), "deleted "+r.origin()
-	takeFailed := func(d *ladder.Delivery) bool { return c.takes(s.failed(d)) }
-	takeParked := func(p ops.Parked) bool { return c.takes(s.parked(p)) }
+	if o.verb == replay && o.to != "" {
+		o.filter = "to " + o.to + ": " + o.filter
+	}
+	note := r.origin()
+	if o.note != "" {
+		note = o.note + " (" + note + ")"
+	}
+	c, read := choose(o.keys), 0
+	takes := func(m message, selected bool) bool {
+		read++
+		progress(read)
+		return selected && c.takes(m.Key)
+	}
+	operator := h.acting(r, o.filter).With(ops.Intent{Note: note}).Until(c.done).Rate(o.rate)
+	takeFailed := func(d *ladder.Delivery) bool { return takes(s.failed(d)) }
+	takeParked := func(p ops.Parked) bool { return takes(s.parked(p)) }
 	var result ops.Result
-	switch done = "deleted"; {
-	case action == "retry":
-		done = "sent back to their queue"
-		result, err = o.ReplayFailed(ctx, q.Name, takeFailed)
-	case action == "send":
-		done = "sent"
-		result, err = o.ReplayParked(ctx, func(p ops.Parked) string {
+	switch {
+	case o.verb == drop && q.Parks == nil:
+		result, err = operator.DropFailed(ctx, q.Name, note, takeFailed)
+	case o.verb == drop:
+		result, err = operator.DropParked(ctx, note, takeParked)
+	case q.Parks == nil:
+		result, err = operator.To(o.to).ReplayFailed(ctx, q.Name, takeFailed)
+	default:
+		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""
 			}
-			return cmp.Or(to, p.Destination)
+			return cmp.Or(o.to, p.Destination)
 		}, nil)
-	case q.Parks == nil:
-		result, err = o.DropFailed(ctx, q.Name, note, takeFailed)
-	default:
-		result, err = o.DropParked(ctx, note, takeParked)
 	}
-	return outcome(result, done, err)
+	return outcome(result, map[string]string{replay: "replayed", drop: "dropped"}[o.verb], err)
 }
 
-// Verb returns the action that puts the queue's messages on their way again.
-func (q queue) Verb() string {
-	if q.Parks != nil {
-		return "send"
-	}
-	return "retry"
-}
-
-// keys returns the keys of the messages that a button means.
-func (h *handler) keys(r *request, q queue, s selection, which string) (keys []key, err error) {
-	texts := []string{which}
-	switch which {
-	case "all":
-		return h.counted(r, q, s)
-	case "selected":
-		texts = r.PostForm["id"]
-	}
-	for _, text := range texts {
-		if k, ok := parseKey(text); ok {
-			keys = append(keys, k)
+// countDown says each second how long a slow replay still takes. Until stop returns, the caller must
+// not write to the page.
+func (r *request) countDown(o order) (stop func()) {
+	ctx, cancel := context.WithCancel(r.Context())
+	end := time.Now().Add(time.Duration(float64(len(o.keys)) / o.rate * float64(time.Second)))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for ticks := time.Tick(time.Second); ctx.Err() == nil; {
+			rest := "The last ones are on their way, or wait for room in their queue."
+			if left := time.Until(end).Round(time.Second); left > 0 {
+				rest = "That takes about " + commandline.InWords(left) + " more."
+			}
+			r.tell(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", count(len(o.keys), "message"), o.rate, rest))
+			select {
+			case <-ticks:
+			case <-ctx.Done():
+			}
 		}
-	}
-	if len(keys) == 0 {
-		return nil, errors.New("select at least one message first")
-	}
-	return keys, nil
-}
-
-// counted finds the messages that the page had counted. It spares those that have come since.
-func (h *handler) counted(r *request, q queue, s selection) (keys []key, err error) {
-	seen, ok := parseFingerprint(r.PostForm.Get("seen"))
-	if !ok {
-		return nil, errUnknown(r)
-	}
-	read, progress := 0, r.counter("Compared")
-	_, err = q.scan(r.Context(), h.Operator, s, func(m message, selected bool) bool {
-		read++
-		progress(read)
-		if selected {
-			keys = append(keys, m.Key)
-		}
-		return true
 	})
-	if err == nil && fingerprintOf(keys, seen.newest) != seen {
-		err = errors.New("nothing was deleted, because these messages have changed since they were counted: check the list, and try again")
+	return func() {
+		cancel()
+		wg.Wait()
 	}
-	return slices.DeleteFunc(keys, func(k key) bool { return k.at > seen.newest }), err
 }
 
-// A choice takes all selected messages, or those with certain keys.
-type choice struct {
-	all      bool
-	wanted   map[key]int // how many are still to be found
-	read     int
-	progress func(int)
-}
+// A choice has the keys of the messages that are still to be found. Identical messages share a key,
+// so it counts them.
+type choice map[key]int
 
-func (c *choice) want(keys []key) {
-	c.wanted = map[key]int{}
+func choose(keys []key) choice {
+	c := choice{}
 	for _, k := range keys {
-		c.wanted[k]++
+		c[k]++
 	}
+	return c
 }
 
-func (c *choice) done() bool { return !c.all && len(c.wanted) == 0 }
+func (c choice) done() bool { return len(c) == 0 }
 
-func (c *choice) takes(m message, selected bool) bool {
-	c.read++
-	c.progress(c.read)
-	if c.all || !selected || c.wanted[m.Key] == 0 {
-		return c.all && selected
+func (c choice) takes(k key) bool {
+	wanted := c[k]
+	if c[k]--; wanted <= 1 {
+		delete(c, k)
 	}
-	c.wanted[m.Key]--
-	if c.wanted[m.Key] == 0 {
-		delete(c.wanted, m.Key)
-	}
-	return true
+	return wanted > 0
 }

@@ -50,7 +50,7 @@ func TestDecideWhoMayAct(t *testing.T) {
 	guarded.serve(o, func(c *ladderui.Config) {
 		c.Authorize = func(r *http.Request) bool { return r.Header.Get("Authorization") == "admin" }
 	})
-	for _, path := range []string{"", "messages", "message", "messages.csv", "explain", "waiting", "page.js"} {
+	for _, path := range []string{"", "messages", "confirm", "message", "messages.csv", "explain", "waiting", "page.js"} {
 		status, _ := guarded.ask(http.MethodGet, path, nil)
 		require.Equal(t, http.StatusForbidden, status, path)
 	}
@@ -76,51 +76,53 @@ func TestForeignRequestsAndScripts(t *testing.T) {
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
 	_, home := s.ask(http.MethodGet, "", nil)
 	var forms []url.Values
-	for _, link := range strings.Split(home, `<h3><a href="messages?`)[1:] {
-		query, _, _ := strings.Cut(link, `"`)
-		form, err := url.ParseQuery(strings.ReplaceAll(query, "&amp;", "&"))
+	for _, link := range found(home, `href="messages\?(group=[^"]+)"`) {
+		form, err := url.ParseQuery(link)
 		require.NoError(t, err)
 		forms = append(forms, form)
-		page := s.open("messages?"+form.Encode(), true)
-		page.sees(script)
-		require.NotEqual(t, "attacked", eval[string](page, `document.title`))
+		for _, path := range []string{"messages?", "confirm?do=replay&"} {
+			page := s.open(path+form.Encode(), true)
+			page.sees(script)
+			require.NotEqual(t, "attacked", eval[string](page, `document.title`))
+		}
 	}
 	require.Len(t, forms, 2)
 
 	form := forms[0]
-	form.Set("do", "retry all")
+	form.Set("do", "replay")
+	_, question := s.ask(http.MethodGet, "confirm?"+form.Encode(), nil)
+	form["seen"] = seenIn(question)["seen"]
 	for _, headers := range [][]string{
 		{"Sec-Fetch-Site", "cross-site"}, {"Sec-Fetch-Site", "same-site"}, {"Origin", "http://evil.example"}, {"Origin", "null"},
 	} {
-		status, _ := s.ask(http.MethodPost, "messages", form, headers...)
+		status, _ := s.ask(http.MethodPost, "confirm", form, headers...)
 		require.Equal(t, http.StatusForbidden, status, headers)
 	}
-	_, text := s.ask(http.MethodPost, "messages", form, "Sec-Fetch-Site", "same-origin")
-	require.Contains(t, text, "1 message sent")
+	_, text := s.ask(http.MethodPost, "confirm", form, "Sec-Fetch-Site", "same-origin")
+	require.Contains(t, text, "1 message replayed")
 
 	// Reading from a queue that is in use would count against its delivery limit.
 	_, text = s.ask(http.MethodGet, "messages?queue="+queue, nil)
 	require.Contains(t, text, "there is no queue &#34;mailer&#34; with failed or parked messages")
 }
 
-func TestDeleteAllTakesOnlyWhatThePersonHasSeen(t *testing.T) {
+func TestDropAllTakesOnlyWhatThePersonHasSeen(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.publish("nowhere", "a", "b")
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 2 })
 	page := s.open("", false)
 	page.click(`//a[.="nowhere"]`)
-	page.sees("2 messages")
+	page.click(`//a[.="Drop all…"]`)
 	s.publish("nowhere", "c", strings.Repeat("[", 5000)+strings.Repeat("]", 5000)) // indented it would have 25 MB
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 4 })
-	page.click(`//summary[.="Delete…"]`)
-	page.click(`//button[.="Delete all 2"]`)
-	page.sees("2 messages deleted.", "\nc\n", "[[[")
-	page.click(`//button[.="Send selected"]`)
+	page.confirm("Drop 2 messages", "2 messages dropped.")
+	page.sees("\tc\t", "[[[")
+	page.click(`//button[.="Replay selected"]`)
 	page.sees("select at least one message first")
 }
 
-func TestARetryGoesOnWithoutTheBrowser(t *testing.T) {
+func TestAReplayGoesOnWithoutTheBrowser(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	bodies := make([]string, 2000)
@@ -128,29 +130,29 @@ func TestARetryGoesOnWithoutTheBrowser(t *testing.T) {
 		bodies[i] = fmt.Sprint(i)
 	}
 	s.fail("broken", bodies...)
-	form := url.Values{"queue": {ladder.FailedQueue(queue)}, "do": {"retry all"}}
-	response, err := http.PostForm(s.server.URL+"/admin/ladder/messages", form)
+	const confirm = "confirm?queue=mailer.failed&do=replay"
+	_, question := s.ask(http.MethodGet, confirm, nil)
+	response, err := http.PostForm(s.server.URL+"/admin/ladder/"+confirm, seenIn(question))
 	require.NoError(t, err)
-	s.until(func(r *ops.Report) bool { return r.FailedQueues[0].Ready < int64(len(bodies)) }) // the retry has begun
+	s.until(func(r *ops.Report) bool { return r.FailedQueues[0].Ready < int64(len(bodies)) }) // the replay has begun
 	require.NoError(t, response.Body.Close())                                                 // the browser leaves
 	s.arrives(bodies...)
 	s.until(func(r *ops.Report) bool { return r.FailedQueues[0].Ready == 0 })
 	require.Empty(t, s.arrived, "none came twice")
 }
 
-func TestDeleteAllRefusesOtherMessagesThanTheCountedOnes(t *testing.T) {
+func TestDropAllRefusesOtherMessagesThanTheCountedOnes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.store(queue, 3, func(int, *amqp.Publishing) {})
-	page := s.open("messages?queue=mailer.failed", false)
+	page := s.open("confirm?queue=mailer.failed&do=drop", false)
 	page.sees("3 messages")
 	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.MessageId = "from a clock that is behind" })
-	page.click(`//summary[.="Delete…"]`)
-	page.click(`//button[.="Delete all 3"]`)
-	page.sees("nothing was deleted", "4 messages")
+	page.click(`//button[.="Drop 3 messages"]`)
+	page.sees("nothing was done: these messages have changed", "Drop 4 messages")
 }
 
-func TestDeleteSparesATwinWithOtherHeaders(t *testing.T) {
+func TestDropSparesATwinWithOtherHeaders(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.store(queue, 2, func(i int, m *amqp.Publishing) {
@@ -158,9 +160,9 @@ func TestDeleteSparesATwinWithOtherHeaders(t *testing.T) {
 	})
 	page := s.open("messages?queue=mailer.failed&search=south&until=1h", false)
 	require.Regexp(t, `^20.* \+00:00$`, eval[string](page, `document.querySelector("[name=until]").value`), "the period must not move")
-	page.click(`//summary[.="Delete…"]`)
-	page.click(`//button[.="Delete all 1"]`)
-	page.sees("1 message deleted.", "None of the 1 message")
+	page.click(`//a[.="Drop all…"]`)
+	page.confirm("Drop 1 message", "1 message dropped.")
+	page.sees("None of the 1 message")
 }
 
 func TestBadSelectionsChangeNothing(t *testing.T) {
@@ -174,8 +176,10 @@ func TestBadSelectionsChangeNothing(t *testing.T) {
 		"search=100%":                         "malformed",
 		"search=" + strings.Repeat("a", 1001): "at most 1,000",
 	} {
-		_, text := s.ask(http.MethodPost, "messages?queue=mailer.failed&"+query, url.Values{"do": {"retry all"}})
-		require.Contains(t, text, want)
+		for page, do := range map[string]string{"messages": "replay all", "confirm": "replay"} {
+			_, text := s.ask(http.MethodPost, page+"?queue=mailer.failed&"+query, doing(do))
+			require.Contains(t, text, want)
+		}
 	}
 	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
 	require.Contains(t, text, "id-0")

@@ -42,30 +42,31 @@ func TestMailProviderWasDown(t *testing.T) {
 	s := newSite(t, nil)
 	wanted := s.mails(3000)
 	page := s.open("", false)
-	page.sees("Retry all 3,000", "at least 1,000 messages", "These are the first 1,000 messages of 3,000 in mailer.failed.")
+	page.sees("3,000")
 	page.click(`//a[.="smtp: connection refused"]`)
 	page.sees("1 to 50 of 3,000")
 	page.fill("Contains", `"mail": "Expired`)
 	page.click(`//button[.="Search"]`)
 	page.sees("200 messages found")
-	page.click(`//summary[.="Delete…"]`)
-	page.click(`//button[.="Delete all 200"]`)
-	page.sees("200 messages deleted.", "None of the 2,800 messages in mailer.failed matches.")
+	page.click(`//a[.="Drop all…"]`)
+	page.confirm("Drop 200 messages", "200 messages dropped.")
+	page.sees("None of the 2,800 messages in mailer.failed matches.")
 	page.click(`//a[.="Back to the overview"]`)
-	page.click(`//button[@aria-label="Retry all: smtp: connection refused"]`)
-	page.sees("2,800 messages sent back to their queue.")
+	page.click(`//a[@aria-label="Replay: smtp: connection refused"]`)
+	page.confirm("Replay 2,800 messages", "2,800 messages replayed.")
 	s.arrives(wanted...)
 }
 
-func TestRetryAllButSome(t *testing.T) {
+func TestReplayAllButSome(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	wanted := s.mails(150)
 	page := s.open("messages?queue=mailer.failed", false)
 	page.fill("Does not contain", "expired")
 	page.click(`//button[.="Search"]`)
-	page.click(`//button[.="Retry all 140"]`)
-	page.sees("140 messages sent back to their queue.", "None of the 10 messages")
+	page.click(`//a[.="Replay all…"]`)
+	page.confirm("Replay 140 messages", "140 messages replayed.")
+	page.sees("None of the 10 messages")
 	s.arrives(wanted...)
 }
 
@@ -84,12 +85,14 @@ func TestOneBadBodyAmongMany(t *testing.T) {
 	page.fill("Contains", "MÜLLER")
 	page.click(`//button[.="Search"]`)
 	page.sees("1 message found")
-	page.click(`//a[.="Open or correct"]`)
+	details := page.details("id-4321")
+	assert.Equal(t, "history?id=id-4321", eval[string](page, `document.querySelector("[aria-label^='History of']").getAttribute("href")`))
+	page.click(details + `//a[.="Open or correct"]`)
 	page.sees("id-4321", "tenant\tMüller & Söhne")
-	page.click(`//button[.="Send corrected message"]`)
-	page.sees("nothing was sent: the body must be JSON, but line 3 has an error")
+	page.click(`//button[.="Replay corrected message"]`)
+	page.sees("nothing was replayed: the body must be JSON, but line 3 has an error")
 	page.fill("Body", strings.Replace(eval[string](page, `document.querySelector("textarea").value`), "12,50", "12.50", 1))
-	page.click(`//button[.="Send corrected message"]`)
+	page.click(`//button[.="Replay corrected message"]`)
 	page.sees("id-4321 was corrected")
 	s.arrives("\n{\"amount\":\n12.50}")
 	d := s.last.Load()
@@ -167,18 +170,25 @@ func TestReadOnlyForSomeUsers(t *testing.T) {
 	s.fail("broken", "secret")
 	page := s.open("", true)
 	for _, link := range []string{"Findings", "Look at them", "Open", "Back to the messages", "Overview"} {
+		if link == "Open" {
+			page.details("secret")
+		}
 		page.click(`//a[.="` + link + `"]`)
 		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Waiting messages"}[link])
 		require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button, textarea").length`), link)
 	}
 	_, live := s.ask(http.MethodGet, "waiting", nil)
 	require.NotContains(t, live, "<button")
-	for path, do := range map[string]string{"": "pause mailer", "messages?queue=mailer.failed": "retry all", "message": "", "timers": "cancel"} {
+	const confirm = "confirm?queue=mailer.failed&do=replay"
+	_, question := s.ask(http.MethodGet, confirm, nil)
+	require.NotContains(t, question, "<button")
+	for path, do := range map[string]string{"": "pause mailer", "messages?queue=mailer.failed": "replay all", confirm: "replay", "message": "", "timers": "cancel"} {
 		status, _ := s.ask(http.MethodPost, path, url.Values{"do": {do}})
 		require.Equal(t, http.StatusForbidden, status, path)
 	}
-	_, text := s.ask(http.MethodPost, "messages?queue=mailer.failed", url.Values{"do": {"retry all"}}, "Role", "admin")
-	require.Contains(t, text, "1 message sent back")
+	_, question = s.ask(http.MethodGet, confirm, nil, "Role", "admin")
+	_, text := s.ask(http.MethodPost, confirm, seenIn(question), "Role", "admin")
+	require.Contains(t, text, "1 message replayed")
 }
 
 func TestListForAnAuditor(t *testing.T) {
@@ -186,6 +196,7 @@ func TestListForAnAuditor(t *testing.T) {
 	s := newSite(t, nil)
 	s.store(queue, 1261, func(i int, m *amqp.Publishing) { m.Body = []byte([]string{"=1+1", "Grüße,\n\"Jörg\""}[i%2]) })
 	page := s.open("messages?queue=mailer.failed", true)
+	page.details("id-0")
 	page.sees("2025-12-24 09:00:00 +01:00")
 	folder := t.TempDir()
 	_, err := chromedp.Call(page.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: folder})
@@ -204,10 +215,9 @@ func TestListForAnAuditor(t *testing.T) {
 	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
 	require.NoError(t, err)
 	require.Len(t, rows, 1+1200)
-	byID := map[string][]string{}
-	for _, row := range rows {
-		byID[row[0]] = row
+	for i, row := range rows[1:] { // although the list has changed the order in the queue
+		require.Equal(t, fmt.Sprint("id-", 60+i), row[0])
 	}
-	assert.Subset(t, byID["id-60"], []string{"'=1+1", "2025-12-24 09:01:00", "UTC+01:00"})
-	assert.Subset(t, byID["id-1259"], []string{"Grüße,\n\"Jörg\"", "2025-12-24 09:20:59"})
+	assert.Subset(t, rows[1], []string{"'=1+1", "2025-12-24 09:01:00", "UTC+01:00"})
+	assert.Subset(t, rows[1200], []string{"Grüße,\n\"Jörg\"", "2025-12-24 09:20:59"})
 }

@@ -42,33 +42,19 @@ func (r *request) reportUnnoted() {
 	}
 }
 
-// describe names the messages with these keys, or without keys the selection. Forms have only hashes
-// of IDs and reasons, so it reads the queue up to those messages, unless there is no journal.
-func (h *handler) describe(ctx context.Context, r *request, q queue, s selection, keys []key) string {
-	if len(keys) == 0 && s.Group == "" {
-		return s.inWords(q, "")
-	}
-	looking, cancel := context.WithTimeout(ctx, 5*time.Second)
+// describe names the message with a key. A form has only a hash of its ID, so describe reads the
+// queue up to the message, unless there is no journal.
+func (h *handler) describe(r *request, q queue, k key) string {
+	looking, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 	defer cancel()
 	if exists, _ := h.Operator.HasJournal(looking); !exists { // the action reports an error
 		return ""
 	}
-	c := &choice{progress: r.counter("Read"), all: len(keys) == 0}
-	c.want(keys)
-	var names []string
-	why := "unknown"
-	// The action reports a queue that cannot be read.
-	_, _ = q.scan(ctx, h.Operator, s, func(m message, selected bool) bool {
-		if !c.takes(m, selected) {
-			return true
-		}
-		names, why = append(names, m.Name()), shorten(m.Why, 300)
-		return !c.all && !c.done()
-	})
-	if c.all {
-		return s.inWords(q, why)
+	m, err := h.find(r, q, k)
+	if err != nil { // the action reports a queue that cannot be read
+		return named(nil)
 	}
-	return named(names)
+	return named([]string{m.Name()})
 }
 
 // inWords describes a selection. why is the text of its group.

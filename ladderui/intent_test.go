@@ -99,23 +99,26 @@ func TestActionsOnMessagesAreNoted(t *testing.T) {
 	a.until(func(r *ops.Report) bool { return *r.Parking.Ready == 2 && len(r.FailedQueues) == 1 })
 	const list = "messages?queue=mailer.failed"
 	keys := a.find(list, `name="id" value="([^"]*)"`)
-	a.click(list, doing("retry "+keys[1]), ops.ActionReplay, 1, "1 message: id-1")
+	a.click(list, doing("replay "+keys[1]), ops.ActionReplay, 1, "1 message: id-1")
 	a.click("message?queue=mailer.failed&id="+keys[0], url.Values{"body": {"better"}}, ops.ActionCorrect, 1, "1 message: id-0")
 	require.Contains(t, a.log.WaitFor(t, "corrected body"), " by=ann")
-	a.click(list, doing("delete "+keys[2]), ops.ActionDrop, 1, "1 message: id-2")
+	a.click(list, doing("drop "+keys[2]), ops.ActionDrop, 1, "1 message: id-2")
 	require.Contains(t, a.log.WaitFor(t, "dropped a message"), " by=ann")
 
-	group := list + "&group=" + a.find(list+"&search=customer", `group=(\w+)`)[0]
-	form := url.Values{"do": {"delete all"}, "seen": a.find(group, `name="seen" value="([^"]*)"`)}
-	a.click(group, form, ops.ActionDrop, 3, `all messages, reason "no customer …"`)
-	a.click(list+"&search=mail&except=id-6&since=2025-12-24+08:00", doing("retry all"), ops.ActionReplay, 3,
+	confirm := func(path string, count int, kind ops.ActionKind, filter string) {
+		a.click(path, url.Values{"seen": a.find(path, `name="seen" value="([^"]*)"`)}, kind, count, filter)
+	}
+	const dropping, replaying = "confirm?queue=mailer.failed&do=drop", "confirm?queue=mailer.failed&do=replay"
+	confirm(dropping+"&id="+keys[9], 1, ops.ActionDrop, "1 message: id-9")
+	confirm(dropping+"&group="+a.find(list+"&search=customer", `group=(\w+)`)[0], 2, ops.ActionDrop, `all messages, reason "no customer …"`)
+	confirm(replaying+"&search=mail&except=id-6&since=2025-12-24+08:00", 3, ops.ActionReplay,
 		`all messages, containing "mail", not containing "id-6", from 2025-12-24 08:00:00 +00:00`)
-	a.click("messages?queue="+a.operator.Ladder().ParkingQueue(), url.Values{"do": {"send all"}, "to": {destination}}, ops.ActionReplay, 2, "to email.welcome: all messages")
+	confirm("confirm?do=replay&to=email.welcome&queue="+a.operator.Ladder().ParkingQueue(), 2, ops.ActionReplay, "to email.welcome: all messages")
 	a.arrives("mail 1", "better", "mail 3", "mail 4", "mail 5", "a", "b")
 
 	a.deleteJournal()
-	_, page := a.ask(http.MethodPost, list, doing("retry all"))
-	require.Regexp(t, `(?s)1 message sent back to their queue.</p><p class="error" role="alert">This result stands, but the action was not noted`, page)
+	_, page := a.ask(http.MethodPost, list, doing("replay "+keys[6]))
+	require.Regexp(t, `(?s)1 message replayed.</p><p class="error" role="alert">This result stands, but the action was not noted`, page)
 }
 
 func TestActionsOnQueuesAreNoted(t *testing.T) {

@@ -1,9 +1,9 @@
 package ladderui
 
 import (
-	"fmt"
 	"html/template"
 	"slices"
+	"strings"
 
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -12,14 +12,14 @@ const (
 	perPage      = 50
 	previewBytes = 4000
 	groupsInList = 10
-	// Without a search, a list stops here once its page is full.
-	listedMessages = 10_000
-	listedBytes    = 256 << 20
+	lineBytes    = 200
+	// Without a search, the list of a queue with over exactMessages is a sample. It ends at that
+	// number or at this size, once its page is full.
+	listedBytes = 256 << 20
 )
 
 // A listPage is a page of the selected messages of a queue, oldest first.
 type listPage struct {
-	Live      *live
 	Queue     queue
 	Selection selection
 	// Listed is true if the rest is valid.
@@ -32,7 +32,6 @@ type listPage struct {
 	// From and To are the numbers of the first and the last shown message.
 	From, To       int
 	Previous, Next template.URL
-	Seen           fingerprint
 	all, after     string // the parameters of the page
 }
 
@@ -40,6 +39,19 @@ type listPage struct {
 type shown struct {
 	message
 	Preview string
+	// Stranded is true if its destination or its queue does not exist.
+	Stranded bool
+}
+
+// Line returns the start of the body as one line.
+func (s shown) Line() string { return shorten(strings.Join(strings.Fields(s.Preview), " "), lineBytes) }
+
+// History returns the address of the message's history, or "" if it cannot have one.
+func (m message) History() template.URL {
+	if m.MessageID == "" || m.Attempts == 0 {
+		return ""
+	}
+	return address("history", "id", m.MessageID)
 }
 
 // Link returns the address of this page. more is as for [selection.Link].
@@ -50,7 +62,12 @@ func (p *listPage) Link(more ...string) template.URL {
 // Complete reports whether the page has counted all messages of the selection.
 func (p *listPage) Complete() bool { return p.Scan.Unread == 0 && !p.Scan.Shared }
 
-// list shows messages, after retrying, sending or deleting some for a POST.
+// Stranded reports whether a shown message cannot be replayed as it is.
+func (p *listPage) Stranded() bool {
+	return slices.ContainsFunc(p.Shown, func(s shown) bool { return s.Stranded })
+}
+
+// list shows messages, after replaying or dropping one for a POST.
 func (h *handler) list(r *request) (any, error) {
 	q, end, err := h.open(r)
 	if err != nil {
@@ -62,13 +79,10 @@ func (h *handler) list(r *request) (any, error) {
 		return page, err
 	}
 	if r.isPost() {
-		r.report(h.act(r, q, page.Selection))
+		r.report(h.actOnOne(r, q, page.Selection))
 	}
 	err = h.read(r, page)
-	h.glances.forget()
-	if report, err := h.glance(r.Context()); err == nil {
-		page.Live = new(newLive(report, r.mayChange))
-	}
+	h.glances.forget() // a glance during the scan has missed the messages
 	return page, err
 }
 
@@ -76,7 +90,7 @@ func (h *handler) list(r *request) (any, error) {
 func (h *handler) read(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.after)
 	whole := page.all != "" || page.Selection.Searches()
-	all, progress := groups{}, r.counter("Read")
+	all, progress, targets := groups{}, r.counter("Read"), h.targets(r, page.Queue)
 	var keys []key
 	var first []shown // of the list, in case nothing follows the key
 	read, size := 0, 0
@@ -88,12 +102,13 @@ func (h *handler) read(r *request, page *listPage) (err error) {
 		}
 		if selected {
 			all.add(m)
-			keys, first = append(keys, m.Key), keepOldest(first, m)
+			_, stranded := targets.missing(m)
+			keys, first = append(keys, m.Key), keepOldest(first, m, stranded)
 			if paged && m.Key.compare(after) > 0 {
-				page.Shown = keepOldest(page.Shown, m)
+				page.Shown = keepOldest(page.Shown, m, stranded)
 			}
 		}
-		return whole || len(keys) < perPage || read < listedMessages && size < listedBytes
+		return whole || len(keys) < perPage || read < exactMessages && (size < listedBytes || page.Queue.Ready <= exactMessages)
 	})
 	if err != nil {
 		return err
@@ -102,17 +117,19 @@ func (h *handler) read(r *request, page *listPage) (err error) {
 		page.Shown, page.after = first, ""
 	}
 	page.Listed, page.summary = true, all.largest(groupsInList, len(keys), page.Scan, page.Queue, page.Selection)
-	page.number(keys)
+	if page.Scan.Unread == 0 { // the next page would be from another sample
+		page.number(keys)
+	}
 	return nil
 }
 
 // keepOldest adds a message to a page if it is among the oldest.
-func keepOldest(page []shown, m message) []shown {
+func keepOldest(page []shown, m message, stranded bool) []shown {
 	at, _ := slices.BinarySearchFunc(page, m.Key, func(s shown, k key) int { return s.Key.compare(k) })
 	if at == perPage {
 		return page
 	}
-	s := shown{m, m.preview(previewBytes)}
+	s := shown{m, m.preview(previewBytes), stranded}
 	s.body, s.headers = nil, nil
 	page = slices.Insert(page, at, s)
 	return page[:min(len(page), perPage)]
@@ -124,7 +141,6 @@ func (p *listPage) number(keys []key) {
 		return
 	}
 	slices.SortFunc(keys, key.compare)
-	p.Seen = fingerprintOf(keys, keys[len(keys)-1].at)
 	before, _ := slices.BinarySearchFunc(keys, p.Shown[0].Key, key.compare)
 	p.From, p.To = before+1, before+len(p.Shown)
 	if before > perPage {
@@ -135,29 +151,4 @@ func (p *listPage) number(keys []key) {
 	if last := p.Shown[len(p.Shown)-1].Key; last != keys[len(keys)-1] {
 		p.Next = p.Link("after", last.String())
 	}
-}
-
-// A fingerprint stands for the messages that a page has counted, however many they are.
-type fingerprint struct {
-	newest int64 // the time of the last one
-	count  int
-	sum    uint64
-}
-
-// fingerprintOf returns the fingerprint of the messages up to a time.
-func fingerprintOf(keys []key, newest int64) fingerprint {
-	f := fingerprint{newest: newest}
-	for _, k := range keys {
-		if k.at <= newest {
-			f.count, f.sum = f.count+1, f.sum+k.hash
-		}
-	}
-	return f
-}
-
-func (f fingerprint) String() string { return fmt.Sprintf("%d.%d.%x", f.newest, f.count, f.sum) }
-
-func parseFingerprint(text string) (f fingerprint, ok bool) {
-	_, err := fmt.Sscanf(text, "%d.%d.%x", &f.newest, &f.count, &f.sum)
-	return f, err == nil
 }

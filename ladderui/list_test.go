@@ -69,8 +69,10 @@ func TestManyGroups(t *testing.T) {
 	assert.Contains(t, home, "Other groups have 995 messages.")
 	assert.Less(t, len(home), 20_000)
 	_, list := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
-	assert.Contains(t, list, "covers the first 10,000 messages of the queue, which has 100 more")
-	assert.NotContains(t, list, `value="delete all"`)
+	assert.Contains(t, list, "a sample of 10,000 messages, and the queue has 100 more")
+	assert.NotContains(t, list, `rel="next"`, "it would lead into another sample")
+	_, question := s.ask(http.MethodGet, "confirm?queue=mailer.failed&do=drop", nil)
+	assert.Contains(t, question, "Drop 10,100 messages")
 	assert.Less(t, len(list), 100_000)
 
 	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&search=id-10099", nil)
@@ -153,7 +155,10 @@ func TestOnAPhone(t *testing.T) {
 	s.publish("nowhere", "a")
 	page := s.open("explain", true)
 	page.do(chromedp.EmulateViewport(340, 700))
-	for _, path := range []string{"", "messages?queue=mailer.failed", "messages?queue=" + s.operator.Ladder().ParkingQueue()} {
+	for _, path := range []string{
+		"", "messages?queue=mailer.failed", "messages?queue=" + s.operator.Ladder().ParkingQueue(),
+		"confirm?do=drop&queue=mailer.failed", "confirm?do=replay&queue=" + s.operator.Ladder().ParkingQueue(),
+	} {
 		page.do(chromedp.Navigate(s.server.URL + "/admin/ladder/" + path))
 		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, path)
 		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>

@@ -162,7 +162,8 @@ var pages = map[string]struct {
 	needsTimers bool
 }{
 	"":          {title: "Overview", show: (*handler).home},
-	"messages":  {title: "Messages", show: (*handler).list},
+	"messages":  {title: "Messages", show: (*handler).list, redirect: (*handler).askFirst},
+	"confirm":   {title: "Replay or drop", show: (*handler).confirm},
 	"message":   {title: "Message", show: (*handler).single},
 	"timers":    {title: "Timers", show: (*handler).timers, needsTimers: true},
 	"prefix":    {title: "Cancel or move many timers", show: (*handler).prefix, redirect: (*handler).changeAll, needsTimers: true},

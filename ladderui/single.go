@@ -23,9 +23,10 @@ type singlePage struct {
 	Headers   [][2]string
 	Body      string
 	Editable  bool
+	Stranded  bool // its queue does not exist, so a correction could not be replayed
 }
 
-// single shows a message with its headers. For a POST it sends it back with another body.
+// single shows a message with its headers. For a POST it replays it with another body.
 func (h *handler) single(r *request) (any, error) {
 	q, end, err := h.open(r)
 	if err != nil {
@@ -36,11 +37,16 @@ func (h *handler) single(r *request) (any, error) {
 	if page.Selection, err = parseSelection(r); err != nil {
 		return nil, err
 	}
-	m, err := h.find(r, q)
+	wanted, _ := parseKey(r.FormValue("id"))
+	m, err := h.find(r, q, wanted)
 	if err != nil {
 		return page, err
 	}
 	page.show(m)
+	if page.Editable {
+		_, page.Stranded = h.targets(r, q).missing(*m)
+		page.Editable = !page.Stranded
+	}
 	switch {
 	case !r.isPost():
 		return page, nil
@@ -51,14 +57,13 @@ func (h *handler) single(r *request) (any, error) {
 	if err := h.correct(r, q, m, page.Body); err != nil {
 		return page, err
 	}
-	r.report(m.Name()+" was corrected and sent back to its queue.", nil)
+	r.report(m.Name()+" was corrected and replayed.", nil)
 	page.Message = nil
 	return page, nil
 }
 
-// find returns the message that a request names.
-func (h *handler) find(r *request, q queue) (found *message, err error) {
-	wanted, _ := parseKey(r.FormValue("id"))
+// find returns the message with a key.
+func (h *handler) find(r *request, q queue, wanted key) (found *message, err error) {
 	read, progress := 0, r.counter("Read")
 	_, err = q.scan(r.Context(), h.Operator, selection{}, func(m message, _ bool) bool {
 		read++
@@ -69,7 +74,7 @@ func (h *handler) find(r *request, q queue) (found *message, err error) {
 		return found == nil
 	})
 	if err == nil && found == nil {
-		err = fmt.Errorf("this message is not in %s: it was sent or deleted, or another reader has it", q.Name)
+		err = fmt.Errorf("this message is not in %s: it was replayed or dropped, or another reader has it", q.Name)
 	}
 	return found, err
 }
@@ -92,17 +97,17 @@ func (p *singlePage) show(m *message) {
 	}
 }
 
-// correct sends a failed message back with the body from a form.
+// correct replays a failed message with the body from a form.
 func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	old, _ := m.decoded()
 	if !bytes.Contains(old, []byte("\r\n")) { // browsers send each line break like that
 		typed = strings.ReplaceAll(typed, "\r\n", "\n")
 	}
 	if typed == "" {
-		return errors.New("nothing was sent: the body is empty")
+		return errors.New("nothing was replayed: the body is empty")
 	}
 	if err := content.CheckJSON(m.ContentType, old, []byte(typed)); err != nil {
-		return fmt.Errorf("nothing was sent: %w", err)
+		return fmt.Errorf("nothing was replayed: %w", err)
 	}
 	ctx, cancel := r.lasting()
 	defer cancel()
@@ -110,9 +115,9 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	result, err := h.acting(r, named([]string{m.Name()})).CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return failed(d).Key == m.Key }, []byte(typed))
 	switch err = errors.Join(append(result.Errors, err)...); {
 	case err != nil && result.Done > 0:
-		return fmt.Errorf("the correction was sent, but the old message may still be here: delete it, and do not send it again: %w", err)
+		return fmt.Errorf("the correction was replayed, but the old message may still be here: drop it, and do not replay it: %w", err)
 	case err == nil && result.Done == 0:
-		return errors.New("nothing was sent: another reader has taken the message")
+		return errors.New("nothing was replayed: another reader has taken the message")
 	}
 	return err
 }

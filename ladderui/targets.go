@@ -1,0 +1,168 @@
+package ladderui
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// targets knows where the messages of a queue can go: parked ones to a bound destination, and
+// failed ones to a consumer's queue. Whatever is unknown counts as possible.
+type targets struct {
+	from   queue
+	report *ops.Report
+	exists map[string]bool // the answers so far
+}
+
+// targets looks for the targets of a queue's messages, if the user may replay them.
+func (h *handler) targets(r *request, q queue) *targets {
+	t := &targets{from: q, report: &ops.Report{}, exists: map[string]bool{}}
+	if !q.CanAct {
+		return t
+	}
+	look := h.glance
+	if q.Parks != nil {
+		look = h.Operator.Survey // a glance has no bindings
+	}
+	if report, err := look(r.Context()); err == nil {
+		t.report = report
+	}
+	return t
+}
+
+// missing returns the destination or the queue that a replay of the message needs, if that does
+// not exist.
+func (t *targets) missing(m message) (name string, missing bool) {
+	if t.from.Parks != nil {
+		return m.Destination, !t.has(m.Destination)
+	}
+	// A failed queue with a name of its own can serve queues that the report lacks.
+	name, _ = m.headers[ladder.HeaderFailureQueue].(string)
+	return name, ladder.FailedQueue(name) == t.from.Name && !t.has(name)
+}
+
+func (t *targets) has(name string) bool {
+	exists, asked := t.exists[name]
+	switch {
+	case asked:
+		return exists
+	case t.from.Parks != nil:
+		exists = isBound(name, t.report)
+	default:
+		exists = t.report.Queues == nil || slices.Contains(t.names(), name)
+	}
+	if len(t.exists) < maxGroups {
+		t.exists[name] = exists
+	}
+	return exists
+}
+
+// names returns the targets that a form offers.
+func (t *targets) names() (names []string) {
+	if t.from.Parks != nil {
+		return boundDestinations(t.report)
+	}
+	for _, q := range t.report.Queues {
+		names = append(names, q.Queue)
+	}
+	return names
+}
+
+// nearest reports whether a queue is bound to a destination, or may be because the report has no
+// Destinations. If none is, it suggests the bound destination that was probably meant, or "".
+func nearest(destination string, report *ops.Report) (suggestion string, bound bool) {
+	if isBound(destination, report) {
+		return "", true
+	}
+	return closest(destination, boundDestinations(report)), false
+}
+
+func isBound(destination string, report *ops.Report) bool {
+	if report.Destinations == nil || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
+		return true // a report has no hashes
+	}
+	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
+		switch {
+		case destination == entry.RetryPrefix+d.Target:
+			return true
+		case isPattern(d):
+			return matches(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
+		}
+		// In ladders of other formats, the key for billing also matches sales.billing.
+		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
+	})
+}
+
+func isPattern(d ops.Destination) bool {
+	return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
+}
+
+// matches reports whether a binding key matches a routing key, as in a topic exchange.
+func matches(bindingKey, routingKey string) bool {
+	var pattern strings.Builder
+	for word := range strings.SplitSeq(bindingKey, ".") {
+		switch word {
+		case "#":
+			pattern.WriteString(`(\.[^.]*)*`)
+		case "*":
+			pattern.WriteString(`\.[^.]*`)
+		default:
+			pattern.WriteString(regexp.QuoteMeta("." + word))
+		}
+	}
+	matched, err := regexp.MatchString("^"+pattern.String()+"$", "."+routingKey)
+	return matched || err != nil
+}
+
+// boundDestinations returns the destinations that users have bound by name, sorted.
+func boundDestinations(report *ops.Report) (names []string) {
+	for _, d := range report.Destinations {
+		if !isPattern(d) && !entry.IsRetry(d.Destination) {
+			names = append(names, d.Destination)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// closest returns the name that a typing error can have turned into this one. It returns "" if
+// there is none, or if several are equally near.
+func closest(typed string, names []string) (found string) {
+	letters := []rune(strings.ToLower(typed))
+	least := min(len(letters)/4, 3) + 1
+	for _, name := range names {
+		switch d := distance(letters, []rune(strings.ToLower(name))); {
+		case d < least:
+			found, least = name, d
+		case d == least:
+			found = ""
+		}
+	}
+	return found
+}
+
+// distance counts the letters that must be added, removed, replaced or swapped with their neighbor
+// to turn a into b.
+func distance(a, b []rune) int {
+	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range a {
+		before, last, row = last, row, before
+		row[0] = i + 1
+		for j := range b {
+			row[j+1] = min(last[j], last[j+1], row[j]) + 1
+			if a[i] == b[j] {
+				row[j+1] = last[j]
+			} else if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
+				row[j+1] = min(row[j+1], before[j-1]+1)
+			}
+		}
+	}
+	return row[len(b)]
+}

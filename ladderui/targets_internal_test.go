@@ -1,0 +1,33 @@
+package ladderui
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestNearest(t *testing.T) {
+	t.Parallel()
+	report := &ops.Report{Levels: make([]ops.Level, 2), Destinations: []ops.Destination{
+		{Key: "#.billing", Destination: "billing"}, {Key: "#.audit.#"},
+	}}
+	for _, name := range []string{"mail", "email.welcome", "orders.eu", "orders.ru", "shop.*.paid"} {
+		report.Destinations = append(report.Destinations, ops.Destination{Key: "*.*." + name, Destination: name, Target: "mailer"})
+	}
+	const bound = "(bound)"
+	for destination, want := range map[string]string{
+		"mail": bound, "shop.7.paid": bound, "sales.billing": bound, "a.audit": bound, "ladder-retry.mailer": bound,
+		"mial": "mail", "MAIL": "mail", "email.welcom": "email.welcome", "emial_welcome": "email.welcome",
+		"orders.au": "", "sms": "", "": "", "shop.paid": "", "sales.mail": "", "ladder-retry.gone": "",
+	} {
+		suggestion, isBound := nearest(destination, report)
+		if isBound {
+			suggestion += bound
+		}
+		assert.Equal(t, want, suggestion, destination)
+	}
+	_, isBound := nearest("anything", &ops.Report{})
+	assert.True(t, isBound, "without the management API")
+}
