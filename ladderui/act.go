@@ -92,7 +92,8 @@ func (h *handler) act(r *request, q queue, s selection, o order) (done string, e
 	progress := r.counter("Checked")
 	if o.rate > 0 {
 		progress = func(int) {} // messages are checked long before their turn
-		defer r.countDown(o)()
+		stop := r.countDown(o)
+		defer stop()
 	}
 	if o.verb == replay && o.to != "" {
 		o.filter = "to " + o.to + ": " + o.filter
@@ -170,7 +171,8 @@ func (c choice) done() bool { return len(c) == 0 }
 
 func (c choice) takes(k key) bool {
 	wanted := c[k]
-	if c[k]--; wanted <= 1 {
+	c[k]--
+	if wanted <= 1 {
 		delete(c, k)
 	}
 	return wanted > 0

@@ -117,7 +117,9 @@ func TestDropAllTakesOnlyWhatThePersonHasSeen(t *testing.T) {
 	s.publish("nowhere", "c", strings.Repeat("[", 5000)+strings.Repeat("]", 5000)) // indented it would have 25 MB
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 4 })
 	page.confirm("Drop 2 messages", "2 messages dropped.")
-	page.sees("\tc\t", "[[[")
+	page.details("[[[")
+	page.sees("2 messages", "[[[")
+	require.Equal(t, 1, eval[int](page, `[...document.querySelectorAll("pre")].filter((pre) => pre.textContent === "c").length`))
 	page.click(`//button[.="Replay selected"]`)
 	page.sees("select at least one message first")
 }

@@ -94,9 +94,15 @@ func (h *handler) count(r *request, p *confirmPage, t *targets) (err error) {
 			ticked[k]++
 		}
 	}
+	ctx := r.Context()
+	if r.isPost() { // the action follows even if the browser leaves
+		lasting, cancel := r.lasting()
+		defer cancel()
+		ctx = lasting
+	}
 	whole := len(p.Ticked) == 0
 	all, read, progress := groups{}, 0, r.counter("Counted")
-	p.Scan, err = p.Queue.scan(r.Context(), h.Operator, p.Selection, func(m message, selected bool) bool {
+	p.Scan, err = p.Queue.scan(ctx, h.Operator, p.Selection, func(m message, selected bool) bool {
 		read++
 		progress(read)
 		if whole && m.unsearched {
@@ -154,7 +160,7 @@ func (p *confirmPage) order(fingerprint string, t *targets) (o order, err error)
 	o.keys = slices.DeleteFunc(p.keys, func(k key) bool { return k.at > seen.newest })
 	switch {
 	case len(o.keys) == 0 || fingerprintOf(o.keys) != seen:
-		return o, errors.New("these messages have changed since they were counted: check them again")
+		return o, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.Note) > maxNote:
 		return o, fmt.Errorf("the note has %s: must have at most %d", count(len(p.Note), "byte"), maxNote)
 	case len(p.Ticked) == 0:

@@ -45,12 +45,14 @@ func (r *request) reportUnnoted() {
 // describe names the message with a key. A form has only a hash of its ID, so describe reads the
 // queue up to the message, unless there is no journal.
 func (h *handler) describe(r *request, q queue, k key) string {
-	looking, cancel := context.WithTimeout(r.Context(), 5*time.Second)
+	ctx, end := r.lasting()
+	defer end()
+	looking, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	if exists, _ := h.Operator.HasJournal(looking); !exists { // the action reports an error
 		return ""
 	}
-	m, err := h.find(r, q, k)
+	m, err := h.find(ctx, r, q, k)
 	if err != nil { // the action reports a queue that cannot be read
 		return named(nil)
 	}

@@ -40,6 +40,7 @@ func TestFailedMessages(t *testing.T) {
 
 	page.click(`//a[.="Back to the overview"]`)
 	page.click(`//a[.="no customer …"]`)
+	page.do(chromedp.EmulateViewport(1400, 900)) // a narrow table has no bodies
 	page.sees("no customer 17", "no customer 18", `{ "customer": 17 }`)
 	details := page.details("no customer 17")
 	page.sees("{\n  \"customer\": 17\n}")
@@ -128,7 +129,9 @@ func TestParkedMessagesOfASibling(t *testing.T) {
 	page := s.open("", false)
 	page.sees("In ladder.3x1m: 2 parked, 0 waiting.", "ladder --unit 1m0s --levels 4 migrate --from-levels 3")
 	page.click(`//a[.="email.welcom"]`)
-	page.sees("first", "second")
+	page.details("first")
+	page.details("second")
+	page.sees("\nfirst\n", "\nsecond\n")
 	require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button").length`))
 	eval[bool](page, `document.querySelector("[method=post]").submit() === undefined`)
 	page.sees("belongs to another ladder")

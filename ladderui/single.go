@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -38,7 +39,7 @@ func (h *handler) single(r *request) (any, error) {
 		return nil, err
 	}
 	wanted, _ := parseKey(r.FormValue("id"))
-	m, err := h.find(r, q, wanted)
+	m, err := h.find(r.Context(), r, q, wanted)
 	if err != nil {
 		return page, err
 	}
@@ -63,9 +64,9 @@ func (h *handler) single(r *request) (any, error) {
 }
 
 // find returns the message with a key.
-func (h *handler) find(r *request, q queue, wanted key) (found *message, err error) {
+func (h *handler) find(ctx context.Context, r *request, q queue, wanted key) (found *message, err error) {
 	read, progress := 0, r.counter("Read")
-	_, err = q.scan(r.Context(), h.Operator, selection{}, func(m message, _ bool) bool {
+	_, err = q.scan(ctx, h.Operator, selection{}, func(m message, _ bool) bool {
 		read++
 		progress(read)
 		if m.Key == wanted {
