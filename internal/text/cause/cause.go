@@ -77,12 +77,17 @@ func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 	return to
 }
 
-// inWord reports whether a byte is part of a word. Between letters and digits, "-" and "." are.
+// inWord reports whether a byte is part of a word. Between letters and digits, "-" and "." are. So is
+// ":" between digits, as in times and addresses.
 func inWord(text string, i int) bool {
-	if c := text[i]; c != '-' && c != '.' {
-		return isPlain(c)
+	between := func(is func(byte) bool) bool { return i > 0 && i+1 < len(text) && is(text[i-1]) && is(text[i+1]) }
+	switch text[i] {
+	case '-', '.':
+		return between(isPlain)
+	case ':':
+		return between(isDigit)
 	}
-	return i > 0 && i+1 < len(text) && isPlain(text[i-1]) && isPlain(text[i+1])
+	return isPlain(text[i])
 }
 
 func isPlain(c byte) bool { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' || c == '_' }

@@ -18,7 +18,7 @@ func TestCause(t *testing.T) {
 		"status=429, after 1.5s":                        "status=429, after …",
 		"no mailbox anna.meyer@example.com":             "no mailbox …@example.com",
 		"invoice 550e8400-e29b-41d4-a716-446655440000.": "invoice ….",
-		"dial tcp 10.0.0.7:443: i/o timeout":            "dial tcp …:…: i/o timeout",
+		"dial tcp 10.0.0.7:443: i/o timeout":            "dial tcp …: i/o timeout",
 		"https://bob:pw1@api2.example:8443/x/17":        "https://api2.example:8443/x/…",
 		"https://[2001:db8::1]/h: 503":                  "https://[2001:db8::1]/h: 503",
 		"see https://kunde-ü1.example":                  "see https://kunde-ü1.example",
@@ -36,7 +36,7 @@ func TestPatternsAndValues(t *testing.T) {
 		"POST https://hooks.shop24.example/v1/in: 403 Forbidden (order 17)": {"POST https://…: 403 Forbidden (order …)", "hooks.shop24.example", "v1 17"},
 		`Post "https://user:secret@a.example:8443/?id=7": EOF`:              {`Post "https://…": EOF`, "a.example:8443", "7"},
 		"http://a.example redirects to http://b.example.":                   {"http://… redirects to http://….", "a.example b.example", ""},
-		"dial tcp 10.0.0.7:443: refused":                                    {"dial tcp …:…: refused", "", "10.0.0.7 443"},
+		"dial tcp 10.0.0.7:443: refused":                                    {"dial tcp …: refused", "", "10.0.0.7:443"},
 		"file:///tmp/a ://":                                                 {"file://… ://…", "", ""},
 	} {
 		general, words := cause.Of(reason)
