@@ -108,7 +108,7 @@ func (h *handler) act(r *request, q queue, s selection, o order) (done string, e
 		progress(read)
 		return selected && c.takes(m.Key)
 	}
-	operator := h.acting(r, o.filter).With(ops.Intent{Note: note}).Until(c.done).Rate(o.rate)
+	operator := h.Operator.With(h.intent(r, o.filter, note)).Until(c.done).Rate(o.rate)
 	takeFailed := func(d *ladder.Delivery) bool { return takes(s.failed(d)) }
 	takeParked := func(p ops.Parked) bool { return takes(s.parked(p)) }
 	var result ops.Result

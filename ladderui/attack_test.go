@@ -76,7 +76,7 @@ func TestForeignRequestsAndScripts(t *testing.T) {
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
 	_, home := s.ask(http.MethodGet, "", nil)
 	var forms []url.Values
-	for _, link := range found(home, `href="messages\?(group=[^"]+)"`) {
+	for _, link := range found(home, `<th scope="row"><a href="messages\?(group=[^"]+)"`) {
 		form, err := url.ParseQuery(link)
 		require.NoError(t, err)
 		forms = append(forms, form)

@@ -13,6 +13,8 @@ type chart struct {
 	Title  string
 	Series []series
 	Bars   []bar
+	// Levels is true if the bars are states, whose sum means nothing.
+	Levels bool
 	end    time.Time
 }
 
@@ -108,7 +110,7 @@ func (c chart) Drawing() drawing {
 	d.Top = 2 * d.Half
 	width := 100 / float64(len(c.Bars))
 	for i, b := range c.Bars {
-		col := column{Bar: b, X: percent(width * float64(i)), Width: percent(width * 0.86), Labelled: i%((len(c.Bars)+3)/4) == 0}
+		col := column{Bar: b, X: percent(width * float64(i)), Width: percent(width * 0.86), Labelled: c.hasLabel(i)}
 		y := 100.0
 		for s, n := range b.Values {
 			if n > 0 {
@@ -120,6 +122,22 @@ func (c chart) Drawing() drawing {
 		d.Columns = append(d.Columns, col)
 	}
 	return d
+}
+
+// hasLabel chooses a few bars that begin at round times, and leave room for their text.
+func (c chart) hasLabel(i int) bool {
+	if i > len(c.Bars)*9/10 {
+		return false
+	}
+	if c.Daily() {
+		return i%7 == 0
+	}
+	for _, every := range []time.Duration{2 * time.Minute, 15 * time.Minute, 6 * time.Hour, 48 * time.Hour} {
+		if c.end.Sub(c.Bars[0].From) <= 5*every {
+			return c.Bars[i].From.Sub(c.Bars[i].From.Truncate(every)) < c.barLength()
+		}
+	}
+	return i == 0
 }
 
 // roundUp returns the least round number that is at least n, and positive.

@@ -32,18 +32,18 @@ type timerSite struct {
 	schema string
 }
 
-func newTimerSite(t *testing.T) *timerSite {
-	t.Helper()
-	s := &timerSite{site: &site{TB: t}, schema: "test_" + strings.ToLower(crypto.Text())}
+func newTimerSite(tb testing.TB) *timerSite {
+	tb.Helper()
+	s := &timerSite{site: &site{TB: tb}, schema: "test_" + strings.ToLower(crypto.Text())}
 	var err error
-	s.pool, err = pgxpool.New(t.Context(), postgrestest.URL(t))
-	require.NoError(t, err)
-	t.Cleanup(s.pool.Close)
+	s.pool, err = pgxpool.New(tb.Context(), postgrestest.URL(tb))
+	require.NoError(tb, err)
+	tb.Cleanup(s.pool.Close)
 	s.timers, err = timer.New(timer.Config{Schema: s.schema})
-	require.NoError(t, err)
-	require.NoError(t, s.timers.Migrate(patience.Context(t), s.pool))
-	t.Cleanup(func() { s.exec(`DROP SCHEMA ladder CASCADE`) })
-	s.operator = unreachable(t, ladder.Config{Unit: time.Minute, Levels: 3})
+	require.NoError(tb, err)
+	require.NoError(tb, s.timers.Migrate(patience.Context(tb), s.pool))
+	tb.Cleanup(func() { s.exec(`DROP SCHEMA ladder CASCADE`) })
+	s.operator = unreachable(tb, ladder.Config{Unit: time.Minute, Levels: 3})
 	s.restart(s.pool)
 	return s
 }

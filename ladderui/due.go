@@ -98,7 +98,7 @@ func (h *handler) countDue(ctx context.Context, filter timer.Filter, charts ...*
 			c.add(from, runSeries, forecast.Runs[i])
 		}
 		if forecast.Incomplete {
-			c.Series[runSeries].Name = "or more scheduled runs (not all were counted)"
+			c.Series[runSeries].Name = "scheduled runs, at least"
 		}
 	}
 	return forecast.Schedules, nil

@@ -17,6 +17,7 @@ type explanation struct {
 	Route              ladder.Route
 	Waits              time.Duration
 	Steps              []step
+	Waiting            *waiting // nil if the broker does not answer at once
 }
 
 // A step is a level. On is true if the message waits in it.
@@ -37,6 +38,10 @@ func (h *handler) explain(r *request) (any, error) {
 	e.Waits = time.Duration(e.Route.Units) * l.Config().Unit
 	for k := l.Config().Levels - 1; k >= 0; k-- {
 		e.Steps = append(e.Steps, step{l.Config().Unit << k, l.Level(k), e.Route.Units>>k&1 == 1})
+	}
+	r.write("done", "") // the frame asks the broker
+	if r.seen != nil {  // the explanation needs no broker
+		e.Waiting = new(newWaiting(r.seen))
 	}
 	return e, nil
 }

@@ -1,12 +1,9 @@
 package ladderui
 
 import (
-	"errors"
-	"fmt"
-	"math"
-	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -21,24 +18,46 @@ type findingsPage struct {
 type finding struct {
 	ops.Finding
 	Realign bool
-	Resume  string  // the paused queue
-	Replay  *sample // the queue with failed or parked messages
-	See     []link  // pages that help
+	Resume  string   // the paused queue
+	Replay  *grouped // the queue with failed or parked messages
+	See     []link   // pages that help
+}
+
+// An inspection is the number of findings at one time, for the navigation.
+type inspection struct {
+	at       time.Time
+	findings int
 }
 
 // findings shows all findings.
 func (h *handler) findings(r *request) (any, error) {
-	timers := h.checkTimers(r.Context())
-	report, err := h.inspect(r)
+	_, page, err := h.inspect(r)
 	if err != nil {
 		return nil, err
 	}
-	return newFindings(report, <-timers, h.queues(report, r.mayChange), r.mayChange, math.MaxInt), nil
+	return page, nil
 }
 
-// inspect inspects the ladder. It reads no messages while another request does so.
-func (h *handler) inspect(r *request) (*ops.Report, error) {
-	r.tell("Checking the ladder. If something is wrong, this can take 15 seconds.")
+// inspect checks the ladder and the timers.
+func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
+	var timers []finding
+	r.await("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {
+		checked := h.checkTimers(r.Context())
+		if report, err = h.inspectBroker(r); err == nil {
+			timers = <-checked
+		}
+	})
+	if err != nil {
+		return nil, page, err
+	}
+	r.seen, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
+	h.glances.known.Store(report)
+	h.inspected.Store(&inspection{time.Now(), len(page.Findings)})
+	return report, page, nil
+}
+
+// inspectBroker reads no messages while another request does so.
+func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
 	if end, err := h.tasks.take(r.Context(), "levels", shortWait); err == nil {
 		defer end()
 		if end, err := h.turns.take(r.Context(), h.Operator.Ladder().ParkingQueue(), shortWait); err == nil {
@@ -53,9 +72,9 @@ func has(report *ops.Report, code ops.Code) bool {
 	return slices.ContainsFunc(report.Findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
-// newFindings returns the first findings. Those of failed and parked messages come last, because
+// newFindings returns all findings. Those of failed and parked messages come last, because
 // there can be one for each queue.
-func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange bool, most int) findingsPage {
+func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange bool) findingsPage {
 	byObject := map[string]queue{}
 	for _, q := range queues {
 		byObject["queue "+q.Name] = q
@@ -66,69 +85,26 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		if mayChange && f.Code == ops.QueuePaused {
 			f.Resume = strings.TrimPrefix(f.Object, "queue ")
 		}
-		if f.Code != ops.FailedNotEmpty && f.Code != ops.ParkingNotEmpty {
+		if !f.isAboutMessages() {
 			first = append(first, f)
 			continue
 		}
 		if q, ok := byObject[f.Object]; ok && q.readable() {
-			f.Replay = &sample{Queue: q}
+			f.Replay = &grouped{Queue: q}
 		}
 		last = append(last, f)
 	}
-	all := slices.Concat(first, timers, last)
-	most = min(most, len(all))
-	return findingsPage{Findings: all[:most], More: len(all) - most, Notes: report.Notes, Unseen: report.Unseen}
+	return findingsPage{Findings: slices.Concat(first, timers, last), Notes: report.Notes, Unseen: report.Unseen}
 }
 
-// repair realigns the ladder, or pauses or resumes a queue.
-func (h *handler) repair(r *request) (done string, err error) {
-	ctx, cancel := r.lasting()
-	defer cancel()
-	defer h.glances.forget()
-	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
-	queue, err := url.QueryUnescape(escaped)
-	switch {
-	case err != nil:
-	case action == "pause":
-		done, err = queue+" is paused. Its consumers stop taking messages within 20 seconds.", h.acting(r, "").Pause(ctx, queue)
-	case action == "resume":
-		done, err = queue+" is resumed. Its consumers start within five seconds.", h.acting(r, "").Resume(ctx, queue)
-	case action == "realign":
-		return h.realign(r)
-	default:
-		err = errUnknown(r)
-	}
-	if err != nil {
-		return "", err
-	}
-	return done, nil
+func (f finding) isAboutMessages() bool {
+	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty
 }
 
-func (h *handler) realign(r *request) (done string, err error) {
-	end, err := h.tasks.take(r.Context(), "levels", longWait)
-	if err != nil {
-		return "", err
-	}
-	defer end()
-	ctx, cancel := r.lasting()
-	defer cancel()
-	progress := r.counter("Realigned")
-	result, err := h.acting(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
-	return outcome(result, "back on time", err)
-}
-
-// outcome says what an operation has done, and returns its first errors.
-func outcome(result ops.Result, done string, err error) (string, error) {
-	if result.Shared {
-		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
-	}
-	done = count(result.Done, "message") + " " + done + "."
-	if len(result.Unseen) > 0 {
-		done += " (" + strings.Join(result.Unseen, "; ") + ")"
-	}
-	return done, errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
-}
-
-func errUnknown(r *request) error {
-	return fmt.Errorf("nothing was done: unknown action %.100q", r.PostForm.Get("do"))
+// withoutMessages returns the first findings, except those about failed and parked messages. The
+// overview says more about these itself.
+func (p findingsPage) withoutMessages(most int) findingsPage {
+	all := slices.DeleteFunc(slices.Clone(p.Findings), finding.isAboutMessages)
+	p.Findings, p.More = all[:min(most, len(all))], max(0, len(all)-most)
+	return p
 }

@@ -20,7 +20,9 @@ type group struct {
 	First, Last time.Time
 	Attempts    int
 	// Values are the most frequent of the parts that Why leaves out.
-	Values  []value
+	Values []value
+	// Hint says where parked messages can go.
+	Hint    string
 	AtLeast bool // the queue has messages that were not counted
 	// In and Selection are for the group's links and buttons.
 	In        queue
@@ -51,7 +53,7 @@ func (all groups) add(m message) {
 		g.Last = m.Last
 	}
 	g.hosts.add(m.hosts, 1, m.First)
-	g.words.add(m.words, 1, m.First)
+	g.words.add(m.words, 1, time.Time{})
 }
 
 // A summary has the largest groups of some messages.
@@ -71,7 +73,11 @@ func (all groups) largest(n, messages int, scan ops.Scan, q queue, s selection) 
 		g.In, g.Selection, g.AtLeast = q, s, scan.Unread > 0 || scan.Shared
 		g.Selection.Group = g.ID
 		g.Values = frequent(g.hosts, g.words, g.Messages)
-		g.words = nil
+		for i := range g.Values {
+			if g.AtLeast {
+				g.Values[i].Since = time.Time{} // an unread message can be older
+			}
+		}
 		result.Others -= g.Messages
 	}
 	return result
@@ -82,8 +88,13 @@ const noReason = "no reason recorded: RabbitMQ moved them here itself"
 // split returns the text that a reason shares with its group, and the parts that this lacks.
 func split(reason string) (why string, hosts, words []string) {
 	general, words := cause.Of(reason)
+	why, hosts = withoutHosts(general)
+	return why, hosts, words
+}
+
+func withoutHosts(general string) (why string, hosts []string) {
 	why, hosts = cause.WithoutHosts(general)
-	return cmp.Or(why, noReason), hosts, words
+	return cmp.Or(why, noReason), hosts
 }
 
 // groupID returns the name of a group in addresses. It begins with a letter that is no hexadecimal

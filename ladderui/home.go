@@ -1,68 +1,81 @@
 package ladderui
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"html/template"
 	"slices"
-	"sync"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The start page takes the same time however many messages there are.
 const (
-	sampledQueues   = 8       // the fullest; each needs a connection
-	sampledMessages = 1000    // of all these queues together
-	sampledBytes    = 4 << 20 // of each
-	groupsAtHome    = 5       // for each queue
-	findingsAtHome  = 5
+	reasonsAtHome  = 10
+	findingsAtHome = 5
 )
 
+// homePage is the upper part of the overview, which is sent before any message is read.
 type homePage struct {
-	Live           live
-	Findings       findingsPage
-	Failed, Parked []sample
+	*board
+	Tabs     []tab
+	Findings findingsPage
 	// Unmanaged is true without the management API, and Unreachable if that has failed.
 	Unmanaged, Unreachable bool
 }
 
-// A sample is a queue with the groups of its first messages.
-type sample struct {
-	Queue queue
-	summary
+// A whyPage says why messages have failed or are parked.
+type whyPage struct {
+	Reasons reasons
+	// Failed has the first queues whose messages are not all in Reasons, and MoreFailed counts the rest.
+	Failed     []grouped
+	MoreFailed int
+	Parked     []grouped
+	Unseen     []string
 }
 
-// Link returns the address of the queue's messages.
-func (s sample) Link() template.URL { return address("messages", "queue", s.Queue.Name) }
-
-// home shows findings, queues and messages, after a repair for a POST.
+// home shows what is wrong, the numbers, the queues and the reasons, after a repair for a POST.
 func (h *handler) home(r *request) (any, error) {
-	var page homePage
 	if r.isPost() {
 		r.report(h.repair(r))
 	}
-	timers := h.checkTimers(r.Context())
-	report, err := h.inspect(r)
+	aside := h.lookAside(r.Context(), statusLimit)
+	report, findings, err := h.inspect(r)
 	if err == nil && has(report, ops.LadderMissing) {
 		err = errNoLadder(report)
 	}
 	if err != nil {
 		return nil, err
 	}
-	queues := h.queues(report, r.mayChange)
-	page.Live, page.Findings = newLive(report, r.mayChange), newFindings(report, <-timers, queues, r.mayChange, findingsAtHome)
-	page.Unmanaged, page.Unreachable = report.FailedQueues == nil, has(report, ops.ManagementUnreachable)
-	for _, s := range h.sample(r.Context(), queues) {
-		if s.Queue.Parks != nil {
-			page.Parked = append(page.Parked, s)
+	page := homePage{board: h.newBoard(r, report, aside, ""), Findings: findings.withoutMessages(findingsAtHome)}
+	page.Tabs, page.Unmanaged, page.Unreachable = page.Period.tabs("./"), report.FailedQueues == nil, has(report, ops.ManagementUnreachable)
+	r.write("overview", page)
+	why := h.why(r, report, page.board, h.queues(report, r.mayChange))
+	why.Unseen = report.Unseen
+	return why, nil
+}
+
+// why groups the messages of some queues, and joins them with the journal.
+func (h *handler) why(r *request, report *ops.Report, b *board, queues []queue) (page whyPage) {
+	for _, g := range h.group(r, queues, b.past) {
+		if g.Queue.Parks != nil {
+			g.hint(report)
+			page.Parked = append(page.Parked, g)
 		} else {
-			page.Failed = append(page.Failed, s)
+			page.Failed = append(page.Failed, g)
 		}
 	}
-	return page, nil
+	all := reasonSet{}
+	if b.Journal != nil {
+		all.addRetries(b.Journal)
+		all.addAttempts(b.Journal, b.Period)
+	}
+	all.addFailed(page.Failed, report)
+	page.Reasons = all.table(reasonsAtHome, b.Journal, b.Period, func(r *reason) bool { return b.has(r.Queue) })
+	page.Reasons.HasFailed = report.FailedQueues != nil
+	lacking := slices.DeleteFunc(page.Failed, func(g grouped) bool { return !g.Ungrouped() && g.Queue.Taken == 0 })
+	page.Failed, page.MoreFailed = lacking[:min(len(lacking), findingsAtHome)], max(0, len(lacking)-findingsAtHome)
+	return page
 }
 
 func errNoLadder(report *ops.Report) error {
@@ -74,43 +87,57 @@ func errNoLadder(report *ops.Report) error {
 	return err
 }
 
-// sample returns the queues that may have messages, the fullest first.
-func (h *handler) sample(ctx context.Context, queues []queue) (samples []sample) {
-	for _, q := range queues {
-		if q.Ready != 0 || q.Taken > 0 || q.Err != nil {
-			samples = append(samples, sample{Queue: q})
-		}
-	}
-	slices.SortStableFunc(samples, func(a, b sample) int { return cmp.Compare(b.Queue.Ready, a.Queue.Ready) })
-	var chosen []*sample
-	for i, s := range samples {
-		if s.Queue.readable() && s.Queue.Ready != 0 && (len(chosen) < sampledQueues || s.Queue.Parks != nil) {
-			chosen = append(chosen, &samples[i])
-		}
-	}
-	var wg sync.WaitGroup
-	for _, s := range chosen {
-		wg.Go(func() { s.summary, s.Queue.Err = h.summarize(ctx, s.Queue, sampledMessages/len(chosen)) })
-	}
-	wg.Wait()
-	return samples
+// A queuePage is the overview of one consumer's queue, with the form that pauses it.
+type queuePage struct {
+	*board
+	Tabs  []tab
+	Queue consumerQueue
 }
 
-// summarize groups the first messages of a queue, unless another request is reading it.
-func (h *handler) summarize(ctx context.Context, q queue, most int) (summary, error) {
-	end, err := h.turns.take(ctx, q.Name, shortWait)
+func (h *handler) queue(r *request) (any, error) {
+	name, aside := r.FormValue("name"), h.lookAside(r.Context(), statusLimit)
+	report, err := h.look(r)
 	if err != nil {
-		return summary{}, err
+		return nil, err
 	}
-	defer end()
-	all, s, messages, size := groups{}, selection{Queue: q.Name}, 0, 0
-	scan, err := q.scan(ctx, h.Operator.First(most), s, func(m message, _ bool) bool {
-		all.add(m)
-		messages, size = messages+1, size+m.Size
-		return size < sampledBytes
-	})
-	return all.largest(groupsAtHome, messages, scan, q, s), err
+	if !slices.ContainsFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == name }) {
+		return nil, fmt.Errorf("there is no queue %.300q that is bound in this ladder, or the management API does not show it", name)
+	}
+	b := h.newBoard(r, report, aside, name)
+	r.write("one queue", queuePage{b, b.Period.tabs("queue", "name", name), b.Queues[0]})
+	own := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.Name != ladder.FailedQueue(name) })
+	return h.why(r, report, b, own), nil
 }
 
-// exactMessages is the size up to which the overview groups a queue.
-const exactMessages = 10_000
+// A groupsPage has the groups of all failed queues, or of all parking queues.
+type groupsPage struct {
+	Queues    []grouped
+	Unmanaged bool
+}
+
+func (h *handler) failed(r *request) (any, error) {
+	report, err := h.look(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), statusLimit)
+	defer cancel()
+	past, _ := h.backlogs(ctx, report, periodOf(r)) // without them, queues are read more often
+	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.Parks != nil })
+	return groupsPage{h.group(r, queues, past), report.FailedQueues == nil}, nil
+}
+
+func (h *handler) parked(r *request) (_ any, err error) {
+	var report *ops.Report
+	if r.await("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }); err != nil { // a glance has no bindings
+		return nil, err
+	}
+	r.seen = report
+	h.glances.known.Store(report)
+	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.Parks == nil })
+	page := groupsPage{Queues: h.group(r, queues, nil)}
+	for _, g := range page.Queues {
+		g.hint(report)
+	}
+	return page, nil
+}

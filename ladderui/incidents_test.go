@@ -42,7 +42,7 @@ func TestMailProviderWasDown(t *testing.T) {
 	s := newSite(t, nil)
 	wanted := s.mails(3000)
 	page := s.open("", false)
-	page.sees("3,000")
+	page.sees("3,000 failed", "smtp: connection refused\tmailer\t3,000\t2025-12-24 08:00:00 UTC")
 	page.click(`//a[.="smtp: connection refused"]`)
 	page.sees("1 to 50 of 3,000")
 	page.fill("Contains", `"mail": "Expired`)
@@ -52,6 +52,7 @@ func TestMailProviderWasDown(t *testing.T) {
 	page.confirm("Drop 200 messages", "200 messages dropped.")
 	page.sees("None of the 2,800 messages in mailer.failed matches.")
 	page.click(`//a[.="Back to the overview"]`)
+	page.goTo("Failed")
 	page.click(`//a[@aria-label="Replay: smtp: connection refused"]`)
 	page.confirm("Replay 2,800 messages", "2,800 messages replayed.")
 	s.arrives(wanted...)
@@ -81,7 +82,7 @@ func TestOneBadBodyAmongMany(t *testing.T) {
 	})
 	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "audit", Destinations: []string{destination}}))
 	page := s.open("", false)
-	page.click(`//a[.="mailer.failed"]`)
+	page.click(`//a[@aria-label="5,000 failed in mailer"]`)
 	page.fill("Contains", "MÜLLER")
 	page.click(`//button[.="Search"]`)
 	page.sees("1 message found")
@@ -111,7 +112,7 @@ func TestFaultOutage(t *testing.T) {
 	page := s.open("", true)
 	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), destination, 6*time.Minute+time.Second, amqp.Publishing{}))
 	published := time.Now()
-	page.sees("No problems found", "1 waiting")
+	page.sees("No problems found", "Delayed\n1\n")
 	require.NoError(t, broker.Stop(patience.Context(t)))
 	page.sees("This page is out of date")
 	time.Sleep(time.Until(published.Add(15 * time.Second))) // the outage; a shorter one is no finding
@@ -119,33 +120,45 @@ func TestFaultOutage(t *testing.T) {
 	page.until("This page is out of date", false)
 	page.reloadUntil("warning: broker-restarted")
 	page.click(`//button[.="Realign"]`)
-	page.sees("back on time.", "1 waiting")
+	page.sees("back on time.", "Delayed\n1\n")
 	page.until("broker-restarted", false)
 }
 
-// pause pauses the queue, and waits until its consumer has stopped.
+// pause pauses the queue for an hour, and waits until its consumer has stopped.
 func (t *tab) pause() {
 	t.Helper()
-	t.reloadUntil("mailer\t0\t0\t1\trunning") // the first statistics of a queue can lack its consumer
-	t.click(`//button[@aria-label="Pause mailer"]`)
-	t.sees("mailer is paused.", "warning: queue-paused")
-	t.reloadUntil("mailer\t0\t0\t0\tpaused\t")
+	t.reloadUntil("mailer\trunning") // the first statistics of a queue can lack its consumer
+	t.click(`//a[@aria-label="Pause mailer"]`)
+	t.fill("Note", "the `provider` is <down>")
+	t.click(`//button[.="Pause"]`)
+	t.sees("mailer is paused for 1h.", "warning: queue-paused", "the `provider` is <down>")
+	t.reloadUntil("mailer\tpaused since")
+	t.reloadUntil("\t0\tResume")
+}
+
+// seesReady waits until the only queue has a number of ready messages.
+func (t *tab) seesReady(n string) {
+	t.Helper()
+	t.sees("Ready\n" + n + "\n")
 }
 
 func TestFaultStopForAnHour(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	page := s.open("", false)
-	page.reloadUntil("mailer\t0\t0\t1\trunning")
+	page.reloadUntil("mailer\trunning")
 	watcher := s.open("", true)
 	page.pause()
 	s.publish(destination, "a", "b")
-	watcher.sees("A queue was paused.", "mailer\t2\t0\t0\tpaused\tResume")
+	watcher.sees("A queue was paused.", "mailer\tpaused since", "Resume")
+	watcher.seesReady("2")
+	assert.InDelta(t, time.Hour.Seconds(), eval[float64](watcher, `(([since, until]) => (until - since) / 1000)(
+		[...document.querySelectorAll(".queues small time")].map((time) => Date.parse(time.dateTime.replace(" ", "T"))))`), 60)
 	require.Empty(t, s.arrived)
 	page.click(`//article//button[.="Resume"]`)
 	page.sees("mailer is resumed.")
 	s.arrives("a", "b")
-	watcher.sees("running\tPause")
+	watcher.sees("mailer\trunning", "Pause…")
 }
 
 func TestFaultLateMessage(t *testing.T) {
@@ -155,7 +168,8 @@ func TestFaultLateMessage(t *testing.T) {
 	page.pause()
 	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(-time.Hour).UnixMilli()}
 	require.NoError(t, s.channel().Publish("", queue, false, false, amqp.Publishing{MessageId: "order-17", Headers: due, Body: []byte("late")}))
-	page.sees("mailer\t1\t0\t0\tpaused") // the page shows why it has not come
+	page.seesReady("1")
+	page.sees("mailer\tpaused") // the page shows why it has not come
 	page.click(`//td/button[.="Resume"]`)
 	s.arrives("late")
 	require.Eventually(t, func() bool { return s.late.last.Load() != nil }, patience.Limit, 10*time.Millisecond)
@@ -173,12 +187,14 @@ func TestReadOnlyForSomeUsers(t *testing.T) {
 		if link == "Open" {
 			page.details("secret")
 		}
-		page.click(`//a[.="` + link + `"]`)
-		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Waiting messages"}[link])
+		page.click(`//a[.="` + link + `" or span="` + link + `"]`)
+		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Why messages fail"}[link])
 		require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button, textarea").length`), link)
 	}
-	_, live := s.ask(http.MethodGet, "waiting", nil)
-	require.NotContains(t, live, "<button")
+	_, live := s.ask(http.MethodGet, "waiting?period=hour", nil)
+	require.NotContains(t, live, "Pause")
+	_, form := s.ask(http.MethodGet, "queue?name=mailer", nil)
+	require.NotContains(t, form, "<button")
 	const confirm = "confirm?queue=mailer.failed&do=replay"
 	_, question := s.ask(http.MethodGet, confirm, nil)
 	require.NotContains(t, question, "<button")

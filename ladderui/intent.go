@@ -26,11 +26,15 @@ const (
 // acting returns the operator for the change that a request makes. filter says in words what the
 // user has chosen.
 func (h *handler) acting(r *request, filter string) *ops.Operator {
-	intent := ops.Intent{Filter: filter, Note: r.origin(), Unnoted: func(err error) { r.unnoted.CompareAndSwap(nil, &err) }}
+	return h.Operator.With(h.intent(r, filter, r.origin()))
+}
+
+func (h *handler) intent(r *request, filter, note string) ops.Intent {
+	intent := ops.Intent{Filter: filter, Note: note, Unnoted: func(err error) { r.unnoted.CompareAndSwap(nil, &err) }}
 	if h.User != nil {
 		intent.By = h.User(r.Request)
 	}
-	return h.Operator.With(intent)
+	return intent
 }
 
 func (r *request) origin() string { return "with ladderui from " + r.RemoteAddr }

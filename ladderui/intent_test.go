@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -124,7 +125,19 @@ func TestActionsOnMessagesAreNoted(t *testing.T) {
 func TestActionsOnQueuesAreNoted(t *testing.T) {
 	t.Parallel()
 	a := newAudit(t, newSite(t, nil), func(*ladderui.Config) {})
-	a.click("", doing("pause mailer"), ops.ActionPause, 1, "")
+	for _, wrong := range []url.Values{{"for": {"soon"}}, {"for": {"0s"}}, {"note": {strings.Repeat("a", 501)}}} {
+		wrong.Set("do", "pause mailer")
+		_, page := a.ask(http.MethodPost, "", wrong)
+		require.Contains(t, page, `role="alert"`)
+		require.NotContains(t, page, "is paused")
+	}
+	a.ask(http.MethodPost, "", url.Values{"do": {"pause mailer"}, "for": {"4h"}, "note": {"maintenance"}}, "User", "ann")
+	paused := a.next()
+	require.Equal(t, []string{"pause", "ann", "for 4h", "maintenance"}, []string{string(paused.Kind), paused.By, paused.Filter, paused.Note})
+	a.ask(http.MethodPost, "", doing("pause mailer")) // as in the page of an earlier version
+	require.Empty(t, a.next().Filter)
+	_, page := a.ask(http.MethodGet, "queue?name=mailer", nil)
+	require.Regexp(t, `It is paused since [^a-z]+ by ann: maintenance`, plainly(page))
 	a.click("", doing("realign"), ops.ActionRealign, 0, "")
 	a.ask(http.MethodPost, "", doing("resume mailer"))
 	got := a.next()

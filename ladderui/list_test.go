@@ -13,15 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
-	"github.com/rabbitladder/ladder/ops"
 )
 
 // found returns the first group of each match of a pattern in a page.
@@ -66,8 +63,11 @@ func TestManyGroups(t *testing.T) {
 		m.Headers[ladder.HeaderFailureReason] = "no user " + letters.Replace(fmt.Sprint(i))
 	})
 	_, home := s.ask(http.MethodGet, "", nil)
-	assert.Contains(t, home, "Other groups have 995 messages.")
-	assert.Less(t, len(home), 20_000)
+	assert.Contains(t, home, "mailer.failed is too large to be grouped at each visit.")
+	assert.NotContains(t, home, "no user", "it would be from a sample")
+	assert.Less(t, len(home), 40_000)
+	_, counted := s.ask(http.MethodGet, found(home, `href="([^"]+all=1)"`)[0], nil)
+	assert.Contains(t, counted, "Other groups have 10,090 messages.")
 	_, list := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
 	assert.Contains(t, list, "a sample of 10,000 messages, and the queue has 100 more")
 	assert.NotContains(t, list, `rel="next"`, "it would lead into another sample")
@@ -146,57 +146,4 @@ func TestFaultPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures th
 		t.Logf("%q: %d MiB", path, peak>>20)
 		assert.Less(t, peak, most, path)
 	}
-}
-
-func TestOnAPhone(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, nil)
-	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.Body = []byte(strings.Repeat("a", 500)) })
-	s.publish("nowhere", "a")
-	page := s.open("explain", true)
-	page.do(chromedp.EmulateViewport(340, 700))
-	for _, path := range []string{
-		"", "messages?queue=mailer.failed", "messages?queue=" + s.operator.Ladder().ParkingQueue(),
-		"confirm?do=drop&queue=mailer.failed", "confirm?do=replay&queue=" + s.operator.Ladder().ParkingQueue(),
-	} {
-		page.do(chromedp.Navigate(s.server.URL + "/admin/ladder/" + path))
-		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, path)
-		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>
-			label.getClientRects().length === 1 && label.getBoundingClientRect().x === label.control.getBoundingClientRect().x)`), path)
-	}
-}
-
-// BenchmarkStartPage has the default ladder and 50 queues, with no failed messages and with 100,000.
-func BenchmarkStartPage(b *testing.B) {
-	s := newSite(b, nil)
-	l, err := ladder.New(ladder.Config{Name: "default"})
-	require.NoError(b, err)
-	s.operator = s.operator.For(l)
-	s.serve(s.operator, nil)
-	var queues []string
-	for i := range 50 {
-		queues = append(queues, fmt.Sprint("queue-", i))
-		require.NoError(b, s.operator.Declare(patience.Context(b), ops.ConsumerObjects{Queue: queues[i], Destinations: queues[i:]}))
-	}
-	for k, ch := 10, s.channel(); k < l.Config().Levels; k++ {
-		route, err := l.Route(time.Second<<k, queues[0])
-		require.NoError(b, err)
-		require.NoError(b, ch.Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
-	}
-	measure := func(name, want string) {
-		s.until(func(r *ops.Report) bool {
-			return !slices.ContainsFunc(r.Queues, func(q ops.ConsumerQueue) bool { return q.Ready == nil })
-		})
-		b.Run(name, func(b *testing.B) {
-			for b.Loop() {
-				_, text := s.ask(http.MethodGet, "", nil)
-				require.Contains(b, text, want)
-			}
-		})
-	}
-	measure("none", "No message has failed.")
-	for _, name := range queues {
-		s.store(name, 2000, func(_ int, m *amqp.Publishing) { m.Body = make([]byte, 500) })
-	}
-	measure("100000", "100,000 failed")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"html/template"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -14,50 +15,30 @@ import (
 
 // live has the parts of a page that page.js refreshes.
 type live struct {
-	Waiting   waiting
-	Consumers []consumerQueue
-	MayChange bool
-	// News says what has happened since the page was loaded. It has no numbers, because a screen
-	// reader reads each change aloud. Refresh is the address that compares with this moment.
-	News    string
+	Place   place
+	News    news
+	Links   []navLink
+	Waiting waiting
+	Board   *board // if the page has one
+}
+
+// news says what has happened since the page was loaded. Text has no numbers, because a screen
+// reader reads each change aloud. Refresh is the address that compares with this moment.
+type news struct {
+	Text    string
 	Refresh template.URL
 }
 
-type consumerQueue struct {
-	ops.ConsumerQueue
-	ID string // of its cells
-}
-
-// State says whether the queue's messages are being handled.
-func (q consumerQueue) State() string {
-	switch {
-	case q.Paused && q.Consumers != nil && *q.Consumers > 0:
-		return "paused, but " + count(int(*q.Consumers), "consumer") + " still at work"
-	case q.Paused && q.Unacknowledged != nil && *q.Unacknowledged > 0:
-		return "paused, finishing " + count(int(*q.Unacknowledged), "message")
-	case q.Paused:
-		return "paused"
-	case q.Consumers == nil:
-		return "not paused"
-	case *q.Consumers == 0 && q.Ready != nil && *q.Ready > 0:
-		return "no consumer, unless it holds back or waits for its rate"
-	case *q.Consumers == 0:
-		return "no consumer"
-	}
-	return "running"
-}
-
-func newLive(report *ops.Report, mayChange bool) live {
-	l := live{Waiting: newWaiting(report), MayChange: mayChange}
-	for _, q := range report.Queues {
-		l.Consumers = append(l.Consumers, consumerQueue{q, "q" + strconv.FormatUint(hash(nil, q.Queue), 36)})
-	}
-	var pairs []string
+// newNews compares a report with the numbers in an address. Both can be nil.
+func newNews(report *ops.Report, before url.Values) news {
+	var pairs, texts []string
 	for _, t := range topics(report) {
 		pairs = append(pairs, t.name, strconv.FormatInt(t.n, 10))
+		if n, err := strconv.ParseInt(before.Get(t.name), 10, 64); err == nil && t.n > n {
+			texts = append(texts, t.news)
+		}
 	}
-	l.Refresh = address("waiting", pairs...)
-	return l
+	return news{strings.Join(texts, " "), address("waiting", pairs...)}
 }
 
 // A topic is a number whose growth is news.
@@ -67,12 +48,12 @@ type topic struct {
 }
 
 func topics(report *ops.Report) []topic {
-	var failed, parked, paused int64
+	if report == nil {
+		return nil
+	}
+	var failed, paused int64
 	for _, q := range report.FailedQueues {
 		failed += q.Ready
-	}
-	if report.Parking.Ready != nil {
-		parked = *report.Parking.Ready
 	}
 	for _, q := range report.Queues {
 		if q.Paused {
@@ -83,26 +64,24 @@ func topics(report *ops.Report) []topic {
 		{"stuck", "Messages are stuck.", min(report.Stuck, 1)},
 		{"silent", "Queues have stopped answering.", int64(len(report.Uncounted))},
 		{"failed", "More messages have failed.", failed},
-		{"parked", "More messages are parked.", parked},
+		{"parked", "More messages are parked.", orZero(report.Parking.Ready)},
 		{"paused", "A queue was paused.", paused},
 	}
 }
 
-// answerWaiting writes the parts of the page that page.js refreshes.
+// answerWaiting writes the parts of the page that page.js refreshes. A page with a board sends its
+// period.
 func (h *handler) answerWaiting(w http.ResponseWriter, r *request) {
+	aside := h.lookAside(r.Context(), statusLimit)
 	report, err := h.glance(r.Context())
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	var news []string
-	for _, t := range topics(report) {
-		if before, err := strconv.ParseInt(r.FormValue(t.name), 10, 64); err == nil && t.n > before {
-			news = append(news, t.news)
-		}
+	l := live{Place: h.place(), News: newNews(report, r.Form), Links: h.navigation(report, aside()), Waiting: newWaiting(report)}
+	if r.Form.Has("period") {
+		l.Board = h.newBoard(r, report, aside, r.FormValue("name"))
 	}
-	l := newLive(report, r.mayChange)
-	l.News = strings.Join(news, " ")
 	_, _ = w.Write(execute("live", l))
 }
 
@@ -110,6 +89,7 @@ func (h *handler) answerWaiting(w http.ResponseWriter, r *request) {
 type glances struct {
 	last    *ops.Report // guarded by the turn to glance
 	changed atomic.Bool
+	known   atomic.Pointer[ops.Report] // the last that succeeded, for the name of the cluster
 }
 
 // forget makes the next glance a new one.
@@ -126,7 +106,16 @@ func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 	if g.changed.Swap(false) || g.last == nil || time.Since(g.last.Taken) > time.Second {
 		if g.last, err = h.Operator.Glance(ctx); err != nil {
 			g.last = nil
+			return nil, err
 		}
+		g.known.Store(g.last)
 	}
-	return g.last, err
+	return g.last, nil
+}
+
+// look is glance for a page, whose frame then shows the same numbers.
+func (h *handler) look(r *request) (report *ops.Report, err error) {
+	r.await("Asking the broker.", func() { report, err = h.glance(r.Context()) })
+	r.seen = report
+	return report, err
 }

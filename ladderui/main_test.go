@@ -242,7 +242,7 @@ func (s *site) openURL(url string, scripts bool) *tab {
 	_, err = chromedp.Call(ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Europe/Berlin"})
 	require.NoError(s, err)
 	t := &tab{s, ctx}
-	t.do(chromedp.Navigate(url))
+	t.do(chromedp.EmulateViewport(1400, 1000), chromedp.Navigate(url))
 	return t
 }
 
@@ -275,6 +275,12 @@ func (t *tab) click(path string) {
 		loads = err != nil || !loaded
 		require.NoError(t, ctx.Err(), "no page after a click on %s", path)
 	}
+}
+
+// goTo clicks on a link of the navigation.
+func (t *tab) goTo(title string) {
+	t.Helper()
+	t.click(`//nav/a[span="` + title + `"]`)
 }
 
 // fill sets the value of the field with a label.

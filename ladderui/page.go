@@ -1,7 +1,8 @@
-// Package ladderui is a web page for operators of a ladder. It shows findings, queues and messages.
-// It can pause a queue, and search, retry, correct, export and delete failed and parked messages.
-// With a database, it also shows and changes timers and schedules. If the ladder has a journal, the
-// page notes each change there, with the name from [Config].User.
+// Package ladderui is a web page for operators of a ladder. It shows what is wrong, the backlogs of
+// queues, and why messages fail. It can pause a queue, and search, replay, correct, export and drop
+// failed and parked messages. With a database, it also shows and changes timers and schedules. If the
+// ladder has a journal, the page shows waiting retries and their history, and notes each change there
+// with the name from [Config].User.
 //
 //	page, err := ladderui.New(ladderui.Config{Operator: operator, Authorize: isAdministrator})
 //	mux.Handle("/admin/ladder/", page)
@@ -66,11 +67,11 @@ func New(config Config) (http.Handler, error) {
 	case config.Operator == nil:
 		return nil, fmt.Errorf("%w: Operator is nil", ladder.ErrInvalidConfig)
 	case config.Authorize == nil && !config.ReadOnly:
-		return nil, fmt.Errorf("%w: Authorize is nil: it must say who may retry and delete messages, unless ReadOnly is set", ladder.ErrInvalidConfig)
+		return nil, fmt.Errorf("%w: Authorize is nil: it must say who may replay and drop messages, unless ReadOnly is set", ladder.ErrInvalidConfig)
 	case (config.Timers == nil) != (config.Database == nil):
 		return nil, fmt.Errorf("%w: Timers and Database: only one is set, the page with timers needs both", ladder.ErrInvalidConfig)
 	}
-	return &handler{Config: config}, nil
+	return &handler{Config: config, journal: config.Operator.JournalReader(time.Time{})}, nil
 }
 
 type handler struct {
@@ -80,6 +81,14 @@ type handler struct {
 	tasks   turns // to glance, and to read the levels
 	glances glances
 	forms   forms
+
+	// What follows only saves time. Another replica gives the same answers without it.
+	journal   *ops.JournalReader
+	digest    memo[*digest]
+	outlook   memo[outlook]
+	pasts     [len(periods)]memo[map[string]ops.Backlog]
+	census    census
+	inspected atomic.Pointer[inspection]
 }
 
 // A request is an authorized request for a page.
@@ -88,10 +97,31 @@ type request struct {
 	mayChange bool
 	write     func(part string, data any) // sends a part of the page at once
 	unnoted   atomic.Pointer[error]       // why the journal lacks the change, until the page has said so
+	seen      *ops.Report                 // for the frame, if the page has asked the broker
+	busy      bool                        // the page waits for the broker, or holds messages
 }
 
 // tell shows a note until the next part of the page comes.
-func (r *request) tell(progress string) { r.write("progress", progress) }
+func (r *request) tell(progress string) {
+	r.busy = true
+	r.write("progress", progress)
+	r.busy = false
+}
+
+// await calls work, and shows a note if that takes long. work must not write to the page.
+func (r *request) await(progress string, work func()) {
+	told := make(chan struct{})
+	timer := time.AfterFunc(time.Second, func() {
+		defer close(told)
+		r.tell(progress)
+	})
+	defer func() {
+		if !timer.Stop() {
+			<-told
+		}
+	}()
+	work()
+}
 
 // report shows the result of a change at once. The rest of the page can take long, or fail.
 func (r *request) report(done string, err error) {
@@ -162,6 +192,11 @@ var pages = map[string]struct {
 	needsTimers bool
 }{
 	"":          {title: "Overview", show: (*handler).home},
+	"queue":     {title: "Queue", show: (*handler).queue},
+	"retrying":  {title: "Retrying", show: (*handler).retrying},
+	"failed":    {title: "Failed", show: (*handler).failed},
+	"parked":    {title: "Parked", show: (*handler).parked},
+	"history":   {title: "History", show: (*handler).history},
 	"messages":  {title: "Messages", show: (*handler).list, redirect: (*handler).askFirst},
 	"confirm":   {title: "Replay or drop", show: (*handler).confirm},
 	"message":   {title: "Message", show: (*handler).single},
@@ -216,6 +251,8 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		h.answerWaiting(w, r)
 	case name == "messages.csv":
 		h.download(w, r)
+	case journalFiles[name] != nil:
+		h.downloadJournal(w, r, name)
 	case h.has(name):
 		h.answer(w, r, name)
 	default:
@@ -228,42 +265,33 @@ func refuse(w http.ResponseWriter, status int, why string) {
 	_, _ = io.WriteString(w, "<!doctype html><title>ladder</title><p>"+html.EscapeString(why))
 }
 
-// A frame is the data for the head of each page.
-type frame struct {
-	Title, Ladder string
-	Links         []link
-	ReadOnly      bool
-}
-
-type link struct{ Name, Title string }
-
-func (h *handler) links() (links []link) {
-	for _, name := range []string{"", "timers", "schedules", "findings", "explain"} {
-		if h.has(name) {
-			links = append(links, link{name, pages[name].title})
-		}
-	}
-	return links
-}
-
-// answer writes the head of the page first, because the rest can take a while.
+// answer writes each part of a page as soon as it is known. The frame comes with the first one, so
+// that its numbers show the result of a change.
 func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 	out := patient{w}
 	var failure error
 	if redirect := pages[name].redirect; redirect != nil && r.isPost() {
 		var to template.URL
 		if to, failure = redirect(h, r); to != "" {
+			h.outlook.forget()
 			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
 			w.WriteHeader(http.StatusSeeOther)
 			_, _ = out.Write(nil) // renews the deadline
 			return
 		}
 	}
+	begun := false
 	write := func(part string, data any) {
+		if !begun {
+			begun = true
+			if r.isPost() {
+				h.forget(r, name)
+			}
+			_, _ = out.Write(execute("top", h.newFrame(r, name)))
+		}
 		_, _ = out.Write(execute(part, data)) // if the browser disconnects, the request's context ends
 		_ = http.NewResponseController(w).Flush()
 	}
-	write("top", frame{pages[name].title, h.Operator.Ladder().String(), h.links(), !r.mayChange})
 	r.write = write
 	if failure != nil {
 		write("error", failure)
@@ -277,6 +305,18 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 		write("page-"+name, content)
 	}
 	write("bottom", nil)
+}
+
+// forget drops what a change on a page can have outdated.
+func (h *handler) forget(r *request, name string) {
+	h.glances.forget()
+	h.census.forget(r.FormValue("queue"))
+	if r.seen == nil { // or the page has just inspected the ladder
+		h.inspected.Store(nil)
+	}
+	if pages[name].needsTimers {
+		h.outlook.forget()
+	}
 }
 
 func execute(name string, data any) []byte {

@@ -37,9 +37,14 @@ for (const button of document.querySelectorAll("[data-once]")) {
   button.addEventListener("click", (event) => { if (event.detail > 1) event.preventDefault(); });
 }
 
-// update leaves equal parts alone, so that they keep the focus and screen readers do not repeat them.
+// update leaves equal parts alone, so that screen readers do not repeat them. It also spares a part
+// whose details are open, and keeps the focus on the same control.
 function update(part, fresh) {
-  if (part && fresh && part.innerHTML !== fresh.innerHTML) part.replaceChildren(...fresh.childNodes);
+  if (!part || !fresh || part.innerHTML === fresh.innerHTML || part.querySelector("details[open]")) return;
+  const controls = () => [...part.querySelectorAll("a, button, summary")], focus = document.activeElement;
+  const focused = controls().includes(focus), same = (other) => other.outerHTML === focus.outerHTML;
+  part.replaceChildren(...fresh.childNodes);
+  if (focused) (controls().find(same) ?? controls()[0])?.focus({ preventScroll: true });
 }
 
 // lower adopts numbers that have stayed below those of the last load, so that the next failures are
@@ -58,14 +63,16 @@ function lower(news, current) {
 const title = document.title;
 async function renew() {
   const news = at("news"), stale = "This page is out of date: the server does not answer.";
-  const answer = await fetch(news.dataset.refresh, { signal: AbortSignal.timeout(30000) }).catch(() => null);
+  const address = new URL(news.dataset.refresh, location);
+  for (const [name, value] of Object.entries(at("board")?.dataset ?? {})) address.searchParams.set(name, value);
+  const answer = await fetch(address, { signal: AbortSignal.timeout(30000) }).catch(() => null);
   const text = answer?.ok ? await answer.text().catch(() => "") : "";
   if (!text && news.textContent !== stale) news.textContent = stale;
   const fresh = new DOMParser().parseFromString(text, "text/html");
   localize(fresh);
   const current = fresh.getElementById("news")?.dataset.refresh;
+  if (current && news.dataset.refresh.endsWith("?")) news.dataset.refresh = current; // the page began without numbers
   if (current) lower(news, current);
-  for (const bar of fresh.querySelectorAll("rect")) at(bar.id)?.setAttribute("width", bar.getAttribute("width"));
   for (const part of fresh.querySelectorAll("[data-live]")) update(at(part.id), part);
   for (const row of fresh.querySelectorAll("[data-cells]")) [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));
   document.title = (news.textContent ? "(!) " : "") + title;

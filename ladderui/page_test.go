@@ -33,6 +33,8 @@ func TestFailedMessages(t *testing.T) {
 	s.fail("no customer 18", `{"customer":18}`)
 	page := s.open("", false)
 	page.sees("smtp: connection refused", "no customer …")
+	page.goTo("Failed")
+	page.sees("smtp: connection refused\t2\t", "no customer …\t2\t")
 	page.click(`//a[@aria-label="Replay: smtp: connection refused"]`)
 	page.confirm("Replay 2 messages", "2 messages replayed.")
 	page.sees("This group has no messages left.")
@@ -54,31 +56,35 @@ func TestFailedMessages(t *testing.T) {
 	// The broker's statistics can still count the last message.
 	patience.Poll(patience.Limit, func() bool {
 		_, overview := s.ask(http.MethodGet, "", nil)
-		return strings.Contains(overview, "No message has failed.")
+		return strings.Contains(overview, "no message has failed")
 	})
 	page.do(chromedp.Navigate(s.server.URL + "/admin/ladder"))
-	page.sees("No message has failed.")
+	page.sees("no message has failed")
 }
 
 func TestWaitingMessagesAndFindings(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	page := s.open("", true)
-	page.sees("0 failed, 0 parked, 0 waiting.")
+	page.sees("No problems found.", "Failed\n0\n", "Delayed\n0\n")
 	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), destination, 6*time.Minute, amqp.Publishing{}))
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
-	page.sees("1 failed, 1 parked, 1 waiting, the last one until 20") // by the script
+	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nall due by") // by the script
+	page.until("No problems found", false)
 	require.Equal(t, "More messages have failed. More messages are parked. Show the changes", eval[string](page, `document.querySelector("[role=status]").textContent`))
-	require.Regexp(t, `until [-\d]+ [:\d]+ \+0[12]:00 at most`, eval[string](page, `document.body.innerText`))
-	require.Equal(t, []string{"1", "0", "0"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
+	require.True(t, eval[bool](page, `[...document.querySelectorAll("#tiles time")].every((time) => // in Berlin
+		time.textContent.endsWith(new Date(time.dateTime.replace(" ", "T")).toTimeString().slice(0, 8)))`))
 	require.Equal(t, "?failed=5&parked=1", eval[string](page, `(() => {
 		const news = {dataset: {refresh: "waiting?failed=3000&parked=1"}};
 		recent.length = 0;
 		for (let i = 0; i < 11; i++) lower(news, "waiting?parked=2&failed=" + (i === 4 ? 5 : 0));
 		return new URL(news.dataset.refresh).search;
 	})()`), "after a retry, new failures are news again")
-	page.click(`//a[.="Findings"]`)
+	page.goTo("Explain a delay")
+	page.sees("All due within\n4m\t")
+	require.Equal(t, []string{"1"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
+	page.goTo("Findings")
 	page.sees("warning: parking-not-empty")
 	page.click(`//a[@aria-label="Replay: mailer.failed"]`)
 	page.confirm("Replay 1 message", "1 message replayed.")
@@ -92,6 +98,7 @@ func TestMisspeltDestination(t *testing.T) {
 	s.publish("email.welcom", "first", "second", "third")
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 3 })
 	page := s.open("", false)
+	page.sees("No queue is bound to it. Did you mean email.welcome?")
 	page.click(`//a[.="email.welcom"]`)
 	require.Zero(t, eval[int](page, `document.querySelectorAll("button[aria-label^=Replay]").length`), "they could only fail")
 	page.click(page.details("first") + `//a[.="Replay to…"]`)
@@ -183,7 +190,7 @@ func TestGoldenExplanation(t *testing.T) {
 	text = strings.Replace(text, style, "<style>\n"+file("page.css")+"</style>", 1)
 	text = strings.Replace(text, script, "", 1)
 	text = strings.Replace(text, "</body>", "<script>\n"+file("page.js")+"</script>\n</body>", 1)
-	text = regexp.MustCompile(`(?s)<nav>.*</nav>\n`).ReplaceAllString(text, "")
+	text = regexp.MustCompile(`(?s)<nav>.*</nav>\n|<p class="foot">.*?</p>\n|<p id="news".*?</p>\n`).ReplaceAllString(text, "")
 	const static = "../docs/explain.html"
 	if *update {
 		require.NoError(t, os.WriteFile(static, []byte(text), 0o600))
@@ -232,11 +239,11 @@ func TestGoldenExplanation(t *testing.T) {
 }
 
 // unreachable returns an operator whose broker does not exist.
-func unreachable(t *testing.T, config ladder.Config) *ops.Operator {
-	t.Helper()
+func unreachable(tb testing.TB, config ladder.Config) *ops.Operator {
+	tb.Helper()
 	l, err := ladder.New(config)
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	o, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{"amqp://user:secret@127.0.0.1:1"}}})
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	return o
 }

@@ -1,53 +1,70 @@
 package ladderui
 
 import (
-	"fmt"
 	"html/template"
+	"slices"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/timer"
+	"github.com/rabbitladder/ladder/ops"
 )
 
-// A duePeriod is a quick link to what is due in a period. The link has the period's name, not its
-// dates: those depend on the zone that page.js adds, and on the day of the click.
-type duePeriod struct {
+// A period is the past that the charts of a page show.
+type period struct {
+	Name, Title string
+	Length, bar time.Duration
+}
+
+var periods = [...]period{
+	{"10m", "10 minutes", 10 * time.Minute, 10 * time.Second},
+	{"hour", "hour", time.Hour, time.Minute},
+	{"day", "day", 24 * time.Hour, time.Hour},
+	{"week", "week", 7 * 24 * time.Hour, 3 * time.Hour},
+}
+
+// periodOf returns the period that a request names, or else the last hour.
+func periodOf(r *request) period {
+	if i := slices.IndexFunc(periods[:], func(p period) bool { return p.Name == r.FormValue("period") }); i >= 0 {
+		return periods[i]
+	}
+	return periods[1]
+}
+
+// OfBacklogs returns the period of the queues' lengths, which the broker keeps for an hour.
+func (p period) OfBacklogs() period {
+	if p.Length > time.Hour {
+		return periods[1]
+	}
+	return p
+}
+
+// edges returns the edges of the bars. The last bar covers now.
+func (p period) edges(now time.Time) []time.Time {
+	return evenEdges(now.Truncate(p.bar).Add(p.bar-p.Length), p.bar, int(p.Length/p.bar))
+}
+
+// chart counts failed attempts. Their own periods must fit into the bars.
+func (p period) chart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
+	c := newChart("Failed attempts", p.edges(now), series{"retried", "warn"}, series{"given up", "bad"})
+	for _, f := range failures {
+		if keep(f) {
+			c.add(f.From, 0, f.Retried+f.Postponed)
+			c.add(f.From, 1, f.Failed)
+		}
+	}
+	return c
+}
+
+// A tab is a link to the same page with another period.
+type tab struct {
 	Title   string
 	Link    template.URL
 	Current bool
 }
 
-// selectPeriod sets the filter and the quick links. A period's name replaces Since and Until. It
-// returns the time in the reader's zone.
-func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
-	zone, err := parseZone(p.Zone)
-	if err != nil {
-		p.Zone = "" // the form would repeat it
-		return now, err
+// tabs returns a tab for each period. pairs are the page's other parameters.
+func (p period) tabs(page string, pairs ...string) (all []tab) {
+	for _, other := range periods {
+		all = append(all, tab{other.Title, address(page, append([]string{"period", other.Name}, pairs...)...), other == p})
 	}
-	now = time.Now().In(zone)
-	today, tomorrow := dateAfter(now, 0), dateAfter(now, 1)
-	periods := []struct{ name, title, since, until string }{
-		{"", "All", "", ""},
-		{"hour", "Next hour", "0s", "1h"},
-		{"today", "Today", today, today},
-		{"tomorrow", "Tomorrow", tomorrow, tomorrow},
-		{"week", "Next 7 days", "0s", "7d"},
-	}
-	known := name == ""
-	for _, period := range periods[1:] {
-		if period.name == name {
-			p.Since, p.Until, known = period.since, period.until, true
-		}
-	}
-	for _, period := range periods {
-		link := p.First("since", "", "until", "", "period", period.name)
-		p.Periods = append(p.Periods, duePeriod{period.title, link, p.Since == period.since && p.Until == period.until})
-	}
-	if !known {
-		return now, fmt.Errorf("period %.100q: must be hour, today, tomorrow or week", name)
-	}
-	p.Filter = timer.Filter{Destination: p.Destination, Contains: p.Search, Unsendable: p.Unsendable}
-	p.Filter.Since, p.Filter.Until, err = commandline.ParseComingPeriod(p.Since, p.Until, zone, now)
-	return now, err
+	return all
 }

@@ -35,7 +35,7 @@ func TestScheduleButtons(t *testing.T) {
 	s := newTimerSite(t)
 	s.repeat(destination, "digest")
 	page := s.open("explain", true)
-	page.click(`//a[.="Schedules"]`)
+	page.goTo("Schedules")
 	page.sees("email.welcome · digest", "active")
 	page.click(details)
 	page.sees("0 12 1 7 * in Asia/Tokyo", "-07-01 05:00:00 +02:00")
@@ -163,7 +163,7 @@ func TestSchedulesWithoutTheGrant(t *testing.T) {
 	t.Cleanup(pool.Close)
 	s.restart(pool)
 	s.checkOnlyTimersWork(t, "the user needs SELECT, INSERT, UPDATE and DELETE")
-	contains(t, s.get("timers?period=week"), "0 or more scheduled runs", "Not all runs were counted")
+	contains(t, s.get("timers?period=week"), "scheduled runs, at least 0", "Not all runs were counted")
 }
 
 func (s *timerSite) checkOnlyTimersWork(t *testing.T, advice string) {

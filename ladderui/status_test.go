@@ -44,6 +44,6 @@ func TestFindingsIncludeTimers(t *testing.T) {
 
 	s.restart(silentDatabase{})
 	page := s.get("")
-	contains(t, page, "Timers could not be checked", "Waiting messages")
+	contains(t, page, "Timers could not be checked", "Delayed")
 	require.NotContains(t, page, "No problems found")
 }

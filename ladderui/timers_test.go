@@ -28,7 +28,7 @@ func TestOneCustomersTimer(t *testing.T) {
 	}
 	page := s.open("explain", true)
 	page.do(chromedp.EmulateViewport(1400, 900))
-	page.click(`//a[.="Timers"]`)
+	page.goTo("Timers")
 	page.sees("130 timers", "Customer-129", "Customer-089", "in 3d", "are in Europe/Berlin")
 	page.click(`//a[.="More timers"]`)
 	page.sees("Customer-090", "Customer-119")

@@ -1,6 +1,8 @@
 package ladderui
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -21,11 +23,13 @@ func TestSilentQueuesAreNeitherEmptyNorRead(t *testing.T) {
 		Parking: ops.Parking{Queue: l.ParkingQueue()}, FailedQueues: []ops.FailedQueue{{Queue: "mailer.failed"}},
 		Uncounted: []string{l.Level(0), l.ParkingQueue(), "mailer.failed"},
 	}
-	assert.Equal(t, "? failed, ? parked, at least 0 waiting.", newWaiting(report).Sum)
+	assert.Nil(t, failedIn(report))
+	assert.Nil(t, parkedIn(report))
+	assert.True(t, newWaiting(report).AtLeast)
 	assert.Contains(t, newWaiting(report).Stuck, "do not answer: 3")
-	samples := h.sample(t.Context(), h.queues(report, true))
-	require.Len(t, samples, 2)
-	for _, s := range samples {
+	all := h.group(&request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)}, h.queues(report, true), nil)
+	require.Len(t, all, 2)
+	for _, s := range all {
 		assert.ErrorContains(t, s.Queue.Err, "may hold messages")
 	}
 }

@@ -21,8 +21,9 @@ type tally map[string]value
 const (
 	shownValues     = 4
 	valuesPerReason = 5
-	// maxValues limits the memory of a tally. A queue that the overview groups cannot reach it.
-	maxValues = valuesPerReason * exactMessages
+	// maxValues limits the memory of a tally. The failed messages and the retries that the overview
+	// merges cannot reach it.
+	maxValues = 2 * valuesPerReason * exactMessages
 )
 
 // add counts the values of n messages.
@@ -39,6 +40,13 @@ func (t *tally) add(texts []string, n int, since time.Time) {
 			v.Text = strings.Clone(text)
 		}
 		(*t)[v.Text] = value{v.Text, v.Messages + n, earlier(v.Since, since)}
+	}
+}
+
+// merge adds the counts of another tally.
+func (t *tally) merge(other tally) {
+	for _, v := range other {
+		t.add([]string{v.Text}, v.Messages, v.Since)
 	}
 }
 

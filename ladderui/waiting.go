@@ -10,12 +10,15 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// waiting has the numbers of waiting messages, and the sum of all.
+// waiting has the numbers of the messages that are not due yet.
 type waiting struct {
-	Sum     string
-	Stuck   string   // names the queues that do not take their messages
-	Levels  []level  // longest wait first
-	Holding *holding // nil without holding queues
+	Messages, StuckMessages int64
+	AtLeast                 bool      // some queues were not counted
+	Until                   time.Time // when the last one is due at the latest, or zero if that is unknown
+	Siblings                []ops.Sibling
+	Stuck                   string   // names the queues that do not take their messages
+	Levels                  []level  // those that may have messages, longest wait first
+	Holding                 *holding // nil without holding queues
 }
 
 // holding is the row for all holding queues together.
@@ -26,7 +29,6 @@ type holding struct {
 }
 
 type level struct {
-	K           int
 	Wait, Total time.Duration // Total includes the levels below
 	Ready       string
 	// Width is the width of the level's bar, from 0 to 100, on a logarithmic scale.
@@ -34,45 +36,32 @@ type level struct {
 }
 
 func newWaiting(report *ops.Report) waiting {
-	w := waiting{Stuck: stuckQueues(report)}
+	w := waiting{Messages: report.Waiting, StuckMessages: report.Stuck, Siblings: report.Siblings, Stuck: stuckQueues(report)}
 	var longest time.Duration // until the last message is due
 	for _, l := range slices.Backward(report.Levels) {
-		shown := level{K: l.K, Wait: l.Wait, Total: 2*l.Wait - report.Levels[0].Wait, Ready: numberOr(plus(l.Ready, l.Unacknowledged+l.Stuck))}
+		shown := level{Wait: l.Wait, Total: 2*l.Wait - report.Levels[0].Wait, Ready: numberOr(plus(l.Ready, l.Unacknowledged+l.Stuck))}
 		if l.Ready != nil {
 			shown.Width = barWidth(*l.Ready)
 			if *l.Ready > 0 {
 				longest = max(longest, shown.Total)
 			}
 		}
-		w.Levels = append(w.Levels, shown)
+		if shown.Ready != "0" {
+			w.Levels = append(w.Levels, shown)
+		}
 	}
 	held, counted := report.Held()
 	within, dated := heldFor(report)
-	total := numberOr(&report.Waiting) + " waiting"
 	if longest = max(longest, within); !counted || len(report.Uncounted) > 0 {
-		total = "at least " + total
-	} else if report.Stuck > 0 {
-		total += ", " + numberOr(&report.Stuck) + " of them stuck"
-	} else if w.Stuck == "" && dated && longest > 0 {
-		total += ", the last one until " + utc(report.Taken.Add(longest)) + " UTC at most"
+		w.AtLeast = true
+	} else if report.Stuck == 0 && w.Stuck == "" && dated && longest > 0 {
+		w.Until = report.Taken.Add(longest)
 	}
 	if len(report.Holding) > 0 {
 		w.Holding = &holding{Messages: numberOr(nil), Within: within, Width: barWidth(held)}
 		if counted {
 			w.Holding.Messages = numberOr(&held)
 		}
-	}
-	var failed *int64
-	uncounted := func(q ops.FailedQueue) bool { return slices.Contains(report.Uncounted, q.Queue) }
-	if report.FailedQueues != nil && !slices.ContainsFunc(report.FailedQueues, uncounted) {
-		failed = new(int64)
-		for _, q := range report.FailedQueues {
-			*failed += q.Ready + q.Unacknowledged
-		}
-	}
-	w.Sum = numberOr(failed) + " failed, " + numberOr(plus(report.Parking.Ready, report.Parking.Unacknowledged)) + " parked, " + total + "."
-	for _, sibling := range report.Siblings {
-		w.Sum += " In " + sibling.Name + ": " + numberOr(sibling.Parking.Ready) + " parked, " + numberOr(sibling.Waiting) + " waiting."
 	}
 	return w
 }

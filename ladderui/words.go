@@ -3,6 +3,7 @@ package ladderui
 import (
 	"crypto/rand"
 	"html/template"
+	"math"
 	"net/url"
 	"regexp"
 	"strconv"
@@ -14,18 +15,21 @@ import (
 
 // functions has the functions for the templates.
 var functions = template.FuncMap{
-	"words":   commandline.InWords,
-	"count":   count,
-	"number":  number[int],
-	"known":   numberOr,
-	"when":    func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
-	"utc":     utc,
-	"short":   short,
-	"plain":   plain,
-	"shorten": shorten,
-	"escape":  url.QueryEscape, // browsers change line breaks in form values
-	"parts":   parts,
-	"random":  rand.Text,
+	"words":    commandline.InWords,
+	"count":    count,
+	"number":   number[int],
+	"long":     number[int64],
+	"known":    numberOr,
+	"when":     func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
+	"rate":     rate,
+	"positive": func(n *int64) bool { return orZero(n) > 0 },
+	"utc":      utc,
+	"short":    short,
+	"plain":    plain,
+	"shorten":  shorten,
+	"escape":   url.QueryEscape, // browsers change line breaks in form values
+	"parts":    parts,
+	"random":   rand.Text,
 }
 
 // A part is a piece of a text for people: plain, a command, or a time that page.js shows in the
@@ -36,12 +40,16 @@ type part struct {
 	Time time.Time
 }
 
-var special = regexp.MustCompile("`[^`]*`|" + `\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
+// special matches quoted texts too. They come from users, and stay as they are.
+var special = regexp.MustCompile("`[^`]*`|" + `"(?:[^"\\]|\\.)*"|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
 
 func parts(text string) (all []part) {
 	end := 0
 	for _, at := range special.FindAllStringIndex(text, -1) {
 		found := text[at[0]:at[1]]
+		if found[0] == '"' {
+			continue
+		}
 		t, _ := commandline.ParseTime(found, time.UTC) // zero for a command
 		all, end = append(all, part{Text: text[end:at[0]]}, part{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
 	}
@@ -72,6 +80,14 @@ func number[N int | int64](n N) string {
 		digits = digits[:i] + "," + digits[i:]
 	}
 	return digits
+}
+
+// rate returns "0", "0.3", "4.0" or "1,200".
+func rate(perSecond float64) string {
+	if perSecond == 0 || perSecond >= 9.95 {
+		return number(int64(math.Round(perSecond)))
+	}
+	return strconv.FormatFloat(max(perSecond, 0.1), 'f', 1, 64)
 }
 
 func numberOr(n *int64) string {

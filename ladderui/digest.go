@@ -1,0 +1,151 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/cause"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A digest has the sums of the journal. It never changes.
+type digest struct {
+	At time.Time
+	// Retrying counts the waiting retries, of which Overdue should have come. Next and Last are when
+	// the others are due.
+	Retrying, Overdue int
+	Next, Last        time.Time
+
+	byQueue      map[string]int
+	waiting      map[reasonKey]*retryGroup
+	holds        []ops.Hold
+	fine, hourly []ops.Failures // of the last hour, and of all time
+	streaks      map[streakKey]streak
+}
+
+// A reasonKey names a group of a consumer's queue.
+type reasonKey struct{ queue, why string }
+
+// A retryGroup counts the waiting retries of a group.
+type retryGroup struct {
+	messages     int
+	hosts, words tally
+}
+
+// A streak is a series of failed attempts without a quiet hour.
+type streak struct{ first, last time.Time }
+
+type streakKey struct {
+	reasonKey
+	host string // "" for the whole group
+}
+
+// readJournal returns the journal as it is now, or nil if the ladder has none.
+func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
+	if exists, err := h.Operator.HasJournal(ctx); !exists { // reading would leave an error in the broker's log
+		return nil, err
+	}
+	j, err := h.journal.Read(ctx)
+	if errors.Is(err, ops.ErrNoJournal) {
+		return nil, nil //nolint:nilnil // see above
+	}
+	return j, err
+}
+
+// loadDigest returns nil if the ladder has no journal.
+func (h *handler) loadDigest(ctx context.Context) (*digest, error) {
+	j, err := h.readJournal(ctx)
+	if j == nil {
+		return nil, err
+	}
+	return newDigest(j, ops.Query{}, func(ops.Note) {}), nil
+}
+
+// newDigest sums up the journal. It calls each with the selected retries, the next one first. The
+// query does not limit the failed attempts.
+func newDigest(j *ops.Journal, retries ops.Query, each func(ops.Note)) *digest {
+	d := &digest{
+		At: j.At, byQueue: map[string]int{}, waiting: map[reasonKey]*retryGroup{}, holds: j.Holds(ops.Query{}),
+		fine:   j.Failures(ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}, periods[0].bar, nil),
+		hourly: j.Failures(ops.Query{}, time.Hour, nil),
+	}
+	known := patterns{}
+	for n := range j.Retries(retries) {
+		d.addRetry(n, known.of(n.Cause))
+		each(n)
+	}
+	d.findStreaks(known)
+	return d
+}
+
+func (d *digest) addRetry(n ops.Note, p pattern) {
+	d.Retrying++
+	d.byQueue[n.Queue]++
+	if n.Overdue {
+		d.Overdue++
+	} else {
+		d.Next, d.Last = earlier(d.Next, n.Next), n.Next
+	}
+	g := d.waiting[reasonKey{n.Queue, p.why}]
+	if g == nil {
+		g = &retryGroup{}
+		d.waiting[reasonKey{n.Queue, p.why}] = g
+	}
+	g.messages++
+	g.hosts.add(p.hosts, 1, time.Time{})
+	if len(p.hosts) == 0 && n.Reason != n.Cause && g.messages <= exactMessages {
+		_, words := cause.Of(n.Reason)
+		g.words.add(words, 1, time.Time{})
+	} else if g.messages > exactMessages {
+		g.words = nil // counts of a part would be wrong
+	}
+}
+
+// findStreaks finds the latest streak of each group and host.
+func (d *digest) findStreaks(known patterns) {
+	d.streaks = map[streakKey]streak{}
+	for _, f := range slices.SortedFunc(slices.Values(d.hourly), func(a, b ops.Failures) int { return a.First.Compare(b.First) }) {
+		p := known.of(f.Cause)
+		for _, host := range append([]string{""}, p.hosts...) {
+			key := streakKey{reasonKey{f.Queue, p.why}, host}
+			s := d.streaks[key]
+			if f.First.Sub(s.last) > time.Hour {
+				s.first = f.First
+			}
+			if f.Last.After(s.last) {
+				s.last = f.Last
+			}
+			d.streaks[key] = s
+		}
+	}
+}
+
+// failures returns counts that are fine enough for the bars of a period.
+func (d *digest) failures(p period) []ops.Failures {
+	if p.bar < time.Hour {
+		return d.fine
+	}
+	return d.hourly
+}
+
+// A pattern is a cause of the journal, split like the reason of a failed message.
+type pattern struct {
+	why   string
+	hosts []string
+}
+
+// patterns has patterns by their cause, because many notes share one.
+type patterns map[string]pattern
+
+func (known patterns) of(general string) pattern {
+	p, ok := known[general]
+	if !ok {
+		p.why, p.hosts = withoutHosts(general)
+		if len(known) < maxGroups {
+			known[general] = p
+		}
+	}
+	return p
+}

@@ -1,0 +1,133 @@
+package ladderui
+
+import (
+	"iter"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type historyPage struct {
+	noteList
+	Journal *ops.Journal
+	Tabs    []tab
+	Chart   chart
+	// Actions has the latest of AllActions, the newest first. They are not limited to the period.
+	Actions    []ops.Action
+	AllActions int
+	// Waiting is the retry that the selected message waits for, if any.
+	Waiting *ops.Note
+}
+
+// shownActions limits the actions on a page. The download has all.
+const shownActions = 20
+
+// history shows failed attempts, actions and the latest notes, or the timeline of one message.
+func (h *handler) history(r *request) (any, error) {
+	s, err := parseNoteSearch(r, "history")
+	if err != nil {
+		return nil, err
+	}
+	j, err := h.openJournal(r)
+	if j == nil {
+		return nil, err
+	}
+	page := historyPage{noteList: noteList{Search: s}, Journal: j, Tabs: s.Period.tabs("history", s.pairs()...), Actions: j.Actions(s.query())}
+	slices.Reverse(page.Actions)
+	page.AllActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), shownActions)]
+	page.readNotes(s.history(j))
+	if s.ID != "" {
+		for n := range j.Retries(s.query()) {
+			page.Waiting = &n
+		}
+		return page, nil
+	}
+	slices.Reverse(page.Notes)
+	inGroup := s.inGroup()
+	page.Chart = s.Period.chart(j.At, j.Failures(s.inPeriod(j), s.Period.bar, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
+	return page, nil
+}
+
+// readNotes fills the page. Page 0 has the latest notes.
+func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
+	keep := (l.Search.Number + 1) * notesPerPage
+	var latest []ops.Note
+	for n := range oldestFirst {
+		if len(latest) == 2*keep {
+			latest = append(latest[:0], latest[keep:]...)
+		}
+		latest = append(latest, n)
+		l.Total++
+	}
+	l.Notes = latest[max(0, len(latest)-keep):max(0, len(latest)-keep+notesPerPage)]
+}
+
+// inPeriod limits the query to the period. A message's timeline has no limit.
+func (s noteSearch) inPeriod(j *ops.Journal) ops.Query {
+	q := s.query()
+	if s.ID == "" {
+		q.Filters = append(q.Filters, ops.Filter{Since: s.Period.edges(j.At)[0]})
+	}
+	return q
+}
+
+func (s noteSearch) history(j *ops.Journal) iter.Seq[ops.Note] {
+	return s.grouped(j.History(s.inPeriod(j)))
+}
+
+// grouped yields the notes of the selected group.
+func (s noteSearch) grouped(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
+	return func(yield func(ops.Note) bool) {
+		inGroup := s.inGroup()
+		for n := range notes {
+			if inGroup(n.Cause) && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+// journalFiles has the downloads from the journal, which are all ordered by time.
+var journalFiles = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
+	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return writeAll(sheet.Retries(to, zone), s.grouped(j.Retries(s.query())))
+	},
+	"history.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return writeAll(sheet.History(to, zone), s.history(j))
+	},
+	"actions.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return writeAll(sheet.Actions(to, zone), slices.Values(j.Actions(s.query())))
+	},
+}
+
+func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string) {
+	s, err := parseNoteSearch(r, name)
+	var zone *time.Location
+	if err == nil {
+		zone, err = parseZone(r.FormValue("zone"))
+	}
+	if err != nil {
+		refuse(w, http.StatusBadRequest, plain(err))
+		return
+	}
+	switch j, err := h.readJournal(r.Context()); {
+	case err != nil:
+		refuse(w, http.StatusServiceUnavailable, plain(err))
+	case j == nil:
+		refuse(w, http.StatusNotFound, "This ladder has no journal.")
+	case journalFiles[name](&attachment{ResponseWriter: patient{w}, name: name}, zone, j, s) != nil:
+		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
+	}
+}
+
+func writeAll[T any](to *sheet.Writer[T], rows iter.Seq[T]) error {
+	for row := range rows {
+		if err := to.Write(row); err != nil {
+			return err
+		}
+	}
+	return to.Close()
+}

@@ -1,0 +1,224 @@
+package ladderui_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// withJournal serves another ladder, which has a journal and short delays. The page's user is ann.
+func (s *site) withJournal() *ladder.Ladder {
+	s.Helper()
+	l, err := ladder.New(ladder.Config{Name: "noted", Unit: 100 * time.Millisecond, Levels: 2, Journal: true})
+	require.NoError(s, err)
+	s.operator = s.operator.For(l)
+	require.NoError(s, s.operator.Declare(patience.Context(s)))
+	s.serve(s.operator, func(c *ladderui.Config) { c.User = func(*http.Request) string { return "ann" } })
+	return l
+}
+
+// note writes n notes into the journal, as consumers would have.
+func (s *site) note(n int, note func(int) journal.Note) {
+	s.Helper()
+	ch, writer := s.channel(), fmt.Sprint(time.Now().UnixNano())
+	require.NoError(s, ch.Confirm(false))
+	for first := 0; first < n; first += 500 {
+		var body bytes.Buffer
+		lines := json.NewEncoder(&body)
+		require.NoError(s, lines.Encode(journal.Header{Version: journal.Version, Writer: writer, Number: int64(first + 1), Time: time.Now().UnixMilli(), Program: "shop"}))
+		for i := first; i < min(n, first+500); i++ {
+			require.NoError(s, lines.Encode(note(i)))
+		}
+		confirmation, err := ch.PublishWithDeferredConfirm("", s.operator.Ladder().JournalStream(), false, false,
+			amqp.Publishing{ContentType: journal.ContentType, Body: body.Bytes()})
+		require.NoError(s, err)
+		require.True(s, confirmation.Wait())
+	}
+}
+
+func TestWhoseEndpointIsDownAndSinceWhen(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	now := time.Now()
+	down := now.Add(-100 * time.Minute)
+	failure := func(id int, host string, at time.Time) journal.Note {
+		return journal.Note{
+			Kind: journal.Retried, Time: at.UnixMilli(), Next: now.Add(time.Hour + time.Duration(id)*time.Second).UnixMilli(), Queue: "webhooks",
+			ID: fmt.Sprint("hook-", id), Attempt: 1, Reason: fmt.Sprintf("POST https://%s/orders/%d: 503 Service Unavailable", host, id),
+		}
+	}
+	s.note(102, func(i int) journal.Note {
+		switch i {
+		case 100: // an earlier fault of the same customer, with quiet hours after it
+			n := failure(i, "hooks.shop24.example", now.Add(-5*time.Hour))
+			n.Kind, n.Next = journal.Failed, 0
+			return n
+		case 101:
+			return failure(i, "in.globex.example", now.Add(-time.Minute))
+		}
+		return failure(i, "hooks.shop24.example", down.Add(time.Duration(i)*time.Minute))
+	})
+	page := s.open("", true)
+	since := func(host string) int64 {
+		return eval[int64](page, `Date.parse([...document.querySelectorAll(".values > span")].find((value) =>
+			value.textContent.startsWith("`+host+`")).querySelector("time").dateTime.replace(" ", "T")) / 1000`)
+	}
+	page.reloadUntil("POST https://…: 503 Service Unavailable\nhooks.shop24.example 100 since")
+	assert.Equal(t, down.Unix(), since("hooks.shop24.example"))
+	assert.Equal(t, now.Add(-time.Minute).Unix(), since("in.globex.example"))
+	page.sees("Retrying\n101")
+
+	page.click(`//a[.="day"]`)
+	page.sees("retried 101", "given up 1")
+	page.click(`//a[.="POST https://…: 503 Service Unavailable"]`)
+	page.sees("101 messages", "hook-0\t", "1 to 50 of 101")
+	assert.Equal(t, down.Unix(), since("hooks.shop24.example"))
+	page.click(`//a[@rel="next"]`)
+	page.click(`//a[@rel="next"]`)
+	page.click(`//a[.="hook-101"]`)
+	page.sees("Attempt 1 failed in webhooks.", "It is waiting.")
+
+	var listed []string
+	for next := []string{"history?period=day"}; len(next) > 0; {
+		_, text := s.ask(http.MethodGet, next[0], nil)
+		listed, next = append(listed, found(text, `>(hook-\d+)</a>`)...), found(text, `href="([^"]+)" rel="next`)
+	}
+	require.Len(t, listed, 102)
+	assert.Equal(t, []string{"hook-0", "hook-100"}, listed[100:], "the newest first")
+	_, file := s.ask(http.MethodGet, "history.csv?period=day&search=shop24", nil)
+	assert.Equal(t, "hook-100", found(file, `(hook-\d+)`)[0], "the oldest first")
+	assert.Equal(t, 1+101, strings.Count(file, "\n"))
+}
+
+func TestWhatHappenedToAMessageAndWhoReplayedIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	l := s.withJournal()
+	var repaired atomic.Bool
+	rig.Start(t, l, ladder.ConsumerConfig{
+		Connection: rig.Patient(s.url), Queue: "billing", Retry: ladder.ExponentialBackoff{Initial: 100 * time.Millisecond, MaxAttempts: 2},
+	}, func(context.Context, *ladder.Delivery) error {
+		if repaired.Load() {
+			return nil
+		}
+		return errors.New("no <b>tax</b> number")
+	})
+	const id = `order <17> & "18"`
+	require.NoError(t, s.channel().Publish("", "billing", false, false, amqp.Publishing{MessageId: id}))
+	rig.WaitForCount(t, s.url, "billing.failed", 1)
+	repaired.Store(true)
+	page := s.open("messages?queue=billing.failed", false)
+	page.click(`//summary[.="Details"]`)
+	page.click(`//tbody//button[.="Replay"]`)
+	page.sees("1 message replayed")
+	patience.Poll(stepLimit, func() bool {
+		_, text := s.ask(http.MethodGet, "history?id="+url.QueryEscape(id), nil)
+		return strings.Contains(text, "succeeded in")
+	})
+
+	page.goTo("History")
+	assert.Regexp(t, `ann\t.* UTC\treplay\tbilling.failed\t1\t1 message: order <17> & "18"`, eval[string](page, `document.body.innerText`))
+	page.fill("Message ID", id)
+	page.click(`//button[.="Search"]`)
+	assert.Regexp(t, `(?s)Attempt 1 failed in billing.*no <b>tax</b> number.*Attempt 2 failed in billing, and the message went to the failed queue.*`+
+		`It was replayed by ann.*Attempt \d succeeded in billing`, eval[string](page, `document.querySelector(".timeline").innerText`))
+}
+
+func TestQueueThatHoldsBack(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	rig.Start(t, s.withJournal(), ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "billing"},
+		func(context.Context, *ladder.Delivery) error {
+			return ladder.UnavailableFor(errors.New("the bank is closed"), time.Hour)
+		})
+	page := s.open("", true)
+	page.reloadUntil("billing\t")
+	require.NoError(t, s.channel().Publish("", "billing", false, false, amqp.Publishing{}))
+	page.sees("billing is holding back since", "the bank is closed", "billing\tholding back since") // by the script
+}
+
+func TestWithoutAJournalThePagesSayHowToTurnItOn(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	for _, path := range []string{"retrying", "history", "history?id=a"} {
+		_, page := s.ask(http.MethodGet, path, nil)
+		assert.Contains(t, page, "ladder.Config{Journal: true}", path)
+		assert.NotContains(t, page, `class="error"`, path)
+	}
+	status, _ := s.ask(http.MethodGet, "history.csv", nil)
+	assert.Equal(t, http.StatusNotFound, status)
+}
+
+// BenchmarkOverview has the default ladder with 50 queues. It then adds 100,000 failed messages, a
+// million waiting retries in the journal, and a million timers.
+func BenchmarkOverview(b *testing.B) {
+	s, db := newSite(b, nil), newTimerSite(b)
+	l, err := ladder.New(ladder.Config{Name: "default", Journal: true})
+	require.NoError(b, err)
+	s.operator = s.operator.For(l)
+	var queues []string
+	for i := range 50 {
+		queues = append(queues, fmt.Sprint("queue-", i))
+		require.NoError(b, s.operator.Declare(patience.Context(b), ops.ConsumerObjects{Queue: queues[i], Destinations: queues[i:]}))
+	}
+	for k, ch := 10, s.channel(); k < l.Config().Levels; k++ {
+		route, err := l.Route(time.Second<<k, queues[0])
+		require.NoError(b, err)
+		require.NoError(b, ch.Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
+	}
+	measure := func(name string, want ...string) {
+		time.Sleep(10 * time.Second) // for the broker's statistics
+		s.serve(s.operator, func(c *ladderui.Config) { c.Timers, c.Database = db.timers, db.pool })
+		began := time.Now()
+		s.ask(http.MethodGet, "", nil)
+		first := time.Since(began)
+		time.Sleep(5 * time.Second)
+		b.Run(name, func(b *testing.B) {
+			var slowest time.Duration
+			for b.Loop() {
+				began := time.Now()
+				_, text := s.ask(http.MethodGet, "", nil)
+				slowest = max(slowest, time.Since(began))
+				for _, part := range want {
+					require.Contains(b, text, part)
+				}
+			}
+			b.ReportMetric(first.Seconds(), "s/first")
+			b.ReportMetric(slowest.Seconds(), "s/slowest")
+		})
+	}
+	measure("empty", "no message has failed")
+	for _, name := range queues {
+		s.store(name, 2000, func(_ int, m *amqp.Publishing) { m.Body = make([]byte, 500) })
+	}
+	now := time.Now()
+	s.note(1_000_000, func(i int) journal.Note {
+		return journal.Note{
+			Kind: journal.Retried, Time: now.UnixMilli() - int64(i)*80, Next: now.Add(time.Hour).UnixMilli() + int64(i), Queue: queues[i%50],
+			ID: fmt.Sprint("id-", i), Attempt: 1, Reason: fmt.Sprintf("POST https://shop%d.example/in: 503 Service Unavailable (order %d)", i%7, i),
+		}
+	})
+	db.exec(`INSERT INTO ladder.timers SELECT 'reminder', 'key-' || i, now() + (3600 + i * 2) * interval '1 s', gen_random_uuid(), '', '{}', '' FROM generate_series(1, 1000000) AS i`)
+	db.exec(`VACUUM ANALYZE ladder.timers`)
+	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "smtp: connection refused")
+}

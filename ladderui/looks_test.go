@@ -1,0 +1,81 @@
+package ladderui_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// faintTexts finds the texts whose contrast is below the 4.5 of WCAG's level AA.
+const faintTexts = `(() => {
+	const luminance = (colour) => colour.match(/[\d.]+/g).slice(0, 3).map((n) => n / 255)
+		.map((n) => n <= 0.04045 ? n / 12.92 : ((n + 0.055) / 1.055) ** 2.4).reduce((sum, n, i) => sum + n * [0.2126, 0.7152, 0.0722][i], 0.05);
+	const behind = (e) => getComputedStyle(e).backgroundColor === "rgba(0, 0, 0, 0)" ? behind(e.parentElement) : getComputedStyle(e).backgroundColor;
+	return [...document.body.querySelectorAll("*")].filter((e) => {
+		if (![...e.childNodes].some((n) => n.nodeType === Node.TEXT_NODE && n.data.trim()) || !e.checkVisibility()) return false;
+		const ratio = luminance(e.matches("text") ? getComputedStyle(e).fill : getComputedStyle(e).color) / luminance(behind(e));
+		return Math.max(ratio, 1 / ratio) < 4.5;
+	}).map((e) => e.outerHTML);
+})()`
+
+func TestOnAPhoneInLightAndDark(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	l, long := s.withJournal(), strings.Repeat("a", 200)
+	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: long}))
+	require.NoError(t, s.operator.With(ops.Intent{By: long, Note: long}).PauseFor(patience.Context(t), long, 48*time.Hour))
+	s.store(long, 1, func(_ int, m *amqp.Publishing) { m.Body, m.Headers[ladder.HeaderFailureReason] = []byte(long), long })
+	s.note(3, func(i int) journal.Note {
+		return journal.Note{
+			Kind: []journal.Kind{journal.Retried, journal.Failed, journal.Succeeded}[i], Time: time.Now().UnixMilli(),
+			Next: time.Now().Add(48 * time.Hour).UnixMilli(), Queue: long, ID: long, Attempt: i + 1, Reason: "POST https://" + long + ": 503",
+		}
+	})
+	route, err := l.Route(0, "nowhere")
+	require.NoError(t, err)
+	require.NoError(t, s.channel().Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
+	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
+
+	page := s.open("explain", true)
+	page.do(chromedp.EmulateViewport(340, 700))
+	for _, path := range []string{
+		"", "queue?name=" + long, "retrying", "history", "history?id=" + long, "failed", "parked", "findings", "explain",
+		"messages?queue=" + long + ".failed", "messages?queue=" + l.ParkingQueue(),
+		"confirm?do=drop&queue=" + long + ".failed", "confirm?do=replay&queue=" + l.ParkingQueue(),
+	} {
+		page.do(chromedp.Navigate(s.server.URL + "/admin/ladder/" + path))
+		name := fmt.Sprintf("%.30s", path)
+		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, name)
+		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>
+			label.getClientRects().length === 1 && label.getBoundingClientRect().x === label.control.getBoundingClientRect().x)`), name)
+		for _, scheme := range []string{"light", "dark"} {
+			_, err := chromedp.Call(page.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}},
+			})
+			require.NoError(t, err)
+			assert.Empty(t, eval[[]string](page, faintTexts), "%s in %s", name, scheme)
+		}
+	}
+}
+
+func TestRefreshKeepsTheFocus(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.open("", true)
+	page.do(chromedp.Focus(`//div[@id="tiles"]//a[.="Failed"]`))
+	s.fail("broken", "a")
+	page.sees("1 failed. Fix the cause") // by the script
+	assert.Equal(t, "Failed", eval[string](page, `document.activeElement.textContent`))
+}

@@ -1,0 +1,72 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// counting returns a question that takes a time, and whose answers are 1, 2 and so on.
+func counting(takes time.Duration, err error) func(context.Context) (int, error) {
+	asked := 0
+	return func(context.Context) (int, error) {
+		asked++
+		n := asked
+		time.Sleep(takes)
+		return n, err
+	}
+}
+
+func TestMemo(t *testing.T) {
+	t.Parallel()
+	type step struct {
+		after  time.Duration
+		answer int
+		waits  bool
+	}
+	for name, c := range map[string]struct {
+		takes time.Duration
+		err   error
+		steps []step
+	}{
+		"quick": {time.Millisecond, nil, []step{{0, 1, true}, {time.Second / 2, 1, false}, {time.Second, 2, true}}},
+		"slow": {2 * time.Second, nil, []step{
+			{0, 1, true}, {7 * time.Second, 1, false}, {2 * time.Second, 1, false}, {3 * time.Second, 2, false}, {time.Hour, 3, true},
+		}},
+		"slow error": {5 * time.Second, errors.New("down"), []step{{0, 1, true}, {2 * time.Second, 1, false}, {5500 * time.Millisecond, 2, false}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var m memo[int]
+			ask := counting(c.takes, c.err)
+			for i, s := range c.steps {
+				time.Sleep(s.after)
+				began := time.Now()
+				got, err := m.get(t.Context(), time.Minute, ask)
+				require.Equal(t, c.err, err)
+				assert.Equal(t, s, step{s.after, got, time.Since(began) > 0}, "%s, step %d", name, i)
+			}
+		})
+	}
+}
+
+func TestAnAnswerFromBeforeAChangeIsNotKept(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var m memo[int]
+		ask := counting(2*time.Second, nil)
+		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := m.get(impatient, time.Minute, ask)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		m.forget()
+		time.Sleep(1500 * time.Millisecond)
+		got, err := m.get(t.Context(), time.Minute, ask)
+		require.NoError(t, err)
+		assert.Equal(t, 2, got)
+	})
+}

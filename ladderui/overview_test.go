@@ -1,0 +1,148 @@
+package ladderui_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"html"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+var reasonsTable = regexp.MustCompile(`(?s)<table class="rows reasons">.*?</table>`)
+
+// plainly returns the text of some HTML, with single spaces.
+func plainly(markup string) string {
+	return strings.Join(strings.Fields(html.UnescapeString(tags.ReplaceAllString(markup, " "))), " ")
+}
+
+// reasons waits until the overview's table of reasons has a text, and returns all of it.
+func (s *site) reasons(want string) (table string) {
+	s.Helper()
+	patience.Poll(stepLimit, func() bool {
+		_, page := s.ask(http.MethodGet, "", nil)
+		table = plainly(reasonsTable.FindString(page))
+		return strings.Contains(table, want)
+	})
+	require.Contains(s, table, want)
+	return table
+}
+
+func TestTheSameStateGivesTheSameOverview(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3100, func(i int, m *amqp.Publishing) {
+		switch {
+		case i >= 3090:
+			m.Headers[ladder.HeaderFailureReason] = "no template"
+		case i%3 > 0:
+			m.Headers[ladder.HeaderFailureReason] = fmt.Sprintf("POST https://shop%d.example/in: 403 Forbidden (order %d)", i%3, i)
+		}
+	})
+	const want = "Reason Queue Failed Since " +
+		"POST https://…: 403 Forbidden (order …) shop1.example 1,030 since 2025-12-24 08:00:01 UTC · shop2.example 1,030 since 2025-12-24 08:00:02 UTC " +
+		"mailer 2,060 2025-12-24 08:00:01 UTC " +
+		"smtp: connection refused mailer 1,030 2025-12-24 08:00:00 UTC " +
+		"no template mailer 10 2025-12-24 08:51:30 UTC"
+	for range 3 {
+		assert.Equal(t, want, s.reasons("no template"))
+		_, err := s.operator.First(700).ScanFailed(patience.Context(t), queue, func(*ladder.Delivery) bool { return true })
+		require.NoError(t, err, "this can change the order of the queue")
+		s.serve(s.operator, nil) // another replica
+	}
+}
+
+func TestOverviewNoticesOtherMessagesOfTheSameNumber(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1001, func(int, *amqp.Publishing) {}) // too many to be read at each load
+	s.reasons("smtp: connection refused mailer 1,001")
+	_, err := s.channel().QueuePurge(ladder.FailedQueue(queue), false)
+	require.NoError(t, err)
+	s.store(queue, 1001, func(_ int, m *amqp.Publishing) { m.Headers[ladder.HeaderFailureReason] = "no template" })
+	s.reasons("no template mailer 1,001")
+}
+
+func TestGroupLinksOfEarlierVersionsWork(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3, func(i int, m *amqp.Publishing) {
+		m.Headers[ladder.HeaderFailureReason] = []string{"status 403 for order 1", "status 503 for order 2", "no template"}[i]
+	})
+	const earlier = "status … for order …"
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", len(earlier), earlier))
+	_, page := s.ask(http.MethodGet, fmt.Sprintf("messages?queue=mailer.failed&group=%x", binary.BigEndian.Uint64(sum[:])), nil)
+	assert.Contains(t, page, "id-0")
+	assert.Contains(t, page, "id-1")
+	assert.NotContains(t, page, "id-2")
+}
+
+func TestHeaderNamesClusterAndVirtualHost(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	report, err := s.operator.Glance(patience.Context(t))
+	require.NoError(t, err)
+	require.NotEmpty(t, report.Broker.Cluster)
+	unmanaged, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: rig.Patient(s.url)})
+	require.NoError(t, err)
+	for _, operator := range []*ops.Operator{s.operator, unmanaged} {
+		s.serve(operator, nil)
+		s.ask(http.MethodGet, "waiting", nil) // a slow broker does not delay the first header
+		for _, path := range []string{"", "parked", "history", "explain"} {
+			_, page := s.ask(http.MethodGet, path, nil)
+			assert.Contains(t, plainly(page), report.Broker.Cluster+" virtual host "+report.VHost+" ladder.3x1m", path)
+		}
+	}
+}
+
+func TestFaultWhenWillTheBacklogBeGone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	const backlog, each = 6000, 50 * time.Millisecond // five minutes
+	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "invoices", Destinations: []string{"invoice"}}))
+	s.publish("invoice", make([]string, backlog)...)
+	page := s.open("", true)
+	page.reloadUntil("invoices\tno consumer")
+	var handled atomic.Int64
+	began := time.Now()
+	rig.Start(t, s.operator.Ladder(), ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "invoices", Concurrency: 1},
+		func(context.Context, *ladder.Delivery) error {
+			time.Sleep(each)
+			handled.Add(1)
+			return nil
+		})
+	var gone, expected time.Time
+	patience.Poll(stepLimit, func() bool { // the first estimates include the time without a consumer
+		page.sees("invoices is catching up. At this rate its backlog of") // by the script
+		gone = time.UnixMilli(eval[int64](page, `Date.parse(document.querySelector("#troubles time")?.dateTime.replace(" ", "T")) || 0`))
+		expected = began.Add(time.Since(began) * backlog / time.Duration(max(1, handled.Load())))
+		return gone.Sub(expected).Abs() < time.Until(expected)/4
+	})
+	require.WithinDuration(t, expected, gone, time.Until(expected)/4)
+	page.sees("falling, ", "gone at ")
+	page.click(`//a[.="See the queue"]`)
+	page.sees("Backlog in the last hour")
+	assert.Contains(t, eval[string](page, `document.querySelector(".spark").textContent`), "at most ")
+}
+
+func TestUnknownQueuesHaveNoPage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	_, page := s.ask(http.MethodGet, "queue?name="+url.QueryEscape("<b>"), nil)
+	assert.Contains(t, plainly(page), `there is no queue "<b>" that is bound in this ladder`)
+}

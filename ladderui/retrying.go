@@ -1,0 +1,137 @@
+package ladderui
+
+import (
+	"fmt"
+	"html/template"
+	"strconv"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A list of retries or notes ends after some pages. Its download has all.
+const notesPerPage, notePages = 50, 200
+
+// A noteSearch is the notes that an address names.
+type noteSearch struct {
+	Page                   string
+	Queue, Group, Text, ID string
+	Period                 period
+	Number                 int // of the page, from 0
+}
+
+func parseNoteSearch(r *request, page string) (s noteSearch, err error) {
+	s = noteSearch{
+		Page: page, Queue: strings.TrimSpace(r.FormValue("queue")), Group: r.FormValue("group"),
+		Text: strings.TrimSpace(r.FormValue("search")), ID: r.FormValue("id"), Period: periodOf(r),
+	}
+	if len(s.Text) > maxSearch {
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", count(len(s.Text), "byte"), number(maxSearch))
+	}
+	if n, err := strconv.ParseUint(r.FormValue("page"), 10, 16); err == nil {
+		s.Number = min(int(n), notePages-1)
+	}
+	return s, nil
+}
+
+func (s noteSearch) query() ops.Query {
+	q := ops.Query{Queue: s.Queue}
+	if s.Text != "" {
+		q.Filters = append(q.Filters, ops.Filter{Text: s.Text})
+	}
+	if s.ID != "" { // a pasted ID often has spaces around it
+		q.MessageIDs = []string{s.ID, strings.TrimSpace(s.ID)}
+	}
+	return q
+}
+
+// inGroup returns a function that reports whether a cause belongs to the selected group.
+func (s noteSearch) inGroup() func(cause string) bool {
+	answers := map[string]bool{}
+	return func(cause string) bool {
+		if s.Group == "" {
+			return true
+		}
+		in, known := answers[cause]
+		if !known {
+			why, _ := withoutHosts(cause)
+			if in = groupID(why) == s.Group; len(answers) < maxGroups {
+				answers[cause] = in
+			}
+		}
+		return in
+	}
+}
+
+func (s noteSearch) pairs() []string {
+	return []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "id", s.ID}
+}
+
+// Link returns the address of a page with this search. more is as for [selection.Link].
+func (s noteSearch) Link(page string, more ...string) template.URL {
+	return address(page, append(append(s.pairs(), "period", s.Period.Name), more...)...)
+}
+
+// Narrows reports whether the search leaves notes out.
+func (s noteSearch) Narrows() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
+
+// A noteList is a page of notes.
+type noteList struct {
+	Search noteSearch
+	Notes  []ops.Note
+	Total  int
+}
+
+// From and To return the numbers of the first and the last note on the page.
+func (l noteList) From() int { return l.Search.Number*notesPerPage + 1 }
+func (l noteList) To() int   { return l.From() + len(l.Notes) - 1 }
+
+// Turn returns the address of a page that is some pages away, or "" if there is none.
+func (l noteList) Turn(by int) template.URL {
+	if n := l.Search.Number + by; n >= 0 && n < notePages && n*notesPerPage < l.Total {
+		return l.Search.Link(l.Search.Page, "page", strconv.Itoa(n))
+	}
+	return ""
+}
+
+type retryingPage struct {
+	noteList
+	Journal *ops.Journal
+	Reasons reasons
+	Holds   []ops.Hold
+}
+
+// openJournal returns the journal. If the ladder has none, it says how to turn it on, and returns nil.
+func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
+	r.await("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
+	if j == nil && err == nil {
+		r.write("no journal", commandline.Complete("`ladder --journal declare`", h.Operator.Ladder()))
+	}
+	return j, err
+}
+
+// retrying shows the waiting retries by reason, and one by one.
+func (h *handler) retrying(r *request) (any, error) {
+	s, err := parseNoteSearch(r, "retrying")
+	if err != nil {
+		return nil, err
+	}
+	j, err := h.openJournal(r)
+	if j == nil {
+		return nil, err
+	}
+	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, Holds: j.Holds(ops.Query{Queue: s.Queue})}, s.inGroup()
+	d := newDigest(j, s.query(), func(n ops.Note) {
+		if inGroup(n.Cause) {
+			if page.Total/notesPerPage == s.Number {
+				page.Notes = append(page.Notes, n)
+			}
+			page.Total++
+		}
+	})
+	all := reasonSet{}
+	all.addRetries(d)
+	page.Reasons = all.table(2*reasonsAtHome, d, s.Period, func(r *reason) bool { return s.Group == "" || r.ID == s.Group })
+	return page, nil
+}
