@@ -13,12 +13,9 @@ import (
 	"io"
 	"log"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/signal"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -42,7 +39,7 @@ func main() {
 }
 
 func run(ctx context.Context, out io.Writer, url, managementURL string) error {
-	l, err := ladder.New(ladder.Config{Name: "example", Unit: 100 * time.Millisecond, Levels: 11, Journal: true})
+	l, err := ladder.New(ladder.Config{Name: "example", Unit: 250 * time.Millisecond, Levels: 12, Journal: true})
 	if err != nil {
 		return err
 	}
@@ -56,63 +53,30 @@ func run(ctx context.Context, out io.Writer, url, managementURL string) error {
 	if err != nil {
 		return err
 	}
-	const queue = "example.mailer"
-	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: queue, Destinations: []string{"email.welcome"}})
-	if err != nil {
-		return err
+	ctx, stop := context.WithCancel(ctx)
+	consuming := make(chan error, len(services))
+	for _, s := range services {
+		go func() { consuming <- s.consume(ctx, l, rabbit, publisher) }()
 	}
-	consuming := make(chan error, 1)
-	go func() { consuming <- consumer.Run(ctx, handle) }()
-	publishing := make(chan struct{})
-	go func() {
-		defer close(publishing)
-		select {
-		case <-consumer.Ready(): // the queue is bound
-			publish(ctx, publisher)
-		case <-ctx.Done():
-		}
-	}()
-	// The journal says who has retried or deleted messages. An application takes the name from its login.
+	// The journal says who has replayed or dropped messages. An application takes the name from its login.
 	user := func(*http.Request) string { return "visitor" }
 	err = ladderui.Serve(ctx, ladderui.Config{Operator: operator, User: user}, 0, func(address string) {
-		fmt.Fprintf(out, "\nThe page with failed, parked and waiting messages is at\n\n  %s\n\nPress Enter to quit.\n", address)
+		fmt.Fprintf(out, "\nThe page shows an invented shop with some troubles:\n\n  %s?period=10m\n\nPress Enter to quit.\n", address)
 	})
-	<-publishing
+	stop()
+	for range services {
+		err = errors.Join(err, <-consuming)
+	}
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	return errors.Join(err, <-consuming, publisher.Close(ending), remove(ending, operator, url, queue))
-}
-
-// handle fails permanently for some messages.
-func handle(_ context.Context, d *ladder.Delivery) error {
-	if reason, fails := strings.CutPrefix(string(d.Body), `{"fail":"`); fails {
-		return ladder.Permanent(errors.New(strings.TrimSuffix(reason, `"}`)))
+	err = errors.Join(err, publisher.Close(ending))
+	for _, s := range services {
+		err = errors.Join(err, remove(ending, operator, url, s.queue))
 	}
-	return nil
+	return errors.Join(err, operator.RemoveByForce(ending))
 }
 
-// publish sends messages with random delays.
-func publish(ctx context.Context, publisher *ladder.Publisher) {
-	reasons := []string{"smtp: connection refused by 10.0.0.", "smtp: connection refused by 10.0.0.", "there is no customer "}
-	for i := 0; ctx.Err() == nil; i++ {
-		destination, delay, body := "email.welcome", rand.N(200*time.Second), fmt.Sprintf(`{"customer":%d,"language":"en"}`, i)
-		switch {
-		case i%50 == 10:
-			delay, body = 0, `{"fail":"`+reasons[i/50%len(reasons)]+strconv.Itoa(i)+`"}`
-		case i%200 == 20:
-			destination, delay = "email.welcom", 0 // a typo: no queue is bound to it
-		}
-		err := publisher.PublishDelayed(ctx, destination, delay, amqp.Publishing{ContentType: "application/json", Body: []byte(body)})
-		if err != nil && ctx.Err() == nil {
-			slog.Error(err.Error())
-		}
-		if i > 500 {
-			time.Sleep(50 * time.Millisecond)
-		}
-	}
-}
-
-// remove deletes the queues and exchanges of this program.
+// remove deletes the queues and exchanges of a service.
 func remove(ctx context.Context, operator *ops.Operator, url, queue string) error {
 	conn, err := amqp.Dial(url)
 	if err != nil {
@@ -132,5 +96,5 @@ func remove(ctx context.Context, operator *ops.Operator, url, queue string) erro
 			return err
 		}
 	}
-	return operator.RemoveByForce(ctx)
+	return operator.Resume(ctx, queue) // a visitor may have paused it
 }

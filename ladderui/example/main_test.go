@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-// To update the picture in the README, run `go test ./ladderui/example -screenshot
+// To update the picture in the README, run `go test ./ladderui/example -timeout 20m -screenshot
 // ../../docs/page.png`.
 var screenshot = flag.String("screenshot", "", "write a screenshot of the page to this file")
 
@@ -40,14 +40,14 @@ func TestRun(t *testing.T) {
 		page, err := io.ReadAll(response.Body)
 		require.NoError(t, err)
 		require.NoError(t, response.Body.Close())
-		if strings.Contains(string(page), "smtp: connection refused") && strings.Contains(string(page), "email.welcom</a>") {
+		if strings.Contains(string(page), "api.initech.example") && strings.Contains(string(page), "email.welcom</a>") {
 			break
 		}
 		require.True(t, time.Now().Before(deadline), "%s", page)
 	}
 	if *screenshot != "" {
-		time.Sleep(20 * time.Second) // until all levels have messages
-		out, err := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--hide-scrollbars", "--window-size=960,1060", "--screenshot="+*screenshot, address).CombinedOutput()
+		time.Sleep(10 * time.Minute) // until the charts are full
+		out, err := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--hide-scrollbars", "--window-size=1400,1130", "--screenshot="+*screenshot, address).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}
 	stop()
