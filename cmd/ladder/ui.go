@@ -17,9 +17,12 @@ type uiCommand struct {
 
 // Help is what kong adds to the command's help.
 func (uiCommand) Help() string {
-	return `The page shows findings, queues and messages. It can pause queues, and search, retry, correct, export and delete messages.
-With --database it also moves and cancels timers. It is only reachable from this machine, at the address that the command
-prints. To use it from another machine, forward the port:
+	return `The page shows what is wrong, the backlogs of queues, and why messages fail. It can pause queues, and search, replay,
+correct, export and drop messages. With a journal it shows waiting retries and their history.
+With --database it also shows what is due, and changes timers.
+
+The page is only reachable from this machine, at the address that the command prints.
+To use it from another machine, forward the port:
 
   ssh -L 8090:127.0.0.1:8090 host ladder ui --port 8090`
 }
