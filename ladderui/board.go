@@ -93,7 +93,7 @@ func (b *board) with(queues []consumerQueue) *board {
 }
 
 // IsOld reports whether the journal's numbers are from an earlier visit; see [memo].
-func (b *board) IsOld() bool { return b.Journal != nil && time.Since(b.Journal.At) > longestAsk }
+func (b *board) IsOld() bool { return b.Journal != nil && time.Since(b.Journal.At) > time.Minute }
 
 // Trend says where the sum of ready messages is heading.
 func (b *board) Trend() string {

@@ -151,7 +151,7 @@ func (h *handler) backlogs(ctx context.Context, report *ops.Report, p period) (m
 		return nil, nil //nolint:nilnil // the page says that the management API is lacking
 	}
 	p = p.OfBacklogs()
-	return h.pasts[slices.Index(periods[:], p)].get(ctx, oldestRates, func(ctx context.Context) (map[string]ops.Backlog, error) {
+	return h.pasts[slices.Index(periods[:], p)].get(ctx, &h.background, oldestRates, func(ctx context.Context) (map[string]ops.Backlog, error) {
 		var names []string
 		queues := slices.SortedStableFunc(slices.Values(report.Queues), func(a, b ops.ConsumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
 		for _, q := range queues[:min(len(queues), queuesWithPast)] {

@@ -20,6 +20,8 @@ type homePage struct {
 	*board
 	Tabs     []tab
 	Findings findingsPage
+	// Calm is true if nothing is wrong.
+	Calm bool
 	// Unmanaged is true without the management API, and Unreachable if that has failed.
 	Unmanaged, Unreachable bool
 }
@@ -49,6 +51,7 @@ func (h *handler) home(r *request) (any, error) {
 	}
 	page := homePage{board: h.newBoard(r, report, aside, ""), Findings: findings.withoutMessages(findingsAtHome)}
 	page.Tabs, page.Unmanaged, page.Unreachable = page.Period.tabs("./"), report.FailedQueues == nil, has(report, ops.ManagementUnreachable)
+	page.Calm = len(findings.Findings)+len(page.Troubled()) == 0 && page.Waiting.Stuck == "" && orZero(page.Failed)+orZero(page.Parked) == 0
 	r.write("overview", page)
 	why := h.why(r, report, page.board, h.queues(report, r.mayChange))
 	why.Unseen = report.Unseen

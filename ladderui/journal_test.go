@@ -200,7 +200,7 @@ func BenchmarkOverview(b *testing.B) {
 				_, text := s.ask(http.MethodGet, "", nil)
 				slowest = max(slowest, time.Since(began))
 				for _, part := range want {
-					require.Contains(b, text, part)
+					require.True(b, strings.Contains(text, part), "%s is not in %.1500s", part, plainly(text))
 				}
 			}
 			b.ReportMetric(first.Seconds(), "s/first")
@@ -220,5 +220,5 @@ func BenchmarkOverview(b *testing.B) {
 	})
 	db.exec(`INSERT INTO ladder.timers SELECT 'reminder', 'key-' || i, now() + (3600 + i * 2) * interval '1 s', gen_random_uuid(), '', '{}', '' FROM generate_series(1, 1000000) AS i`)
 	db.exec(`VACUUM ANALYZE ladder.timers`)
-	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "smtp: connection refused")
+	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "90 more reasons")
 }

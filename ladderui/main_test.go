@@ -110,6 +110,7 @@ func (s *site) serve(operator *ops.Operator, change func(*ladderui.Config)) {
 	}
 	page, err := ladderui.New(config)
 	require.NoError(s, err)
+	s.Cleanup(func() { ladderui.Stop(page) })
 	mux := http.NewServeMux()
 	mux.Handle("/admin/ladder/", page)
 	s.server = httptest.NewServer(mux)

@@ -26,13 +26,12 @@ type answer[T any] struct {
 const (
 	slowAnswer   = 250 * time.Millisecond
 	oldestAnswer = 5 * time.Minute
-	longestAsk   = time.Minute
 )
 
 // get returns a result of ask that is younger than oldest. If ctx ends first, ask goes on for the next
 // request.
-func (m *memo[T]) get(ctx context.Context, oldest time.Duration, ask func(context.Context) (T, error)) (value T, err error) {
-	a := m.choose(ctx, oldest, ask)
+func (m *memo[T]) get(ctx context.Context, in *background, oldest time.Duration, ask func(context.Context) (T, error)) (value T, err error) {
+	a := m.choose(ctx, in, oldest, ask)
 	select {
 	case <-a.ready:
 	case <-ctx.Done():
@@ -45,7 +44,7 @@ func (m *memo[T]) get(ctx context.Context, oldest time.Duration, ask func(contex
 	}
 }
 
-func (m *memo[T]) choose(ctx context.Context, oldest time.Duration, ask func(context.Context) (T, error)) *answer[T] {
+func (m *memo[T]) choose(ctx context.Context, in *background, oldest time.Duration, ask func(context.Context) (T, error)) *answer[T] {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var took, age time.Duration
@@ -57,8 +56,9 @@ func (m *memo[T]) choose(ctx context.Context, oldest time.Duration, ask func(con
 		}
 	}
 	if m.running == nil {
-		m.running = &answer[T]{began: time.Now(), ready: make(chan struct{})}
-		go m.run(context.WithoutCancel(ctx), m.running, ask)
+		a := &answer[T]{began: time.Now(), ready: make(chan struct{})}
+		m.running = a
+		in.start(ctx, func(ctx context.Context) { m.run(ctx, a, ask) })
 	}
 	if took > slowAnswer && age < oldest {
 		return m.last
@@ -67,8 +67,6 @@ func (m *memo[T]) choose(ctx context.Context, oldest time.Duration, ask func(con
 }
 
 func (m *memo[T]) run(ctx context.Context, a *answer[T], ask func(context.Context) (T, error)) {
-	ctx, cancel := context.WithTimeout(ctx, longestAsk)
-	defer cancel()
 	a.value, a.err = ask(ctx)
 	a.done = time.Now()
 	close(a.ready)

@@ -46,7 +46,7 @@ func TestMemo(t *testing.T) {
 			for i, s := range c.steps {
 				time.Sleep(s.after)
 				began := time.Now()
-				got, err := m.get(t.Context(), time.Minute, ask)
+				got, err := m.get(t.Context(), new(background), time.Minute, ask)
 				require.Equal(t, c.err, err)
 				assert.Equal(t, s, step{s.after, got, time.Since(began) > 0}, "%s, step %d", name, i)
 			}
@@ -61,11 +61,11 @@ func TestAnAnswerFromBeforeAChangeIsNotKept(t *testing.T) {
 		ask := counting(2*time.Second, nil)
 		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := m.get(impatient, time.Minute, ask)
+		_, err := m.get(impatient, new(background), time.Minute, ask)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		m.forget()
 		time.Sleep(1500 * time.Millisecond)
-		got, err := m.get(t.Context(), time.Minute, ask)
+		got, err := m.get(t.Context(), new(background), time.Minute, ask)
 		require.NoError(t, err)
 		assert.Equal(t, 2, got)
 	})

@@ -62,7 +62,17 @@ type Config struct {
 
 // New returns the handler of the page. Mount it under any path that ends with a slash, with or
 // without [http.StripPrefix]. An error wraps [ladder.ErrInvalidConfig].
+//
+// The page can go on counting notes and timers for up to a minute after a request has ended.
 func New(config Config) (http.Handler, error) {
+	h, err := newHandler(config)
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+func newHandler(config Config) (*handler, error) {
 	switch {
 	case config.Operator == nil:
 		return nil, fmt.Errorf("%w: Operator is nil", ladder.ErrInvalidConfig)
@@ -83,12 +93,13 @@ type handler struct {
 	forms   forms
 
 	// What follows only saves time. Another replica gives the same answers without it.
-	journal   *ops.JournalReader
-	digest    memo[*digest]
-	outlook   memo[outlook]
-	pasts     [len(periods)]memo[map[string]ops.Backlog]
-	census    census
-	inspected atomic.Pointer[inspection]
+	background background
+	journal    *ops.JournalReader
+	digest     memo[*digest]
+	outlook    memo[outlook]
+	pasts      [len(periods)]memo[map[string]ops.Backlog]
+	census     census
+	inspected  atomic.Pointer[inspection]
 }
 
 // A request is an authorized request for a page.

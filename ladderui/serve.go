@@ -16,10 +16,11 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 	if config.Authorize == nil {
 		config.Authorize = func(*http.Request) bool { return true }
 	}
-	page, err := New(config)
+	page, err := newHandler(config)
 	if err != nil {
 		return err
 	}
+	defer page.background.stop()
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func (h *handler) lookAside(ctx context.Context, patience time.Duration) func() 
 	var s sides
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		s.Journal, s.JournalErr = h.digest.get(ctx, oldestAnswer, h.loadDigest)
+		s.Journal, s.JournalErr = h.digest.get(ctx, &h.background, oldestAnswer, h.loadDigest)
 		if errors.Is(s.JournalErr, context.DeadlineExceeded) {
 			s.JournalErr = errors.New("the journal has not answered yet")
 		} else if s.JournalErr != nil {
@@ -31,7 +31,7 @@ func (h *handler) lookAside(ctx context.Context, patience time.Duration) func() 
 	})
 	if h.Timers != nil {
 		wg.Go(func() {
-			if o, err := h.outlook.get(ctx, oldestAnswer, h.loadOutlook); err == nil { // the findings report the database
+			if o, err := h.outlook.get(ctx, &h.background, oldestAnswer, h.loadOutlook); err == nil { // the findings report the database
 				s.Outlook = &o
 			}
 		})

@@ -1,0 +1,43 @@
+package ladderui
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// background runs work that outlives its request, for a minute at most. Its zero value is ready.
+type background struct {
+	mu      sync.Mutex
+	running map[context.Context]context.CancelFunc
+	all     sync.WaitGroup
+}
+
+const longestWork = time.Minute
+
+func (b *background) start(ctx context.Context, work func(context.Context)) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestWork)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.running == nil {
+		b.running = map[context.Context]context.CancelFunc{}
+	}
+	b.running[ctx] = cancel
+	b.all.Go(func() {
+		defer cancel()
+		work(ctx)
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.running, ctx)
+	})
+}
+
+// stop ends the work, and waits for that. Call it after the last request.
+func (b *background) stop() {
+	b.mu.Lock()
+	for _, cancel := range b.running {
+		cancel()
+	}
+	b.mu.Unlock()
+	b.all.Wait()
+}
