@@ -112,10 +112,12 @@ func (f Filter) conditions(args *arguments) (timers, outbox string) {
 	return both, both
 }
 
-// dueFormat has the conditions for the two tables, the limit, and the columns of the content.
+// dueFormat has the conditions for the two tables, the limit, and the columns of the content. Go
+// cannot read all times that SQL can write.
 const dueFormat = `
 SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
-    SELECT destination, key, message_id, due, attempts, error, unsendable, octet_length(body) AS size%[4]s FROM (
+    SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
+        attempts, error, unsendable, octet_length(body) AS size%[4]s FROM (
         (SELECT ` + movedSQL + `, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
         WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
         UNION ALL
@@ -123,6 +125,9 @@ SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')
         WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
     ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
 ) AS page`
+
+// textHeadersSQL also shows the headers of a timer that relays reject because they are not texts.
+const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (SELECT jsonb_object_agg(h.key, h.value) FROM jsonb_each_text(headers) AS h) END AS headers`
 
 // ListDue returns a page of timers, including those that are being sent or are unsendable. They are
 // sorted by due time, then by destination, key and MessageID. An empty page is the end of the list.
@@ -150,7 +155,7 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 			args.addTime(e.Due), args.add(e.Destination, "text"), args.add(e.Key, "text"), args.add(e.MessageID, "text"))
 	}
 	if options.BodyBytes > 0 {
-		content = `, content_type, headers, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
+		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
 	statement := fmt.Sprintf(dueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
 	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {

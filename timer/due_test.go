@@ -56,6 +56,19 @@ func TestListAndCountByDueTime(t *testing.T) {
 	assert.Equal(t, timer.Forecast{Runs: []int{0}}, forecast)
 }
 
+func TestListDueShowsRowsThatRelaysReject(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	_, err := s.pool.Exec(t.Context(), `INSERT INTO `+s.schema+`.timers VALUES
+		('a', 'number', '-infinity', gen_random_uuid(), '', '{"n": 1, "nothing": null}', ''), ('a', 'list', 'infinity', gen_random_uuid(), '', '[]', '')`)
+	require.NoError(t, err)
+	page, err := s.timers.ListDue(t.Context(), s.pool, timer.Filter{}, timer.DueOptions{BodyBytes: 1})
+	require.NoError(t, err)
+	require.Len(t, page, 2)
+	assert.Equal(t, map[string]string{"n": "1", "nothing": ""}, page[0].Headers)
+	assert.Equal(t, "list", page[1].Key)
+}
+
 func TestBadFilters(t *testing.T) {
 	t.Parallel()
 	timers, err := timer.New(timer.Config{})
