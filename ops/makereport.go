@@ -36,7 +36,7 @@ func (o *Operator) reportWith(s *survey.Snapshot, v verdict) *Report {
 		Uncounted:    s.Depths.Uncounted,
 	}
 	r.Parking.Ready, r.Parking.Exists = s.Depth(r.Parking.Queue)
-	r.Parking.Unacknowledged = s.Unacknowledged(r.Parking.Queue)
+	r.Parking.Unacknowledged = s.Taken(r.Parking.Queue)
 	parking, seen := s.Queue[r.Parking.Queue]
 	r.Parking.Limited = s.ReadingHarms(parking) || !seen && o.site.Ladder.Config().QueueType == ladder.Quorum
 	for k := range o.site.Ladder.Config().Levels {

@@ -15,6 +15,7 @@ import (
 // Depths are the numbers of ready messages that AMQP reports. Unlike statistics, they are current.
 type Depths struct {
 	Ready     map[string]int64 // by queue
+	Consumed  []string         // queues that have a consumer, which can be a reader
 	Unknown   []string         // queues that the broker refused to count, although they may exist
 	Uncounted []string         // queues that have no leader or do not answer
 	Silent    []string         // those of Uncounted that timed out
@@ -84,6 +85,9 @@ func count(ctx context.Context, at *site.Site, with *session.Session, s *Snapsho
 	state, err := ask(ctx, at, with, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
 		err = site.ErrUncounted
+	}
+	if err == nil && state.Consumers > 0 {
+		s.Depths.Consumed = append(s.Depths.Consumed, queue)
 	}
 	if errors.Is(err, site.ErrUncounted) && !slices.Contains(s.Depths.Uncounted, queue) {
 		s.Depths.Uncounted = append(s.Depths.Uncounted, queue)

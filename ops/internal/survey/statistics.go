@@ -2,6 +2,7 @@ package survey
 
 import (
 	"context"
+	"slices"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
@@ -60,6 +61,15 @@ func (s *Snapshot) Unacknowledged(queue string) int64 {
 	ready, _ := s.Depth(queue)
 	back := max(0, OrZero(ready)-OrZero(q.Ready))
 	return max(0, OrZero(q.Unacknowledged)+OrZero(q.Delayed)-back)
+}
+
+// Taken is [Snapshot.Unacknowledged] for a failed or parking queue. A reader holds all that it has read,
+// and is often done before the statistics show that. The queue would look empty meanwhile.
+func (s *Snapshot) Taken(queue string) int64 {
+	if !slices.Contains(s.Depths.Consumed, queue) {
+		return s.Unacknowledged(queue)
+	}
+	return max(s.Unacknowledged(queue), OrZero(s.Queue[queue].Messages)-s.Depths.Ready[queue])
 }
 
 // CountUnreadable returns the number of a queue's messages that are held, or hidden by a delayed
