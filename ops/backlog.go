@@ -21,7 +21,8 @@ type Backlog struct {
 	Step    time.Duration `json:"step_ns"`
 	// In and Out are messages a second over the last half minute. Out counts those that consumers
 	// have acknowledged, which includes failed attempts. RabbitMQ does not count the messages that
-	// arrive from a ladder, so In is Out plus the growth of the queue.
+	// arrive from a ladder, so In is Out plus the growth of the queue. Out is 0 if the broker's
+	// rates_mode is none.
 	In  float64 `json:"in"`
 	Out float64 `json:"out"`
 	// Growth is how many messages a second the queue has gained in that time. It is negative if the
@@ -34,8 +35,8 @@ type Backlog struct {
 const (
 	rateStep   = 5 * time.Second // the broker's shortest
 	rateWindow = 30 * time.Second
-	// namesAtOnce keeps a pattern below the 1,024 bytes that RabbitMQ 4.3 accepts.
-	namesAtOnce = 1000 // bytes
+	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ 4.3 accepts.
+	maxPatternBytes = 1000
 )
 
 // Backlogs returns the past of some queues by name. RabbitMQ keeps an hour by default, and age must
@@ -94,7 +95,7 @@ func slope(points []management.Point) float64 {
 func patternsFor(names []string) (patterns []string) {
 	for _, name := range names {
 		quoted, last := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD")), len(patterns)-1
-		if last >= 0 && len(patterns[last])+len(quoted) < namesAtOnce {
+		if last >= 0 && len(patterns[last])+len(quoted) < maxPatternBytes {
 			patterns[last] += "|" + quoted
 		} else {
 			patterns = append(patterns, quoted)

@@ -53,9 +53,9 @@ func aboutPause(p survey.Pause, now time.Time) string {
 	}
 	switch {
 	case p.By != "" && p.Note != "":
-		fmt.Fprintf(&about, " %q set it, with the note %q.", p.By, p.Note)
+		fmt.Fprintf(&about, " %q paused it, with the note %q.", p.By, p.Note)
 	case p.By != "":
-		fmt.Fprintf(&about, " %q set it.", p.By)
+		fmt.Fprintf(&about, " %q paused it.", p.By)
 	case p.Note != "":
 		fmt.Fprintf(&about, " Its note is %q.", p.Note)
 	}

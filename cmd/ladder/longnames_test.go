@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -118,7 +119,7 @@ func lifeOfAQueue(t *testing.T, queue, declaredBy string) {
 	page.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/", http.NoBody))
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(t, err)
-	assert.Contains(t, string(text), ladder.FailedQueue(queue))
+	assert.Contains(t, string(text), url.QueryEscape(ladder.FailedQueue(queue)))
 	assert.Contains(t, string(text), "out of paper")
 
 	do("isolate", queue)

@@ -31,7 +31,7 @@ func TestPauseAndResume(t *testing.T) {
 
 	assert.Contains(t, try("pause", "inbox", "--for", "0s").err, "a pause of 0s: must be between 1s and 365d")
 	assert.Regexp(t, `inbox is paused for 2d, until 20.* UTC`, do("--operator anna pause inbox --for 2d --note outage").out)
-	assert.Regexp(t, `began at .* ends at .*"anna" set it, with the note "outage"`, try("inspect").out)
+	assert.Regexp(t, `began at .* ends at .*"anna" paused it, with the note "outage"`, try("inspect").out)
 	assert.Contains(t, do("pause inbox --for 1h -o json").out, `"paused_until"`)
 
 	assert.JSONEq(t, `{"queue": "inbox", "paused": false, "was_paused": true}`, do("resume inbox -o json").out)
@@ -50,5 +50,5 @@ func TestMigrateKeepsQueuesPaused(t *testing.T) {
 	assert.Contains(t, r.err, "inbox is paused in ladder.1x100ms")
 	assert.Subset(t, exchangesAt(t, address), []string{"ladder.1x100ms.level-paused.inbox", "ladder.1x100ms.echo-paused.inbox"})
 	assert.NotContains(t, exchangesAt(t, address), "ladder.1x100ms.level-paused.other")
-	assert.Regexp(t, `queue timed\n.* ends at .*"anna" set it, with the note "outage"`, command(t, append(flags, "inspect")...).out)
+	assert.Regexp(t, `queue timed\n.* ends at .*"anna" paused it, with the note "outage"`, command(t, append(flags, "inspect")...).out)
 }

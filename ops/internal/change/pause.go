@@ -17,7 +17,8 @@ import (
 
 // A Pause sets the marks of a pause. Those of a pause for a time are auto-delete, so they last as
 // long as they have a binding: to themselves, or to a timer, which is a queue that expires. Each step
-// can be repeated, and an interruption leaves a pause without an end.
+// can be repeated, and an interruption leaves a pause without an end. Only setMark has a moment in
+// which it leaves none.
 type Pause struct {
 	*site.Site
 	Names    entry.Names
@@ -89,7 +90,7 @@ func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) err
 	}
 	// The mark is of the other kind. A binding makes one that is auto-delete last, but a lasting one must
 	// be replaced. Those calls wait for no answer, so that it is missing as briefly as possible.
-	return step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
+	return step(ctx, s, "change the pause, which may have ended: declare exchange "+mark, func(ch *amqp.Channel) error {
 		if p.For > 0 {
 			if err := errors.Join(ch.ExchangeDelete(mark, false, true), ch.ExchangeDeclare(mark, "fanout", true, true, true, true, since)); err != nil {
 				return err

@@ -74,7 +74,7 @@ func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 	first := s.reported(boundQueue)
 	assert.WithinRange(t, first.PausedSince, began, time.Now())
 	assert.WithinRange(t, first.PausedUntil.Add(-time.Hour), began, time.Now())
-	found, report := s.reports(ops.QueuePaused, "queue "+boundQueue, `"anna" set it, with the note "<b>down</b>\n".`)
+	found, report := s.reports(ops.QueuePaused, "queue "+boundQueue, `"anna" paused it, with the note "<b>down</b>\n".`)
 	assert.Regexp(t, `began at 20.* UTC .* ends at 20.* UTC \(in `, found.Problem)
 	assert.Len(t, report.Findings, 1)
 
