@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/ops"
@@ -22,14 +23,14 @@ type board struct {
 	Charts  []chart
 
 	Ready, Failed, Parked *int64
-	// Growth is that of all queues, in messages a second. NewlyFailed is how much the failed queues have
-	// grown in the period of the backlogs. Both are valid if HasPast is true.
-	Growth      float64
-	NewlyFailed int64
-	HasPast     bool
-	PastErr     error
+	SomeUncounted         bool // Ready lacks a queue
+	// Growth is that of all queues, in messages a second. It is valid if HasPast is true.
+	Growth  float64
+	HasPast bool
+	PastErr error
 
-	past map[string]ops.Backlog
+	past         map[string]ops.Backlog
+	failedQueues []ops.FailedQueue
 }
 
 // newBoard joins a report, the journal and the timers with the past of the queues.
@@ -46,15 +47,12 @@ func (h *handler) newBoard(r *request, report *ops.Report, aside func() sides, o
 	}
 	for _, q := range b.Queues {
 		*b.Ready += orZero(q.Ready)
+		b.SomeUncounted = b.SomeUncounted || q.Ready == nil
 		if q.Past != nil {
 			b.Growth += q.Past.Growth
 		}
 	}
-	for _, q := range report.FailedQueues {
-		if past, ok := b.past[q.Queue]; ok {
-			b.NewlyFailed += max(0, q.Ready-past.Lengths[0])
-		}
-	}
+	b.failedQueues = report.FailedQueues
 	if d := b.Journal; d != nil {
 		b.Charts = append(b.Charts, b.Period.chart(d.At, d.failures(b.Period), func(f ops.Failures) bool { return b.has(f.Queue) }))
 	}
@@ -92,14 +90,47 @@ func (b *board) with(queues []consumerQueue) *board {
 	return &other
 }
 
-// IsOld reports whether the journal's numbers are from an earlier visit; see [memo].
-func (b *board) IsOld() bool { return b.Journal != nil && time.Since(b.Journal.At) > time.Minute }
+// OldSince returns the time of numbers that are from an earlier visit, or zero; see [memo].
+func (b *board) OldSince() (at time.Time) {
+	if b.Journal != nil {
+		at = b.Journal.At
+	}
+	if b.Outlook != nil {
+		at = earlier(at, b.Outlook.at)
+	}
+	if time.Since(at) < time.Minute {
+		return time.Time{}
+	}
+	return at
+}
+
+// FailedTrend says how the queues that have failed messages have changed in the period of the backlogs.
+func (b *board) FailedTrend() string {
+	var change int64
+	for _, q := range b.failedQueues {
+		past, known := b.past[q.Queue]
+		switch n := q.Ready + q.Unacknowledged; {
+		case n > 0 && !known:
+			return "they are not tried again"
+		case n > 0:
+			change += n - past.Lengths[0]
+		}
+	}
+	ago := " " + strings.Replace(b.Period.OfBacklogs().Title, "hour", "an hour", 1) + " ago"
+	switch {
+	case change > 0:
+		return number(change) + " more than" + ago
+	case change < 0:
+		return number(-change) + " fewer than" + ago
+	}
+	return "as many as" + ago
+}
 
 // Trend says where the sum of ready messages is heading.
 func (b *board) Trend() string {
 	switch {
 	case !b.HasPast:
-		return "waiting for a consumer"
+		return "due, and in their queues"
 	case orZero(b.Ready) < notableBacklog:
 		return "no backlog"
 	case b.Growth > 0:

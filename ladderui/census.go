@@ -20,8 +20,9 @@ const (
 	// A queue is grouped up to this size.
 	exactMessages = 10_000
 	exactBytes    = 256 << 20
-	groupedQueues = 50 // the fullest
-	readersAtOnce = 4  // each has a connection
+	groupedQueues = 50               // the fullest
+	longestCensus = 10 * time.Second // after which a request begins to read no more queues
+	readersAtOnce = 4                // each has a connection
 	// Up to this many messages and queues are read at each load, although they seem unchanged.
 	rereadMessages, rereadQueues = 1000, 8
 	rereadBytes                  = 4 << 20 // of each
@@ -41,16 +42,7 @@ func (g grouped) Link() template.URL { return address("messages", "queue", g.Que
 
 // Ungrouped reports whether the queue may have messages, but no groups.
 func (g grouped) Ungrouped() bool {
-	return len(g.Groups) == 0 && (g.Queue.Ready != 0 || g.Queue.Err != nil)
-}
-
-// Largest returns the summary with at most n groups.
-func (g grouped) Largest(n int) summary {
-	s := summary{Messages: g.Messages, Groups: g.Groups[:min(n, len(g.Groups))], Others: g.Messages}
-	for _, shown := range s.Groups {
-		s.Others -= shown.Messages
-	}
-	return s
+	return len(g.Groups) == 0 && (g.Queue.length() != 0 || g.Queue.Err != nil)
 }
 
 // A census remembers the groups of queues, so that a load reads only the queues that have changed.
@@ -109,32 +101,21 @@ func (r reading) covers(state queueState) bool {
 // group returns the queues that may have messages, the fullest first.
 func (h *handler) group(r *request, queues []queue, past map[string]ops.Backlog) (all []grouped) {
 	for _, q := range queues {
-		if q.Ready != 0 || q.Taken > 0 || q.Err != nil {
-			all = append(all, grouped{Queue: q})
+		if q.length() != 0 || q.Err != nil {
+			all = append(all, grouped{Queue: q, TooLarge: q.length() > exactMessages})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b grouped) int { return cmp.Compare(b.Queue.Ready, a.Queue.Ready) })
+	slices.SortStableFunc(all, func(a, b grouped) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
 	var wg sync.WaitGroup
-	readers := make(chan struct{}, readersAtOnce)
-	chosen, reread, spare := 0, 0, rereadMessages
-	for i := range all {
-		g := &all[i]
-		g.TooLarge = g.Queue.Ready > exactMessages
-		if g.TooLarge || !g.Queue.readable() || g.Queue.Ready == 0 || chosen >= groupedQueues && g.Queue.Parks == nil {
-			continue
-		}
-		chosen++
-		state := queueState{g.Queue.Ready, past[g.Queue.Name].Published}
-		if last := h.census.get(g.Queue.Name); last.covers(state) {
-			if reread == rereadQueues || g.Queue.Ready > spare || last.bytes > rereadBytes {
-				g.adopt(last)
-				continue
-			}
-			reread, spare = reread+1, spare-g.Queue.Ready
-		}
+	readers, began := make(chan struct{}, readersAtOnce), time.Now()
+	for g, state := range h.census.outdated(all, past) {
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
+			defer h.glances.forget() // a glance meanwhile has missed new messages
+			if time.Since(began) > longestCensus {
+				return
+			}
 			var fresh reading
 			if fresh, g.Queue.Err = h.readWhole(r.Context(), g.Queue, state); g.Queue.Err == nil {
 				g.adopt(fresh)
@@ -145,12 +126,35 @@ func (h *handler) group(r *request, queues []queue, past map[string]ops.Backlog)
 	return all
 }
 
+// outdated fills in the groups that the census has, and returns the queues that must be read.
+func (c *census) outdated(all []grouped, past map[string]ops.Backlog) map[*grouped]queueState {
+	toRead := map[*grouped]queueState{}
+	chosen, reread, spare := 0, 0, rereadMessages
+	for i := range all {
+		g := &all[i]
+		if g.TooLarge || !g.Queue.readable() || chosen >= groupedQueues && g.Queue.Parks == nil {
+			continue
+		}
+		chosen++
+		state := queueState{g.Queue.length(), past[g.Queue.Name].Published}
+		if last := c.get(g.Queue.Name); last.covers(state) {
+			if reread == rereadQueues || state.length > spare || last.bytes > rereadBytes || g.Queue.Taken > 0 {
+				g.adopt(last)
+				continue
+			}
+			reread, spare = reread+1, spare-state.length
+		}
+		toRead[g] = state
+	}
+	return toRead
+}
+
 // hint says for each destination of parked messages whether it has a queue by now.
 func (g grouped) hint(report *ops.Report) {
 	if g.Queue.Sibling || report.Destinations == nil {
 		return
 	}
-	for _, group := range g.Largest(groupsInList).Groups {
+	for _, group := range g.Largest(groupsAtOnce).Groups {
 		switch suggestion, bound := nearest(group.Why, report); {
 		case bound:
 			group.Hint = "A queue is bound to it now."
@@ -166,7 +170,7 @@ func (g grouped) hint(report *ops.Report) {
 func (g *grouped) adopt(r reading) {
 	g.summary, g.TooLarge, g.Groups = r.summary, r.tooLarge, nil
 	if !r.tooLarge {
-		g.Queue.Ready = r.Messages
+		g.Queue.Ready, g.Queue.Taken = r.Messages, min(g.Queue.Taken, max(0, g.Queue.length()-r.Messages))
 	}
 	for _, shared := range r.Groups {
 		own := *shared
@@ -186,11 +190,11 @@ func (h *handler) readWhole(ctx context.Context, q queue, state queueState) (rea
 	if last := h.census.get(q.Name); last.at.After(asked) {
 		return last, nil
 	}
-	all, s, size := groups{}, selection{Queue: q.Name}, 0
-	scan, err := q.scan(ctx, h.Operator.First(exactMessages), s, func(m message, _ bool) bool {
+	all, s, read, size := groups{}, selection{Queue: q.Name}, 0, 0
+	scan, err := q.scan(ctx, h.Operator, s, func(m message, _ bool) bool {
 		all.add(m)
-		size += m.Size
-		return size <= exactBytes
+		read, size = read+1, size+m.Size
+		return read < exactMessages && size <= exactBytes
 	})
 	switch {
 	case err != nil:

@@ -15,7 +15,6 @@ import (
 
 const (
 	groupsToConfirm = 20
-	maxNote         = 500   // bytes
 	leastRate       = 0.001 // as in [ops.Operator.Rate]
 	// longestReplay is well within the hour of [request.lasting]. It is also below RabbitMQ's
 	// consumer_timeout of 30 minutes, which ends a replay that holds skipped messages for so long.
@@ -161,13 +160,15 @@ func (p *confirmPage) order(fingerprint string, t *targets) (o order, err error)
 	switch {
 	case len(o.keys) == 0 || fingerprintOf(o.keys) != seen:
 		return o, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
-	case len(p.Note) > maxNote:
-		return o, fmt.Errorf("the note has %s: must have at most %d", count(len(p.Note), "byte"), maxNote)
 	case len(p.Ticked) == 0:
-		o.filter = p.Selection.inWords(p.Queue, p.Groups[0].Why)
+		var whys []string // the link of an earlier version can name several groups
+		for _, g := range p.Groups {
+			whys = append(whys, g.Why)
+		}
+		o.filter = p.Selection.inWords(p.Queue, strings.Join(whys, `" or "`))
 	}
-	if p.Verb == drop {
-		return o, nil
+	if err := checkNote(p.Note); err != nil || p.Verb == drop {
+		return o, err
 	}
 	switch o.to = p.To; {
 	case o.to == "" && p.Stranded == p.Messages:

@@ -129,7 +129,7 @@ func (q consumerQueue) Gone() time.Time {
 // backlogChart returns the sum of the queues' lengths.
 func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, known bool) {
 	p = p.OfBacklogs()
-	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"waiting for a consumer", "main"})
+	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"ready or in a handler", "main"})
 	c.Levels = true
 	for _, q := range queues {
 		if q.Past == nil {
@@ -157,9 +157,9 @@ func (h *handler) backlogs(ctx context.Context, report *ops.Report, p period) (m
 		for _, q := range queues[:min(len(queues), queuesWithPast)] {
 			names = append(names, q.Queue)
 		}
-		failed := slices.SortedStableFunc(slices.Values(report.FailedQueues), func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready, a.Ready) })
+		failed := slices.SortedStableFunc(slices.Values(report.FailedQueues), func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged) })
 		for _, q := range failed[:min(len(failed), queuesWithPast)] {
-			if q.Ready > 0 {
+			if q.Ready+q.Unacknowledged > 0 {
 				names = append(names, q.Queue)
 			}
 		}

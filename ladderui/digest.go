@@ -13,10 +13,10 @@ import (
 // A digest has the sums of the journal. It never changes.
 type digest struct {
 	At time.Time
-	// Retrying counts the waiting retries, of which Overdue should have come. Next and Last are when
-	// the others are due.
+	// Retrying counts the waiting retries, of which Overdue should have come. Last is when the last
+	// of the others is due.
 	Retrying, Overdue int
-	Next, Last        time.Time
+	Last              time.Time
 
 	byQueue      map[string]int
 	waiting      map[reasonKey]*retryGroup
@@ -34,8 +34,13 @@ type retryGroup struct {
 	hosts, words tally
 }
 
-// A streak is a series of failed attempts without a quiet hour.
-type streak struct{ first, last time.Time }
+// A streak is a series of failed attempts. A quiet hour ends it, or more if its retries wait longer.
+type streak struct {
+	first, last time.Time
+	longestWait time.Duration // of the retries that wait now
+}
+
+func (s streak) reaches(t time.Time) bool { return t.Sub(s.last) <= max(time.Hour, s.longestWait*3/2) }
 
 type streakKey struct {
 	reasonKey
@@ -67,7 +72,7 @@ func (h *handler) loadDigest(ctx context.Context) (*digest, error) {
 // query does not limit the failed attempts.
 func newDigest(j *ops.Journal, retries ops.Query, each func(ops.Note)) *digest {
 	d := &digest{
-		At: j.At, byQueue: map[string]int{}, waiting: map[reasonKey]*retryGroup{}, holds: j.Holds(ops.Query{}),
+		At: j.At, byQueue: map[string]int{}, waiting: map[reasonKey]*retryGroup{}, streaks: map[streakKey]streak{}, holds: j.Holds(ops.Query{}),
 		fine:   j.Failures(ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}, periods[0].bar, nil),
 		hourly: j.Failures(ops.Query{}, time.Hour, nil),
 	}
@@ -86,7 +91,7 @@ func (d *digest) addRetry(n ops.Note, p pattern) {
 	if n.Overdue {
 		d.Overdue++
 	} else {
-		d.Next, d.Last = earlier(d.Next, n.Next), n.Next
+		d.Last = n.Next
 	}
 	g := d.waiting[reasonKey{n.Queue, p.why}]
 	if g == nil {
@@ -94,6 +99,12 @@ func (d *digest) addRetry(n ops.Note, p pattern) {
 		d.waiting[reasonKey{n.Queue, p.why}] = g
 	}
 	g.messages++
+	if wait := n.Next.Sub(n.Time); wait > time.Hour/2 {
+		for _, host := range append([]string{""}, p.hosts...) {
+			key := streakKey{reasonKey{n.Queue, p.why}, host}
+			d.streaks[key] = streak{longestWait: max(wait, d.streaks[key].longestWait)}
+		}
+	}
 	g.hosts.add(p.hosts, 1, time.Time{})
 	if len(p.hosts) == 0 && n.Reason != n.Cause && g.messages <= exactMessages {
 		_, words := cause.Of(n.Reason)
@@ -105,13 +116,12 @@ func (d *digest) addRetry(n ops.Note, p pattern) {
 
 // findStreaks finds the latest streak of each group and host.
 func (d *digest) findStreaks(known patterns) {
-	d.streaks = map[streakKey]streak{}
 	for _, f := range slices.SortedFunc(slices.Values(d.hourly), func(a, b ops.Failures) int { return a.First.Compare(b.First) }) {
 		p := known.of(f.Cause)
 		for _, host := range append([]string{""}, p.hosts...) {
 			key := streakKey{reasonKey{f.Queue, p.why}, host}
 			s := d.streaks[key]
-			if f.First.Sub(s.last) > time.Hour {
+			if !s.reaches(f.First) {
 				s.first = f.First
 			}
 			if f.Last.After(s.last) {

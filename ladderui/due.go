@@ -13,6 +13,7 @@ import (
 type outlook struct {
 	Timers, Schedules int
 	Day               chart
+	at                time.Time
 }
 
 func (h *handler) loadOutlook(ctx context.Context) (outlook, error) {
@@ -22,7 +23,7 @@ func (h *handler) loadOutlook(ctx context.Context) (outlook, error) {
 		return outlook{}, err
 	}
 	schedules, err := h.countDue(ctx, timer.Filter{}, &day)
-	return outlook{totals[0], schedules, day}, err
+	return outlook{totals[0], schedules, day, time.Now()}, err
 }
 
 // The series of a chart of what is due.

@@ -63,6 +63,23 @@ type summary struct {
 	Others   int // messages that are in none of them
 }
 
+// groupsAtOnce is the number of groups that a table shows without a click.
+const groupsAtOnce = 10
+
+// Largest returns the summary with at most n groups.
+func (s summary) Largest(n int) summary {
+	n = min(n, len(s.Groups))
+	for _, left := range s.Groups[n:] {
+		s.Others += left.Messages
+	}
+	s.Groups = s.Groups[:n]
+	return s
+}
+
+// Head and Tail split the groups into those that a table shows at once, and the rest.
+func (s summary) Head() []*group { return s.Largest(groupsAtOnce).Groups }
+func (s summary) Tail() []*group { return s.Groups[len(s.Head()):] }
+
 // largest summarizes the selected messages of a queue in at most n groups.
 func (all groups) largest(n, messages int, scan ops.Scan, q queue, s selection) summary {
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *group) int {
@@ -88,13 +105,14 @@ const noReason = "no reason recorded: RabbitMQ moved them here itself"
 // split returns the text that a reason shares with its group, and the parts that this lacks.
 func split(reason string) (why string, hosts, words []string) {
 	general, words := cause.Of(reason)
-	why, hosts = withoutHosts(general)
-	return why, hosts, words
+	why, hosts = cause.WithoutHosts(general)
+	return cmp.Or(why, noReason), hosts, words
 }
 
+// withoutHosts is split for a cause of the journal.
 func withoutHosts(general string) (why string, hosts []string) {
 	why, hosts = cause.WithoutHosts(general)
-	return cmp.Or(why, noReason), hosts
+	return cmp.Or(why, "no reason given"), hosts
 }
 
 // groupID returns the name of a group in addresses. It begins with a letter that is no hexadecimal

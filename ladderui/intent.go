@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -35,6 +36,15 @@ func (h *handler) intent(r *request, filter, note string) ops.Intent {
 		intent.By = h.User(r.Request)
 	}
 	return intent
+}
+
+const maxNote = 500 // bytes
+
+func checkNote(note string) error {
+	if len(note) > maxNote {
+		return fmt.Errorf("the note has %s: must have at most %d", count(len(note), "byte"), maxNote)
+	}
+	return nil
 }
 
 func (r *request) origin() string { return "with ladderui from " + r.RemoteAddr }

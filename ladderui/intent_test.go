@@ -133,11 +133,13 @@ func TestActionsOnQueuesAreNoted(t *testing.T) {
 	}
 	a.ask(http.MethodPost, "", url.Values{"do": {"pause mailer"}, "for": {"4h"}, "note": {"maintenance"}}, "User", "ann")
 	paused := a.next()
-	require.Equal(t, []string{"pause", "ann", "for 4h", "maintenance"}, []string{string(paused.Kind), paused.By, paused.Filter, paused.Note})
+	require.Equal(t, []string{"pause", "ann", "maintenance"}, []string{string(paused.Kind), paused.By, paused.Note})
+	require.Contains(t, paused.Filter, "for 4h with ladderui from 127.0.0.1:")
 	a.ask(http.MethodPost, "", doing("pause mailer")) // as in the page of an earlier version
-	require.Empty(t, a.next().Filter)
+	require.NotContains(t, a.next().Filter, "for ")
 	_, page := a.ask(http.MethodGet, "queue?name=mailer", nil)
 	require.Regexp(t, `It is paused since [^a-z]+ by ann: maintenance`, plainly(page))
+	require.NotContains(t, page, " selected>", "a new note must not shorten the pause unnoticed")
 	a.click("", doing("realign"), ops.ActionRealign, 0, "")
 	a.ask(http.MethodPost, "", doing("resume mailer"))
 	got := a.next()

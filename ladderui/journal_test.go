@@ -67,11 +67,16 @@ func TestWhoseEndpointIsDownAndSinceWhen(t *testing.T) {
 			ID: fmt.Sprint("hook-", id), Attempt: 1, Reason: fmt.Sprintf("POST https://%s/orders/%d: 503 Service Unavailable", host, id),
 		}
 	}
-	s.note(102, func(i int) journal.Note {
+	s.note(104, func(i int) journal.Note {
 		switch i {
 		case 100: // an earlier fault of the same customer, with quiet hours after it
-			n := failure(i, "hooks.shop24.example", now.Add(-5*time.Hour))
+			n := failure(i, "hooks.shop24.example", now.Add(-9*time.Hour))
 			n.Kind, n.Next = journal.Failed, 0
+			return n
+		case 102, 103: // a customer with one message, whose attempts are hours apart
+			n := failure(102, "slow.example", now.Add(time.Duration(i-102)*3*time.Hour-4*time.Hour))
+			n.Next = now.Add(time.Duration(i-102)*6*time.Hour - time.Hour).UnixMilli()
+			n.Again, n.Due = i == 103, n.Time
 			return n
 		case 101:
 			return failure(i, "in.globex.example", now.Add(-time.Minute))
@@ -86,12 +91,13 @@ func TestWhoseEndpointIsDownAndSinceWhen(t *testing.T) {
 	page.reloadUntil("POST https://…: 503 Service Unavailable\nhooks.shop24.example 100 since")
 	assert.Equal(t, down.Unix(), since("hooks.shop24.example"))
 	assert.Equal(t, now.Add(-time.Minute).Unix(), since("in.globex.example"))
-	page.sees("Retrying\n101")
+	assert.Equal(t, now.Add(-4*time.Hour).Unix(), since("slow.example"))
+	page.sees("Retrying\n102")
 
 	page.click(`//a[.="day"]`)
-	page.sees("retried 101", "given up 1")
+	page.sees("retried 103", "given up 1")
 	page.click(`//a[.="POST https://…: 503 Service Unavailable"]`)
-	page.sees("101 messages", "hook-0\t", "1 to 50 of 101")
+	page.sees("102 messages", "hook-0\t", "1 to 50 of 102")
 	assert.Equal(t, down.Unix(), since("hooks.shop24.example"))
 	page.click(`//a[@rel="next"]`)
 	page.click(`//a[@rel="next"]`)
@@ -103,8 +109,8 @@ func TestWhoseEndpointIsDownAndSinceWhen(t *testing.T) {
 		_, text := s.ask(http.MethodGet, next[0], nil)
 		listed, next = append(listed, found(text, `>(hook-\d+)</a>`)...), found(text, `href="([^"]+)" rel="next`)
 	}
-	require.Len(t, listed, 102)
-	assert.Equal(t, []string{"hook-0", "hook-100"}, listed[100:], "the newest first")
+	require.Len(t, listed, 104)
+	assert.Equal(t, []string{"hook-0", "hook-102", "hook-100"}, listed[101:], "the newest first")
 	_, file := s.ask(http.MethodGet, "history.csv?period=day&search=shop24", nil)
 	assert.Equal(t, "hook-100", found(file, `(hook-\d+)`)[0], "the oldest first")
 	assert.Equal(t, 1+101, strings.Count(file, "\n"))

@@ -11,7 +11,7 @@ import (
 const (
 	perPage      = 50
 	previewBytes = 4000
-	groupsInList = 10
+	groupsInList = 100
 	lineBytes    = 200
 	// Without a search, the list of a queue with over exactMessages is a sample. It ends at that
 	// number or at this size, once its page is full.

@@ -67,13 +67,14 @@ func TestManyGroups(t *testing.T) {
 	assert.NotContains(t, home, "no user", "it would be from a sample")
 	assert.Less(t, len(home), 40_000)
 	_, counted := s.ask(http.MethodGet, found(home, `href="([^"]+all=1)"`)[0], nil)
-	assert.Contains(t, counted, "Other groups have 10,090 messages.")
+	assert.Contains(t, counted, "Other groups have 10,000 messages.")
 	_, list := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
 	assert.Contains(t, list, "a sample of 10,000 messages, and the queue has 100 more")
 	assert.NotContains(t, list, `rel="next"`, "it would lead into another sample")
 	_, question := s.ask(http.MethodGet, "confirm?queue=mailer.failed&do=drop", nil)
 	assert.Contains(t, question, "Drop 10,100 messages")
-	assert.Less(t, len(list), 100_000)
+	assert.Contains(t, list, "90 more groups")
+	assert.Less(t, len(list), 150_000)
 
 	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&search=id-10099", nil)
 	group := found(text, `group=(\w+)`)[0]

@@ -9,8 +9,8 @@ import (
 // A memo keeps the result of a question whose answer can take long, such as the number of a million
 // timers. Its zero value is empty.
 //
-// A quick question is asked again after a second, and the request waits for it. After a slow one,
-// requests get the last result while a new one is made for the next.
+// A result is reused for a second. If it was slow to make, later requests also get it at once, while a
+// new one is made in the background.
 type memo[T any] struct {
 	mu            sync.Mutex
 	last, running *answer[T]

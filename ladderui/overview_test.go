@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -55,7 +56,7 @@ func TestTheSameStateGivesTheSameOverview(t *testing.T) {
 		}
 	})
 	const want = "Reason Queue Failed Since " +
-		"POST https://…: 403 Forbidden (order …) shop1.example 1,030 since 2025-12-24 08:00:01 UTC · shop2.example 1,030 since 2025-12-24 08:00:02 UTC " +
+		"POST https://…: 403 Forbidden (order …) shop1.example 1,030 since 2025-12-24 08:00:01 UTC shop2.example 1,030 since 2025-12-24 08:00:02 UTC " +
 		"mailer 2,060 2025-12-24 08:00:01 UTC " +
 		"smtp: connection refused mailer 1,030 2025-12-24 08:00:00 UTC " +
 		"no template mailer 10 2025-12-24 08:51:30 UTC"
@@ -76,6 +77,29 @@ func TestOverviewNoticesOtherMessagesOfTheSameNumber(t *testing.T) {
 	require.NoError(t, err)
 	s.store(queue, 1001, func(_ int, m *amqp.Publishing) { m.Headers[ladder.HeaderFailureReason] = "no template" })
 	s.reasons("no template mailer 1,001")
+}
+
+func TestMessagesThatAReaderHoldsStillCount(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1001, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused mailer 1,001")
+	require.True(t, patience.Poll(stepLimit, func() bool {
+		past, err := s.operator.Backlogs(patience.Context(t), 5*time.Minute, ladder.FailedQueue(queue))
+		require.NoError(t, err)
+		return slices.Contains(past[ladder.FailedQueue(queue)].Lengths, 1001)
+	}), "the statistics must have the messages")
+	read := 0
+	_, err := s.operator.ScanFailed(patience.Context(t), queue, func(*ladder.Delivery) bool {
+		if read++; read == 1001 {
+			_, page := s.ask(http.MethodGet, "", nil)
+			assert.Contains(t, page, "1,001 failed")
+			assert.NotContains(t, page, "No problems found")
+		}
+		return true
+	})
+	require.NoError(t, err)
+	require.Equal(t, 1001, read)
 }
 
 func TestGroupLinksOfEarlierVersionsWork(t *testing.T) {

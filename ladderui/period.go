@@ -49,6 +49,9 @@ func (p period) chart(now time.Time, failures []ops.Failures, keep func(ops.Fail
 		if keep(f) {
 			c.add(f.From, 0, f.Retried+f.Postponed)
 			c.add(f.From, 1, f.Failed)
+			if f.Postponed > 0 && !f.From.Before(c.Bars[0].From) {
+				c.Series[0].Name = "retried or postponed"
+			}
 		}
 	}
 	return c

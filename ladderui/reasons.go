@@ -155,7 +155,7 @@ func (r *reason) addPast(d *digest, p period, known patterns) {
 		r.Trend = append(r.Trend, sum(b.Values))
 	}
 	since := func(host string, failed time.Time) time.Time {
-		if s, ok := d.streaks[streakKey{r.key, host}]; ok && (failed.IsZero() || d.At.Sub(s.last) < time.Hour) {
+		if s, ok := d.streaks[streakKey{r.key, host}]; ok && (failed.IsZero() || s.reaches(d.At)) {
 			return s.first
 		}
 		return failed

@@ -39,11 +39,11 @@ func (h *handler) repair(r *request) (done string, err error) {
 func (h *handler) pause(ctx context.Context, r *request, queue string) (done string, err error) {
 	const then = " Its consumers stop taking messages within 20 seconds."
 	typed, note := strings.TrimSpace(r.PostForm.Get("for")), strings.TrimSpace(r.PostForm.Get("note"))
-	if len(note) > maxNote {
-		return "", fmt.Errorf("nothing was done: the note has %s: must have at most %d", count(len(note), "byte"), maxNote)
+	if err := checkNote(note); err != nil {
+		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	operator := h.Operator.With(h.intent(r, "", note)) // colleagues read this note, so it lacks the origin
-	if typed == "" {
+	operator := h.Operator.With(h.intent(r, r.origin(), note)) // the queue's page shows this note, so it lacks the origin
+	if typed == "" || typed == "ever" {
 		return queue + " is paused." + then, operator.Pause(ctx, queue)
 	}
 	d, err := commandline.ParseDuration(typed)
