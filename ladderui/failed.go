@@ -27,7 +27,8 @@ func (h *handler) failed(r *request) (any, error) {
 
 func (h *handler) parked(r *request) (_ any, err error) {
 	var report *ops.Report
-	if r.await("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }); err != nil { // a glance has no bindings
+	r.await("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }) // a glance has no bindings
+	if err != nil {
 		return nil, err
 	}
 	r.seen = report

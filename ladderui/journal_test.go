@@ -206,7 +206,7 @@ func BenchmarkOverview(b *testing.B) {
 				_, text := s.ask(http.MethodGet, "", nil)
 				slowest = max(slowest, time.Since(began))
 				for _, part := range want {
-					require.True(b, strings.Contains(text, part), "%s is not in %.1500s", part, plainly(text))
+					require.Contains(b, text, part)
 				}
 			}
 			b.ReportMetric(first.Seconds(), "s/first")

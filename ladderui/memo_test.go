@@ -48,7 +48,8 @@ func TestMemo(t *testing.T) {
 				began := time.Now()
 				got, err := m.get(t.Context(), new(background), time.Minute, ask)
 				require.Equal(t, c.err, err)
-				assert.Equal(t, s, step{s.after, got, time.Since(began) > 0}, "%s, step %d", name, i)
+				assert.Equal(t, s.answer, got, "%s, step %d", name, i)
+				assert.Equal(t, s.waits, time.Since(began) > 0, "%s, step %d", name, i)
 			}
 		})
 	}

@@ -91,7 +91,8 @@ func TestMessagesThatAReaderHoldsStillCount(t *testing.T) {
 	}), "the statistics must have the messages")
 	read := 0
 	_, err := s.operator.ScanFailed(patience.Context(t), queue, func(*ladder.Delivery) bool {
-		if read++; read == 1001 {
+		read++
+		if read == 1001 {
 			_, page := s.ask(http.MethodGet, "", nil)
 			assert.Contains(t, page, "1,001 failed")
 			assert.NotContains(t, page, "No problems found")
