@@ -5,7 +5,6 @@ import (
 	"context"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/ops"
@@ -116,14 +115,14 @@ func (b *board) FailedTrend() string {
 			change += n - past.Lengths[0]
 		}
 	}
-	ago := " " + strings.Replace(b.Period.OfBacklogs().Title, "hour", "an hour", 1) + " ago"
+	period := " in the last " + b.Period.OfBacklogs().Title
 	switch {
 	case change > 0:
-		return number(change) + " more than" + ago
+		return "up " + number(change) + period
 	case change < 0:
-		return number(-change) + " fewer than" + ago
+		return "down " + number(-change) + period
 	}
-	return "as many as" + ago
+	return "no change" + period
 }
 
 // Trend says where the sum of ready messages is heading.

@@ -166,7 +166,7 @@ type sparkline []int
 // Points returns the line in an area of 100 by 20.
 func (s sparkline) Points() string {
 	var points []string
-	top := max(1, slices.Max(s))
+	top := max(10, slices.Max(s)) // a single message is no peak
 	for i, n := range s {
 		x, y := 100*float64(i)/float64(max(1, len(s)-1)), 19-18*float64(n)/float64(top)
 		points = append(points, strconv.FormatFloat(x, 'f', 1, 64)+","+strconv.FormatFloat(y, 'f', 1, 64))

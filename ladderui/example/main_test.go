@@ -47,7 +47,7 @@ func TestRun(t *testing.T) {
 	}
 	if *screenshot != "" {
 		time.Sleep(10 * time.Minute) // until the charts are full
-		out, err := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--hide-scrollbars", "--window-size=1400,1130", "--screenshot="+*screenshot, address).CombinedOutput()
+		out, err := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--hide-scrollbars", "--window-size=1400,1080", "--screenshot="+*screenshot, address).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}
 	stop()
