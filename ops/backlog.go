@@ -19,10 +19,10 @@ type Backlog struct {
 	Lengths []int64       `json:"lengths"`
 	From    time.Time     `json:"from"`
 	Step    time.Duration `json:"step_ns"`
-	// In and Out are messages a second over the last half minute. Out counts those that consumers
-	// have acknowledged, which includes failed attempts. RabbitMQ does not count the messages that
-	// arrive from a ladder, so In is Out plus the growth of the queue. Out is 0 if the broker's
-	// rates_mode is none.
+	// In and Out are messages a second over the last half minute, or since the queue began to
+	// shrink. Out counts those that consumers have acknowledged, which includes failed attempts. It
+	// is 0 if the broker's rates_mode is none. RabbitMQ does not count the messages that arrive from a
+	// ladder, so In is Out plus the growth of the queue.
 	In  float64 `json:"in"`
 	Out float64 `json:"out"`
 	// Growth is how many messages a second the queue has gained in that time. It is negative if the
@@ -77,13 +77,32 @@ func backlogOf(long, short management.Course, step time.Duration) Backlog {
 	for _, p := range long.Messages {
 		b.Lengths = append(b.Lengths, p.N)
 	}
-	b.Growth, b.Out = slope(short.Messages), max(0, slope(short.Settled))
+	from := turningPoint(short.Messages)
+	b.Growth, b.Out = slope(short.Messages, from), max(0, slope(short.Settled, from))
 	b.In = max(0, b.Out+b.Growth)
 	return b
 }
 
-// slope returns the change in a second. It ignores the last point, which covers a part of a step.
-func slope(points []management.Point) float64 {
+// turningPoint returns the time of the greatest length, if the queue has shrunk in each of at least
+// two steps since. The growth before that says nothing about its future. Otherwise it returns 0.
+func turningPoint(lengths []management.Point) int64 {
+	last := len(lengths) - 2 // as in slope
+	peak := last
+	for peak > 0 && lengths[peak-1].N > lengths[peak].N {
+		peak--
+	}
+	if last-peak < 2 || slices.ContainsFunc(lengths[:peak], func(p management.Point) bool { return p.N > lengths[peak].N }) {
+		return 0
+	}
+	return lengths[peak].At
+}
+
+// slope returns the change in a second, from an instant on. It ignores the last point, which covers a
+// part of a step.
+func slope(points []management.Point, from int64) float64 {
+	for len(points) > 3 && points[0].At < from {
+		points = points[1:]
+	}
 	if len(points) < 3 {
 		return 0
 	}

@@ -104,7 +104,7 @@ func isStatus(before, word, after string) bool {
 		return true
 	}
 	before = strings.TrimRight(before, ` :="`)
-	for _, lead := range [...]string{"status", "code", "http", "error", "response", "answered", "returned", "got"} {
+	for _, lead := range [...]string{"status", "code", "http", "smtp", "error", "response", "answered", "returned", "got"} {
 		if len(before) >= len(lead) && strings.EqualFold(before[len(before)-len(lead):], lead) {
 			return true
 		}

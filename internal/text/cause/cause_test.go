@@ -23,6 +23,7 @@ func TestCause(t *testing.T) {
 		"https://[2001:db8::1]/h: 503":                  "https://[2001:db8::1]/h: 503",
 		"see https://kunde-ü1.example":                  "see https://kunde-ü1.example",
 		"to <jürgen+7@ex.com>: response 502":            "to <…@ex.com>: response 502",
+		"smtp: 550 no mailbox 17":                       "smtp: 550 no mailbox …",
 		"a://":                                          "a://",
 		"Größe 17 fehlt":                                "Größe … fehlt",
 	} {
