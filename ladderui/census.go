@@ -28,7 +28,7 @@ const (
 	rereadBytes                  = 4 << 20 // of each
 )
 
-var errShared = errors.New("another reader has messages of this queue: try again in a few seconds")
+var errShared = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
 
 // A grouped queue has the groups of all its messages, or none.
 type grouped struct {

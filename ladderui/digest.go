@@ -49,18 +49,30 @@ type streakKey struct {
 
 // readJournal returns the journal as it is now, or nil if the ladder has none.
 func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
-	if exists, err := h.Operator.HasJournal(ctx); !exists { // reading would leave an error in the broker's log
-		return nil, err
+	// Reading a missing journal leaves an error in the broker's log. Without the management API, so does
+	// looking for one that exists.
+	if !h.hasJournal.Load() {
+		if exists, err := h.Operator.HasJournal(ctx); !exists {
+			if err == nil {
+				h.lacksJournal.Store(new(time.Now()))
+			}
+			return nil, err
+		}
 	}
 	j, err := h.journal.Read(ctx)
+	h.hasJournal.Store(!errors.Is(err, ops.ErrNoJournal))
 	if errors.Is(err, ops.ErrNoJournal) {
 		return nil, nil //nolint:nilnil // see above
 	}
 	return j, err
 }
 
-// loadDigest returns nil if the ladder has no journal.
+// loadDigest returns nil if the ladder has no journal. It looks for a new one once a minute, because
+// the broker can log the look.
 func (h *handler) loadDigest(ctx context.Context) (*digest, error) {
+	if at := h.lacksJournal.Load(); at != nil && time.Since(*at) < time.Minute && !h.hasJournal.Load() {
+		return nil, nil //nolint:nilnil // see above
+	}
 	j, err := h.readJournal(ctx)
 	if j == nil {
 		return nil, err

@@ -48,6 +48,7 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 		}
 	})
 	if err != nil {
+		h.inspected.Store(nil)
 		return nil, page, err
 	}
 	r.seen, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)

@@ -14,7 +14,6 @@ type frame struct {
 	Place    place
 	Links    []navLink
 	ReadOnly bool
-	News     news
 }
 
 // A place tells production from staging. Only Ladder is known without the broker.
@@ -51,7 +50,7 @@ func (h *handler) newFrame(r *request, name string) frame {
 		defer cancel()
 		r.seen, _ = h.glance(ctx) // the page reports a broker that it needs
 	}
-	f := frame{Title: pages[name].title, Place: h.place(), ReadOnly: !r.mayChange, News: newNews(r.seen, nil)}
+	f := frame{Title: pages[name].title, Place: h.place(), ReadOnly: !r.mayChange}
 	f.Links = h.navigation(r.seen, aside())
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.section(r, name)

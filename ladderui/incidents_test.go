@@ -155,10 +155,13 @@ func TestFaultStopForAnHour(t *testing.T) {
 	assert.InDelta(t, time.Hour.Seconds(), eval[float64](watcher, `(([since, until]) => (until - since) / 1000)(
 		[...document.querySelectorAll(".queues small time")].map((time) => Date.parse(time.dateTime.replace(" ", "T"))))`), 60)
 	require.Empty(t, s.arrived)
+	during := s.open("findings", true)
+	during.sees("queue-paused")
 	page.click(`//article//button[.="Resume"]`)
 	page.sees("mailer is resumed.")
 	s.arrives("a", "b")
 	watcher.sees("mailer\trunning", "Pause…")
+	during.sees("A pause has ended.")
 }
 
 func TestFaultLateMessage(t *testing.T) {

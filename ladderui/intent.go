@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -38,11 +39,11 @@ func (h *handler) intent(r *request, filter, note string) ops.Intent {
 	return intent
 }
 
-const maxNote = 500 // bytes
+const maxNote = 500 // characters
 
 func checkNote(note string) error {
-	if len(note) > maxNote {
-		return fmt.Errorf("the note has %s: must have at most %d", count(len(note), "byte"), maxNote)
+	if n := utf8.RuneCountInString(note); n > maxNote {
+		return fmt.Errorf("the note has %s: must have at most %d", count(n, "character"), maxNote)
 	}
 	return nil
 }

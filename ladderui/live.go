@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"context"
+	"errors"
 	"html/template"
 	"net/http"
 	"net/url"
@@ -66,6 +67,7 @@ func topics(report *ops.Report) []topic {
 		{"failed", "More messages have failed.", failed},
 		{"parked", "More messages are parked.", orZero(report.Parking.Ready)},
 		{"paused", "A queue was paused.", paused},
+		{"resumed", "A pause has ended.", -paused},
 	}
 }
 
@@ -98,6 +100,9 @@ func (g *glances) forget() { g.changed.Store(true) }
 // glance returns the depths of the queues, at most a second old.
 func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 	end, err := h.tasks.take(ctx, "glance", longWait)
+	if errors.Is(err, errBusy) {
+		return nil, errors.New("the broker has not answered for 20 seconds")
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,9 @@ package ladderui
 
 import (
 	"bytes"
+	"context"
 	"embed"
+	"errors"
 	"fmt"
 	"html"
 	"html/template"
@@ -92,13 +94,15 @@ type handler struct {
 	forms   forms
 
 	// What follows only saves time: no request depends on an earlier one.
-	background background
-	journal    *ops.JournalReader
-	digest     memo[*digest]
-	outlook    memo[outlook]
-	pasts      [len(periods)]memo[map[string]ops.Backlog]
-	census     census
-	inspected  atomic.Pointer[inspection]
+	background   background
+	journal      *ops.JournalReader
+	hasJournal   atomic.Bool
+	lacksJournal atomic.Pointer[time.Time] // when the broker last said so
+	digest       memo[*digest]
+	outlook      memo[outlook]
+	pasts        [len(periods)]memo[map[string]ops.Backlog]
+	census       census
+	inspected    atomic.Pointer[inspection]
 }
 
 // headers forbid inline scripts and styles, and embedding in other sites.
@@ -246,7 +250,15 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 	if failure != nil {
 		write("error", failure)
 	}
+	if pages[name].needsTimers && !r.isPost() {
+		ctx, cancel := context.WithTimeoutCause(r.Context(), databaseLimit, errSilentDatabase)
+		defer cancel()
+		r.Request = r.WithContext(ctx)
+	}
 	content, err := pages[name].show(h, r)
+	if err != nil && errors.Is(context.Cause(r.Context()), errSilentDatabase) {
+		err = errSilentDatabase
+	}
 	if err != nil {
 		write("error", err)
 	}
@@ -254,7 +266,7 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 	if content != nil {
 		write("page-"+name, content)
 	}
-	write("bottom", nil)
+	write("bottom", newNews(r.seen, nil)) // a slow page had no report yet for its frame
 }
 
 // forget drops what a change on a page can have outdated.

@@ -62,7 +62,7 @@ function lower(news, current) {
 
 const title = document.title;
 async function renew() {
-  const news = at("news"), stale = "This page is out of date: the server does not answer.";
+  const news = at("news"), stale = "This page is out of date: its server or the broker does not answer.";
   const address = new URL(news.dataset.refresh, location);
   for (const [name, value] of Object.entries(at("board")?.dataset ?? {})) address.searchParams.set(name, value);
   const answer = await fetch(address, { signal: AbortSignal.timeout(30000) }).catch(() => null);

@@ -61,7 +61,7 @@ func pinned(typed string, zone *time.Location) string {
 func parseZone(name string) (*time.Location, error) {
 	zone, err := time.LoadLocation(cmp.Or(name, "UTC"))
 	if err != nil {
-		return nil, fmt.Errorf("%q is not a time zone such as Europe/Berlin", name)
+		return nil, fmt.Errorf("%.100q is not a time zone such as Europe/Berlin", name)
 	}
 	return zone, nil
 }

@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -11,6 +12,11 @@ import (
 
 // statusLimit keeps a silent database from delaying the findings about the broker.
 const statusLimit = 3 * time.Second
+
+// databaseLimit limits a page that only shows timers or schedules.
+const databaseLimit = 30 * time.Second
+
+var errSilentDatabase = errors.New("the database has not answered within 30 seconds: check it, or narrow the search")
 
 // checkTimers begins to check timers and schedules. The channel delivers the findings once.
 func (h *handler) checkTimers(ctx context.Context) <-chan []finding {

@@ -20,7 +20,7 @@ const (
 	shortWait = time.Second // if it can do without
 )
 
-var errBusy = errors.New("another request is processing these messages: try again in a few seconds")
+var errBusy = errors.New("another request is reading or replaying these messages: try again when it has finished")
 
 // take waits for the turn to do a task. Call end afterwards.
 func (t *turns) take(ctx context.Context, task string, wait time.Duration) (end func(), err error) {
