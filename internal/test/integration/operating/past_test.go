@@ -27,25 +27,26 @@ func TestBacklogsShowThePastOfQueues(t *testing.T) {
 		_, err = ch.QueueDeclare(queue, true, false, false, false, nil)
 		require.NoError(t, err)
 	}
-	for range 30 {
-		require.NoError(t, ch.Publish("", name, false, false, amqp.Publishing{}))
-	}
 	var names []string // more than fit into one request
 	for i := range 40 {
 		names = append(names, fmt.Sprint(strings.Repeat("ü", 100), i))
 	}
 	var all map[string]ops.Backlog
+	var published int64
 	s.until("the statistics show the growth", func() bool {
+		// The queue keeps growing, because a rate covers only half a minute.
+		require.NoError(t, ch.Publish("", name, false, false, amqp.Publishing{}))
+		published++
 		all, err = s.operator.Backlogs(patience.Context(t), time.Hour, append(names, name)...)
 		require.NoError(t, err)
 		b := all[name]
-		return b.Published == 30 && b.Growth > 0 && b.Lengths[len(b.Lengths)-1] == 30
+		return b.Published > 0 && b.Growth > 0 && b.Lengths[len(b.Lengths)-1] > b.Lengths[0]
 	})
 	require.Len(t, all, 1)
 	b := all[name]
 	assert.InDelta(t, b.Growth, b.In, 0)
 	assert.Zero(t, b.Out)
-	assert.Zero(t, b.Lengths[0])
+	assert.LessOrEqual(t, max(b.Published, b.Lengths[len(b.Lengths)-1]), published)
 	assert.Equal(t, time.Minute, b.Step)
 	assert.WithinDuration(t, time.Now(), b.From.Add(time.Duration(len(b.Lengths)-1)*b.Step), 2*time.Minute)
 
