@@ -77,6 +77,9 @@ func backlogOf(long, short management.Course, step time.Duration) Backlog {
 	for _, p := range long.Messages {
 		b.Lengths = append(b.Lengths, p.N)
 	}
+	if n := len(short.Messages); n > 0 { // in steps of a minute, the last sample can be that old
+		b.Lengths[len(b.Lengths)-1] = short.Messages[n-1].N
+	}
 	from := turningPoint(short.Messages)
 	b.Growth, b.Out = slope(short.Messages, from), max(0, slope(short.Settled, from))
 	b.In = max(0, b.Out+b.Growth)
