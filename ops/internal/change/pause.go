@@ -54,6 +54,10 @@ func (p Pause) set(ctx context.Context, s *session.Session) error {
 		}
 	}
 	err := step(ctx, s, "declare exchange "+p.Names.PauseNote(), p.storeNote)
+	if p.For == 0 && errors.Is(err, session.ErrAccessRefused) { // permissions for the marks are enough for this pause
+		p.Logger.WarnContext(ctx, "ladder: the queue is paused, but the operator's name and note were not stored", "error", err)
+		return nil
+	}
 	if err == nil && p.For > 0 {
 		err = step(ctx, s, "declare queue "+p.Names.PauseTimer(), p.startTimer)
 	}

@@ -1,6 +1,7 @@
 package operating_test
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -136,6 +137,20 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 		return ch.ExchangeDelete(string(names.PauseHint()), false, false)
 	})
 	assert.Equal(t, []string{names.PauseTimer()}, s.pauseObjects())
+}
+
+// Permissions that were written by hand for the two marks have been enough for Pause and Resume.
+func TestPauseNeedsNoPermissionForItsNote(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	marks := `(level|echo)-paused|^` + regexp.QuoteMeta(boundQueue) + `$`
+	o := s.newOperator(withoutAPI, func(c *ops.Config) {
+		c.Connection = rig.Patient(s.user(ops.Permissions{Configure: marks, Write: marks, Read: marks}))
+	})
+	require.NoError(t, o.With(ops.Intent{Note: "why"}).Pause(ctx, boundQueue))
+	assert.True(t, s.reported(boundQueue).Paused)
+	require.NoError(t, o.Resume(ctx, boundQueue))
+	assert.Empty(t, s.pauseObjects())
 }
 
 func TestPauseForRefuses(t *testing.T) {
