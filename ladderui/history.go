@@ -93,13 +93,13 @@ func (s noteSearch) grouped(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 // journalFiles has the downloads from the journal, which are all ordered by time.
 var journalFiles = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
 	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
-		return writeAll(sheet.Retries(to, zone), s.grouped(j.Retries(s.query())))
+		return sheet.WriteAll(sheet.Retries(to, zone), s.grouped(j.Retries(s.query())))
 	},
 	"history.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
-		return writeAll(sheet.History(to, zone), s.history(j))
+		return sheet.WriteAll(sheet.History(to, zone), s.history(j))
 	},
 	"actions.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
-		return writeAll(sheet.Actions(to, zone), slices.Values(j.Actions(s.query())))
+		return sheet.WriteAll(sheet.Actions(to, zone), slices.Values(j.Actions(s.query())))
 	},
 }
 
@@ -121,13 +121,4 @@ func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string
 	case journalFiles[name](&attachment{ResponseWriter: patient{w}, name: name}, zone, j, s) != nil:
 		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
 	}
-}
-
-func writeAll[T any](to *sheet.Writer[T], rows iter.Seq[T]) error {
-	for row := range rows {
-		if err := to.Write(row); err != nil {
-			return err
-		}
-	}
-	return to.Close()
 }

@@ -59,7 +59,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	case flags.json():
 		return writeJSONList(out, list, newFailedInJSON)
 	case flags.csv():
-		return writeCSV(sheet.Failed(raw(out), time.Local), list)
+		return sheet.WriteAll(sheet.Failed(raw(out), time.Local), list)
 	case c.isSet():
 		none = "No failed message matches."
 	}

@@ -164,7 +164,7 @@ func (f listForm[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) 
 		case flags.json():
 			return writeJSONList(out, list, func(value T) T { return value })
 		case flags.csv():
-			return writeCSV(f.sheet(raw(out), time.Local), list)
+			return sheet.WriteAll(f.sheet(raw(out), time.Local), list)
 		}
 		return writeTable(newTable(out, ""), list, f.none, f.heading, f.row)
 	}

@@ -156,23 +156,6 @@ func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) S
 	return err
 }
 
-// A sheetOf is a writer of package sheet.
-type sheetOf[T any] interface {
-	Write(row T) error
-	Close() error
-}
-
-// writeCSV writes a list to a sheet. A sheet escapes control characters itself, and needs the raw
-// stream for its line endings.
-func writeCSV[T any](to sheetOf[T], list iter.Seq[T]) error {
-	for value := range list {
-		if err := to.Write(value); err != nil {
-			return err
-		}
-	}
-	return to.Close()
-}
-
 // writeTable writes a list as a table, or the line none if it is empty.
 func writeTable[T any](t table, list iter.Seq[T], none string, heading []any, row func(T) []any) error {
 	const aligned = 10_000 // rows at a time, because a table keeps them in memory

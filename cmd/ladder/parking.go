@@ -61,7 +61,7 @@ func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.
 			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 		})
 	case flags.csv():
-		return writeCSV(sheet.Parked(raw(out), time.Local), list)
+		return sheet.WriteAll(sheet.Parked(raw(out), time.Local), list)
 	case c.isSet():
 		none = "No parked message matches."
 	}

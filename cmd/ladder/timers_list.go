@@ -116,7 +116,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
 	case flags.csv():
 		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable"}
-		return writeCSV(sheet.New(raw(out), heading, func(e listedTimer) []string {
+		return sheet.WriteAll(sheet.New(raw(out), heading, func(e listedTimer) []string {
 			due, zone := sheet.Time(e.Due, time.Local)
 			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
 		}), list)
@@ -143,7 +143,7 @@ func listDestinations(ctx context.Context, flags *ladderFlags, with streams) err
 	case flags.json():
 		return writeJSON(with.out, destinations)
 	case flags.csv():
-		return writeCSV(sheet.New(raw(with.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
+		return sheet.WriteAll(sheet.New(raw(with.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
 	case len(destinations) == 0:
 		_, err = fmt.Fprintln(with.out, "There are no timers.")
 		return err

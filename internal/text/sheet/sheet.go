@@ -7,6 +7,7 @@ package sheet
 import (
 	"encoding/csv"
 	"io"
+	"iter"
 	"time"
 )
 
@@ -65,4 +66,21 @@ func Time(t time.Time, zone *time.Location) (clock, offset string) {
 	}
 	t = t.In(zone)
 	return t.Format(time.DateTime), "UTC" + t.Format("-07:00")
+}
+
+// A Target takes the rows of a sheet. It escapes control characters itself, so give it a stream that
+// does not: that would also change the line endings.
+type Target[T any] interface {
+	Write(row T) error
+	Close() error
+}
+
+// WriteAll writes a whole sheet.
+func WriteAll[T any](to Target[T], rows iter.Seq[T]) error {
+	for row := range rows {
+		if err := to.Write(row); err != nil {
+			return err
+		}
+	}
+	return to.Close()
 }
