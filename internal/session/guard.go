@@ -11,11 +11,14 @@ import (
 
 // A guard is the connection that amqp091-go reads, above TLS. amqp091-go closes the connection over
 // a message whose headers it cannot read, and the broker then delivers that message again. The
-// guard passes on a stand-in for such a content header, and all other bytes unchanged.
+// guard passes on a stand-in for such a content header, and all other bytes unchanged. What
+// amqp091-go writes goes through a lateFilter.
 type guard struct {
 	net.Conn
 	// frameSize is the negotiated size. It is 0 during the handshake, when all bytes pass.
 	frameSize atomic.Int64
+
+	out *lateFilter
 
 	in      *bufio.Reader
 	passing int64        // bytes of the current frame that are still to be read from in
@@ -29,7 +32,11 @@ const (
 	contentHeader = 2 // the type of the frame with a message's properties
 )
 
-func newGuard(conn net.Conn) *guard { return &guard{Conn: conn, in: bufio.NewReader(conn)} }
+func newGuard(conn net.Conn) *guard {
+	return &guard{Conn: conn, in: bufio.NewReader(conn), out: newLateFilter(conn)}
+}
+
+func (g *guard) Write(b []byte) (int, error) { return g.out.Write(b) }
 
 func (g *guard) Read(b []byte) (int, error) {
 	if g.passing == 0 && g.held.Len() == 0 {
