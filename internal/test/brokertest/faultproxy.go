@@ -38,6 +38,8 @@ type FaultProxy struct {
 	ways    [2]way
 	edit    func(header []byte) // changes x-opt-delivery-time, or is nil
 	trap    *trap               // or nil
+	spoil   []byte              // or nil; see SpoilAt
+	traffic *Traffic            // or nil
 }
 
 // way has the faults of one direction.
@@ -102,7 +104,7 @@ func (p *FaultProxy) Pass() {
 	p.change(func() {
 		p.refuse = false
 		p.logins = 0
-		p.trap = nil
+		p.trap, p.spoil = nil, nil
 		p.ways = [2]way{{discardAfter: -1}, {discardAfter: -1}}
 	})
 }
@@ -202,7 +204,7 @@ func (p *FaultProxy) serve(ctx context.Context, l *link) {
 	} else {
 		var both sync.WaitGroup
 		both.Go(func() { p.pass(l, Upstream, p.framed(l.client), l.server) })
-		both.Go(func() { p.pass(l, Downstream, l.server, l.client) })
+		both.Go(func() { p.pass(l, Downstream, p.counted(l.server), l.client) })
 		both.Wait()
 	}
 	p.mu.Lock()

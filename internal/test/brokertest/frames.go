@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"bytes"
+	"encoding/binary"
 	"io"
 )
 
@@ -19,22 +20,32 @@ func (p *FaultProxy) StallAt(text string) (stalled <-chan struct{}) {
 	return t.sprung
 }
 
+// SpoilAt moves the next AMQP frame that contains text to a channel that is not open. The broker then
+// closes that connection, as it does after an internal error. Call Traffic before the client connects.
+func (p *FaultProxy) SpoilAt(text string) { p.change(func() { p.spoil = []byte(text) }) }
+
 // framed returns the bytes of a client, with the faults that depend on the content of its frames.
 func (p *FaultProxy) framed(client io.Reader) io.Reader {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.edit == nil && p.trap == nil {
+	if p.edit == nil && p.trap == nil && p.traffic == nil {
 		return client
 	}
-	return io.MultiReader(io.LimitReader(client, protocolHeader), &frameReader{proxy: p, from: client})
+	return io.MultiReader(io.LimitReader(client, protocolHeader), &frameReader{from: client, examine: p.examine})
 }
 
 // examine applies those faults to a frame before it is forwarded.
 func (p *FaultProxy) examine(frame []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.traffic.add(Upstream, frame)
 	if i := bytes.Index(frame, []byte(deliveryTime)); i >= 0 && p.edit != nil {
 		p.edit(frame[i:])
+	}
+	if p.spoil != nil && bytes.Contains(frame, p.spoil) {
+		const unused = 2000
+		binary.BigEndian.PutUint16(frame[1:], unused)
+		p.spoil = nil
 	}
 	if p.trap != nil && bytes.Contains(frame, p.trap.text) {
 		p.ways[Upstream].stalled = true
@@ -45,9 +56,9 @@ func (p *FaultProxy) examine(frame []byte) {
 
 // A frameReader reads whole frames, so that no text is split.
 type frameReader struct {
-	proxy *FaultProxy
-	from  io.Reader
-	frame bytes.Buffer
+	from    io.Reader
+	examine func(frame []byte)
+	frame   bytes.Buffer
 }
 
 func (r *frameReader) Read(to []byte) (int, error) {
@@ -55,7 +66,7 @@ func (r *frameReader) Read(to []byte) (int, error) {
 		if err := passFrame(&r.frame, r.from); err != nil {
 			return 0, err
 		}
-		r.proxy.examine(r.frame.Bytes())
+		r.examine(r.frame.Bytes())
 	}
 	return r.frame.Read(to)
 }
