@@ -112,6 +112,7 @@ linters:
           allow:
             - &await github.com/rabbitladder/ladder/internal/await$
             - &deadline github.com/rabbitladder/ladder/internal/deadline$
+            - &rota github.com/rabbitladder/ladder/internal/rota$
             - &safe github.com/rabbitladder/ladder/internal/safe$
             - &table github.com/rabbitladder/ladder/internal/table$
             - &version github.com/rabbitladder/ladder/internal/version$
@@ -139,7 +140,7 @@ linters:
             github.com/rabbitladder/ladder/internal/link$,
             &suggest github.com/rabbitladder/ladder/internal/suggest$,
             github.com/rabbitladder/ladder/internal/wire$,
-            *confirm, *entry, *session, *await, *deadline, *safe, *table, *version,
+            *confirm, *entry, *session, *await, *deadline, *rota, *safe, *table, *version,
           ]
         ops-site:
           list-mode: lax

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 	"time"
 
@@ -18,36 +17,59 @@ import (
 
 // This file declares, examines and binds a consumer's queue.
 
-// declare declares the queues that are missing, and binds the consumer's. It returns what it has
-// noticed about that queue.
-func (c *Consumer) declare(ctx context.Context, on *session.Session) (noticed declare.Facts, err error) {
+// declare declares the queues that are missing, and binds the consumer's. It returns what is known
+// about that queue.
+func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Facts, error) {
 	// Under a limit on connections, the journal must not come before the consumer.
 	if c.ladder.config.Journal && c.notes.Load() == nil {
 		c.work.notes = c.ladder.newScribe(c.config) //nolint:contextcheck // other consumers share its writer
 		c.notes.Store(c.work.notes)
 	}
-	if c.config.Passive {
-		if noticed.Classic, err = c.checkType(ctx, on); err != nil {
-			return noticed, err
+	facts, err := c.examine(ctx, on)
+	switch {
+	case err != nil:
+	case c.config.Passive:
+		err = c.intake.Find(ctx, on)
+	default:
+		err = c.complete(ctx, on, facts)
+	}
+	if err != nil {
+		return facts, err
+	}
+	c.work.noteQueue(facts)
+	if len(c.config.Destinations) > 0 {
+		c.intake.WarnIfExposed(facts)
+	}
+	return facts, nil
+}
+
+// examine returns what is known about the consumer's queue, and declares that if it may.
+func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.Facts, err error) {
+	if !c.config.Passive {
+		c.intake.ForgetRefusal()
+		if !c.examiner.IsForeign() {
+			err = c.intake.Prepare(ctx, on, c.config.QueueArguments)
 		}
-		return noticed, c.intake.Find(ctx, on)
+		if err == nil {
+			facts, err = c.examiner.Examine(ctx, on)
+		}
 	}
-	found, err := c.declareQueue(ctx, on)
-	noticed.Temporary = found.Temporary
-	if err == nil && !found.Ours {
-		c.foreign.Store(true)
-		noticed.Classic, err = c.checkType(ctx, on)
+	if err == nil && facts.Arguments == nil {
+		facts.Classic, err = c.checkType(ctx, on)
 	}
-	if err == nil {
-		err = c.intake.Defer(ctx, on, found.Temporary)
-	}
-	if err == nil && (!found.Temporary || c.mayDeadLetterToFailed(ctx, on, found)) {
+	return facts, err
+}
+
+// complete declares what the consumer's queue needs around it, and binds that queue.
+func (c *Consumer) complete(ctx context.Context, on *session.Session, facts declare.Facts) error {
+	err := c.intake.Defer(ctx, on, facts.Temporary)
+	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
 		err = on.SetUp(ctx, c.work.failedQueue) // otherwise the first failure does that
 	}
 	if err != nil {
-		return noticed, err
+		return err
 	}
-	return noticed, c.bind(ctx, on)
+	return c.bind(ctx, on)
 }
 
 // bind binds the consumer's queue, and declares the ladder again if that is missing.
@@ -69,32 +91,12 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	return err
 }
 
-// declareQueue declares the consumer's queue if it is missing, unless it is another program's. That
-// program's bindings would be missing, and the broker would refuse its next declaration.
-func (c *Consumer) declareQueue(ctx context.Context, on *session.Session) (declare.Found, error) {
-	c.intake.ForgetRefusal()
-	if c.foreign.Load() {
-		return declare.Existing(ctx, on, c.config.Queue, c.config.QueueArguments)
-	}
-	if err := c.intake.Prepare(ctx, on, c.config.QueueArguments); err != nil {
-		return declare.Found{}, err
-	}
-	return declare.Missing(ctx, on, c.config.Queue, c.config.QueueArguments)
-}
-
 // mayDeadLetterToFailed reports whether the broker may send messages to the failed queue by itself.
 // It would drop them if that queue were missing. AMQP shows no policies, but those usually name a
 // failed queue that many queues share.
-func (c *Consumer) mayDeadLetterToFailed(ctx context.Context, on *session.Session, found declare.Found) bool {
-	if shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue); shared {
-		return true
-	}
-	arguments := c.config.QueueArguments
-	if !found.Ours {
-		facts, _ := declare.Learn(ctx, on, c.config.Queue, maps.Clone(arguments))
-		arguments = facts.Arguments
-	}
-	return arguments == nil || arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
+func (c *Consumer) mayDeadLetterToFailed(facts declare.Facts) bool {
+	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
+	return shared || facts.Arguments == nil || facts.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
 
 // checkType returns an error if the queue is a stream: RabbitMQ closes the connection when a message
@@ -105,14 +107,6 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 		err = fmt.Errorf("%w: queue %s is a stream, which cannot requeue messages: use a classic or quorum queue", ErrInvalidConfig, c.config.Queue)
 	}
 	return classic, err
-}
-
-// learned takes the facts of the queue, after it was bound.
-func (c *Consumer) learned(facts declare.Facts) {
-	c.work.noteQueue(facts)
-	if len(c.config.Destinations) > 0 {
-		c.intake.WarnIfExposed(facts)
-	}
 }
 
 // keepBound binds the queue again from time to time, until ctx ends.

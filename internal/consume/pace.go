@@ -216,6 +216,12 @@ func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*su
 			return s, err
 		}
 	}
+	c.dismiss(ctx, s)
+	return nil, nil //nolint:nilnil // see above
+}
+
+// dismiss ends a subscription in the background. Its acknowledgements must be held.
+func (c *Subscriber) dismiss(ctx context.Context, s *subscription) {
 	started := c.started.Load()
 	c.retiring.Go(func() {
 		defer s.endAfter(ctx, c.config.ShutdownTimeout)()
@@ -224,7 +230,6 @@ func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*su
 		_ = c.quit(s.during.Sending, s) //nolint:contextcheck // it outlasts ctx, as the handlers do
 		c.retire(ctx, s)
 	})
-	return nil, nil //nolint:nilnil // see above
 }
 
 // takeLast is take for a subscription that gets no further messages, because it is cancelled or its

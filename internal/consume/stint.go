@@ -3,7 +3,6 @@ package consume
 import (
 	"context"
 	"fmt"
-	"maps"
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
@@ -54,16 +53,28 @@ func within[T any](ctx context.Context, call func() (*T, error), discard func(*T
 	}
 }
 
+// start begins a stint when the session has time for it.
+func (c *Subscriber) start(ctx context.Context, on *session.Session) (*stint, error) {
+	st, err := within(ctx, func() (*stint, error) {
+		done, err := on.Admit(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+		return c.begin(ctx, on)
+	}, (*stint).close)
+	return st, c.awaited(err)
+}
+
 // begin declares and binds what the consumer needs, and subscribes to its queue.
 func (c *Subscriber) begin(ctx context.Context, on *session.Session) (st *stint, err error) {
 	setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 	defer cancel()
-	noticed, err := c.config.Declare(setup, on)
+	facts, err := c.config.Declare(setup, on)
 	if err != nil {
 		return nil, err
 	}
-	st = &stint{on: on, facts: c.learn(setup, on, noticed)}
-	c.config.Learned(st.facts)
+	st = &stint{on: on, facts: facts}
 	state := c.config.Gate.State()
 	if state.Pace > 0 && !c.WasReady() {
 		if err := c.roster.check(setup, on); err != nil {
@@ -110,8 +121,8 @@ func (c *Subscriber) mustStay(st *stint) bool {
 }
 
 // work goes through a stint, but starts no handler before start is closed. It returns the last
-// subscription, if there is one.
-func (c *Subscriber) work(ctx context.Context, st *stint, start <-chan struct{}) (*subscription, error) {
+// subscription, if there is one. If staying ends before ctx, the error can be errDue.
+func (c *Subscriber) work(ctx, staying context.Context, st *stint, start <-chan struct{}) (*subscription, error) {
 	lasting, end := context.WithCancel(ctx)
 	defer end()
 	if !c.config.Passive {
@@ -121,23 +132,9 @@ func (c *Subscriber) work(ctx context.Context, st *stint, start <-chan struct{})
 	case !await.Gate(ctx, start):
 		return st.first, nil
 	case st.paused:
-		return nil, c.rest(ctx, st.on)
+		return nil, c.rest(ctx, staying, st.on)
 	case c.config.Gate.State().Pace > 0:
 		go c.roster.keep(lasting, st.on)
 	}
-	return c.serve(ctx, st)
-}
-
-// learn returns the facts of the consumer's queue. If the broker does not tell its arguments, or the
-// consumer is passive, those that Declare has noticed must do.
-func (c *Subscriber) learn(ctx context.Context, on *session.Session, noticed declare.Facts) declare.Facts {
-	if c.config.Passive || c.mute.Load() {
-		return noticed
-	}
-	facts, mute := declare.Learn(ctx, on, c.config.Queue, maps.Clone(c.config.Arguments))
-	c.mute.Store(mute)
-	if facts.Arguments == nil {
-		facts.Temporary, facts.Classic = facts.Temporary || noticed.Temporary, noticed.Classic
-	}
-	return facts
+	return c.serve(ctx, staying, st)
 }

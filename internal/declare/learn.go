@@ -30,48 +30,86 @@ const SingleActive = "x-single-active-consumer"
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.
 func Learn(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (facts Facts, mute bool) {
-	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
 	if !isASCII(queue) {
 		return facts, false
 	}
-	var life lifetime
-	for range 32 { // a queue has fewer arguments
-		err := on.Do(ctx, func(ch *amqp.Channel) error { return compare(ch, queue, arguments, life) })
-		if err == nil {
-			return Facts{
-				Arguments: arguments, Temporary: facts.Temporary || arguments["x-expires"] != nil, Classic: arguments["x-queue-type"] != "quorum",
-			}, false
-		}
-		argument, _, got, ok := Difference(err)
-		switch {
-		case !ok:
-			return facts, true // whatever it was, the consumer can do without
-		case argument == "durable":
-			life.transient, facts.Temporary = true, true
-			continue
-		case argument == "auto_delete":
-			life.autoDelete, facts.Temporary = true, true
-			continue
-		case got == "" || !strings.HasPrefix(argument, "x-"):
-			return facts, false
-		case argument == "x-queue-type":
-			arguments = map[string]any{} // the other arguments may be invalid for this type
-		}
-		if got == "none" {
-			delete(arguments, argument)
-		} else {
-			arguments[argument] = valueOf(argument, got)
-		}
-	}
-	return facts, false
+	g := guess{arguments: arguments}
+	return g.learn(ctx, on, queue, on.Ask(ctx, g.comparison(queue)))
 }
 
-// compare declares a queue in a way that cannot create it.
-func compare(ch *amqp.Channel, queue string, arguments map[string]any, life lifetime) error {
-	invalid := map[string]any{}
-	maps.Copy(invalid, arguments)
-	invalid[onlyForStreams] = true
-	return declareQueue(ch, queue, invalid, life)
+// A guess is what a queue may have been declared with.
+type guess struct {
+	arguments             map[string]any
+	transient, autoDelete bool
+}
+
+// learn corrects the guess until the broker accepts it. answer is its answer to the guess so far.
+func (g *guess) learn(ctx context.Context, on *session.Session, queue string, answer error) (_ Facts, mute bool) {
+	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
+	if !isASCII(queue) {
+		return Facts{}, false
+	}
+	told := map[string]any{} // the values that the broker has named
+	for range 32 {           // a queue has fewer arguments
+		if answer == nil {
+			return g.facts(), false
+		}
+		argument, _, got, ok := Difference(answer)
+		if mute = !ok; mute || !g.correct(argument, got, told) {
+			break // whatever it was, the consumer can do without
+		}
+		answer = on.Ask(ctx, g.comparison(queue))
+	}
+	return Facts{Temporary: g.transient || g.autoDelete}, mute
+}
+
+// correct takes the broker's value of an argument or property. It returns false if that is of no use.
+func (g *guess) correct(argument, got string, told map[string]any) bool {
+	switch {
+	case argument == "durable":
+		g.transient = !g.transient
+	case argument == "auto_delete":
+		g.autoDelete = !g.autoDelete
+	case got == "" || !strings.HasPrefix(argument, "x-") || argument == "x-queue-type" && got == "stream":
+		return false
+	default:
+		if argument == "x-queue-type" {
+			g.arguments = maps.Clone(told) // the other arguments may be invalid for this type
+		}
+		if got == "none" {
+			delete(g.arguments, argument)
+		} else {
+			told[argument] = valueOf(argument, got)
+			g.arguments[argument] = told[argument]
+		}
+	}
+	return true
+}
+
+// facts returns those of a queue for which the guess is right.
+func (g *guess) facts() Facts {
+	return Facts{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
+}
+
+func (g *guess) temporary() bool {
+	return g.transient || g.autoDelete || g.arguments["x-expires"] != nil
+}
+
+// declaration returns the request that declares a queue.
+func (g *guess) declaration(queue string) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error {
+		_, err := ch.QueueDeclare(queue, !g.transient, g.autoDelete, false, noWait, g.arguments)
+		return err
+	}
+}
+
+// comparison returns a declaration that cannot create the queue.
+func (g *guess) comparison(queue string) session.Request {
+	invalid := *g
+	invalid.arguments = map[string]any{}
+	maps.Copy(invalid.arguments, g.arguments)
+	invalid.arguments[onlyForStreams] = true
+	return invalid.declaration(queue)
 }
 
 func isASCII(s string) bool {

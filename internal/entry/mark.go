@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -19,9 +20,9 @@ type Mark string
 // AMQP answers questions by refusing a call. A passive declaration is refused for a missing
 // exchange, and a deletion "if unused" for one that has a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	exists, err := m.ask(ctx, on.Do, expected)
+	exists, err := m.ask(ctx, on.Ask, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {
-		return m.ask(ctx, on.Do, true) // that needs no configure permission
+		return m.ask(ctx, on.Ask, true) // that needs no configure permission
 	}
 	return exists, err
 }
@@ -29,16 +30,32 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 // Peek is like Exists, but waits for a slow broker instead of ending the session. Unless the mark
 // is expected, it needs configure permission.
 func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	return m.ask(ctx, on.DoAside, expected)
+	return m.ask(ctx, on.AskAside, expected)
 }
 
-func (m Mark) ask(ctx context.Context, do func(context.Context, func(*amqp.Channel) error) error, expected bool) (bool, error) {
-	err := do(ctx, func(ch *amqp.Channel) error {
+// Is returns the request that the broker refuses unless the mark is as expected.
+func (m Mark) Is(expected bool) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error {
 		if expected {
-			return ch.ExchangeDeclarePassive(string(m), "fanout", true, false, true, false, nil)
+			return ch.ExchangeDeclarePassive(string(m), "fanout", true, false, true, noWait, nil)
 		}
-		return ch.ExchangeDelete(string(m), true, false)
-	})
+		return ch.ExchangeDelete(string(m), true, noWait)
+	}
+}
+
+// Refuses reports whether err is the broker's refusal of Is(expected), and not that of another
+// request. It returns false if the broker has cut the name off.
+func (m Mark) Refuses(err error, expected bool) bool {
+	start := "PRECONDITION_FAILED - exchange '"
+	if expected {
+		start = "NOT_FOUND - no exchange '"
+	}
+	refused, ok := errors.AsType[*amqp.Error](err)
+	return ok && strings.HasPrefix(refused.Reason, start+string(m)+"'")
+}
+
+func (m Mark) ask(ctx context.Context, ask func(context.Context, ...session.Request) error, expected bool) (bool, error) {
+	err := ask(ctx, m.Is(expected))
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
 		return !expected, nil
 	}

@@ -22,6 +22,7 @@ func (in *Intake) Defer(ctx context.Context, on *session.Session, temporary bool
 	missing := errors.Is(err, session.ErrMissing)
 	if missing {
 		in.found.Store(false)
+		in.isolated.Store(false)
 	}
 	in.deferred.Store(missing)
 	if session.Refused(err) {
@@ -62,7 +63,7 @@ type entrySetup struct{ in *Intake }
 func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	in := s.in
 	defer in.deferred.Store(false)
-	if in.bindEach(ctx, on, []string{in.ladder.RetryDestination(in.queue)}) == nil {
+	if in.bindEach(ctx, on, in.queue, []string{in.ladder.RetryDestination(in.queue)}) == nil {
 		_ = in.bindEntry(ctx, on)
 	}
 	return nil

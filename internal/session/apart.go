@@ -17,16 +17,25 @@ var ErrGarbled = errors.New("the broker could not send its refusal")
 // connection if it has to cut a character in two to shorten its refusal. If the name is long enough
 // for that and not ASCII, f therefore gets another connection.
 func (s *Session) DoAbout(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
+	return s.about(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
+}
+
+// AskAbout is to Ask what DoAbout is to Do.
+func (s *Session) AskAbout(ctx context.Context, queue string, request Request) error {
+	return s.about(ctx, queue, func(on *Session) error { return on.Ask(ctx, request) })
+}
+
+func (s *Session) about(ctx context.Context, queue string, f func(*Session) error) error {
 	const safe = 160 // a refusal has 255 bytes, and up to 80 come before the name
 	if len(queue) <= safe || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
-		return s.Do(ctx, f)
+		return f(s)
 	}
 	apart, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
 	if err != nil { // for example at a connection limit
-		return s.Do(ctx, f)
+		return f(s)
 	}
 	defer func() { _ = apart.Close(ctx) }()
-	err = apart.Do(ctx, f)
+	err = f(apart)
 	if closed, ok := errors.AsType[*amqp.Error](err); ok && closed.Code == amqp.InternalError {
 		return with(ErrGarbled, err)
 	}

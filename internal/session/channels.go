@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -17,11 +18,12 @@ const minChannels = 3
 type channels struct {
 	calls   chan struct{} // a quarter: calls need a channel for a moment, and wait for one
 	lasting chan struct{} // the others, which stay open
+	starts  chan struct{} // not channels, but the consumers that Admit has let in
 }
 
 func divide(most int) channels {
 	calls := max(most/4, 1)
-	return channels{make(chan struct{}, calls), make(chan struct{}, most-calls)}
+	return channels{make(chan struct{}, calls), make(chan struct{}, most-calls), make(chan struct{}, startsAtOnce)}
 }
 
 // checkChannels returns an error if the broker allows too few channels on a connection.
@@ -40,18 +42,35 @@ func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 	default:
 		return nil, nil, fmt.Errorf("open channel: %w", amqp.ErrChannelMax)
 	}
-	channel, err := s.conn.Channel()
+	ch, err := s.channel()
 	if err != nil {
 		<-s.channels.lasting
-		return nil, nil, fmt.Errorf("open channel: %w", err)
+		return nil, nil, err
 	}
-	closed, ended := channel.NotifyClose(make(chan *amqp.Error, 1)), channel.NotifyClose(make(chan *amqp.Error, 1))
+	ended := ch.NotifyClose(make(chan *amqp.Error, 1))
 	go func() {
 		for range ended { // amqp091-go closes it when the channel's number is free again
 		}
 		<-s.channels.lasting
 	}()
-	return channel, closed, nil
+	return ch.Channel, ch.closed, nil
+}
+
+// InUse reports whether a channel from OpenChannel is still open.
+func (s *Session) InUse() bool { return len(s.channels.lasting) > 0 }
+
+// startsAtOnce is how many consumers may declare their objects on a session at the same time. With
+// hundreds, the broker would be too slow for all of them.
+const startsAtOnce = 64
+
+// Admit waits until a consumer may declare its objects. Call done afterwards.
+func (s *Session) Admit(ctx context.Context) (done func(), err error) {
+	select {
+	case s.channels.starts <- struct{}{}:
+		return func() { <-s.channels.starts }, nil
+	case <-ctx.Done():
+		return nil, NotConnected(ctx.Err())
+	}
 }
 
 // A Quota is how many channels a publisher may keep open. A broker can limit the channels of a user
@@ -84,6 +103,16 @@ func (s *Session) Lasting() (most int, lowered <-chan struct{}) {
 		most = min(most, q.most)
 	}
 	return most, q.lowered
+}
+
+// applies reports whether the broker has refused a channel.
+func (q *Quota) applies() bool {
+	if q == nil {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.most > 0
 }
 
 // learn lowers the quota if a session has ended because of too many channels.

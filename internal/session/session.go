@@ -35,6 +35,7 @@ type Session struct {
 	logger *slog.Logger
 
 	channels channels
+	spares   spares
 	keeper   *Keeper // nil if it does not make the next session
 
 	setupMu sync.Mutex
@@ -205,9 +206,9 @@ func (s *Session) ExplainTimeout(err error) error {
 	return err
 }
 
-// Do is Call with a new channel for f. On a shared channel, two calls could get each other's
-// answers: 158 of 19,200 concurrent calls did. If the broker refuses f for lack of permission, see
-// Try.
+// Do is Call with a channel for f alone, which it closes afterwards. On a shared channel, two calls
+// could get each other's answers: 158 of 19,200 concurrent calls did. If the broker refuses f for
+// lack of permission, see Try.
 func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
 	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
 }
@@ -221,6 +222,17 @@ func (s *Session) DoAside(ctx context.Context, f func(*amqp.Channel) error) erro
 }
 
 func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
+	return s.withChannel(ctx, func(ch *channel) error {
+		if err := f(ch.Channel); err != nil {
+			_ = ch.Close() // most errors have already closed it
+			return err
+		}
+		return ch.Close()
+	})
+}
+
+// withChannel is Call with a channel that f must close or keep.
+func (s *Session) withChannel(ctx context.Context, f func(*channel) error) error {
 	select {
 	case s.channels.calls <- struct{}{}:
 		defer func() { <-s.channels.calls }()
@@ -229,15 +241,11 @@ func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 		return ctx.Err()
 	}
 	return s.Call(ctx, func() error {
-		channel, err := s.conn.Channel()
+		ch, err := s.channel()
 		if err != nil {
-			return fmt.Errorf("open channel: %w", err)
-		}
-		if err := f(channel); err != nil {
-			_ = channel.Close() // most errors have already closed it
 			return err
 		}
-		return channel.Close()
+		return f(ch)
 	})
 }
 

@@ -1,0 +1,44 @@
+package declare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// Together makes requests in one round trip. If the broker refuses one, it calls apart, which does
+// the same step by step, so that its error can name the object. what names the whole.
+func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, apart func() error) error {
+	err := on.Ask(ctx, requests...)
+	if session.ChannelRefused(err) {
+		return apart()
+	}
+	return During(what, err)
+}
+
+// During adds to the error of a call what that does. It returns nil for nil.
+func During(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("ladder: %s: %w", what, session.Explain(err))
+}
+
+// ForEach calls f for each destination. Each call has its own channel, because the broker closes that
+// if it refuses one, for example because of a topic permission.
+func ForEach(ctx context.Context, on *session.Session, destinations []string, f func(*amqp.Channel, string) error) error {
+	var errs []error
+	for _, destination := range destinations {
+		errs = append(errs, on.Do(ctx, func(ch *amqp.Channel) error { return f(ch, destination) }))
+	}
+	return errors.Join(errs...)
+}
+
+// Binding returns the request that binds a queue.
+func Binding(exchange, key, queue string) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error { return ch.QueueBind(queue, key, exchange, noWait, nil) }
+}

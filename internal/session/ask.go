@@ -1,0 +1,47 @@
+package session
+
+import (
+	"context"
+	"errors"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// A Request is a call that leaves nothing behind on its channel, such as a declaration or a binding.
+// Its only result is whether the broker refuses it.
+type Request func(ch *amqp.Channel, noWait bool) error
+
+// Ask makes requests in one round trip. The broker handles them in order, and ignores those after
+// one that it refuses. The error does not say which that was, except in the broker's words.
+//
+// Otherwise Ask is like Do, but it keeps its channel for the next call.
+func (s *Session) Ask(ctx context.Context, requests ...Request) error {
+	return s.Try(ctx, func(s *Session) error { return s.ask(ctx, requests) })
+}
+
+// AskAside is to Ask what DoAside is to Do.
+func (s *Session) AskAside(ctx context.Context, requests ...Request) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.ask(context.WithoutCancel(ctx), requests)
+}
+
+func (s *Session) ask(ctx context.Context, requests []Request) error {
+	return s.withChannel(ctx, func(ch *channel) error {
+		for i, request := range requests {
+			if err := request(ch.Channel, i < len(requests)-1); err != nil {
+				_ = ch.Close() // most errors have already closed it
+				return ch.explain(err)
+			}
+		}
+		s.keep(ch)
+		return nil
+	})
+}
+
+// ChannelRefused reports whether the broker has refused a call, and has closed only its channel.
+func ChannelRefused(err error) bool {
+	e, ok := errors.AsType[*amqp.Error](err)
+	return ok && e.Server && e.Recover
+}

@@ -1,0 +1,239 @@
+package consuming_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// These tests count what programs ask of the broker. Each answer is at most one round trip, and each
+// refusal is one error in the broker's log.
+
+func doNothing(context.Context, *ladder.Delivery) error { return nil }
+
+func numbered(prefix string, n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint(prefix, i))
+	}
+	return names
+}
+
+// counting returns a proxy that counts the traffic of a virtual host in which nothing is held.
+func counting(t *testing.T, url string) (proxy *brokertest.FaultProxy, through string) {
+	t.Helper()
+	brokertest.UseLevels(t, url)
+	proxy, through = brokertest.Proxied(t, url)
+	proxy.Traffic()
+	return proxy, through
+}
+
+// startCost starts and stops consumers on one connection, and returns the traffic until they were ready.
+func startCost(t *testing.T, l *ladder.Ladder, url string, configs ...ladder.ConsumerConfig) brokertest.Traffic {
+	t.Helper()
+	proxy, through := counting(t, url)
+	connection := rig.Patient(through)
+	var consumers []*ladder.Consumer
+	for _, config := range configs {
+		config.Connection = connection
+		c, err := ladder.NewConsumer(l, config)
+		require.NoError(t, err)
+		rig.Internals.Subscriber(c).SetPauseInterval(time.Hour)
+		rig.Internals.IntakeOf(c).SetRenewal(time.Hour)
+		consumers = append(consumers, c)
+	}
+	stop := rig.StartAtOnce(t, doNothing, consumers...)
+	cost := proxy.Traffic()
+	require.NoError(t, stop())
+	return cost
+}
+
+func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
+	t.Parallel()
+	start := func(t *testing.T, l *ladder.Ladder, url string) brokertest.Traffic {
+		t.Helper()
+		proxy, through := counting(t, url)
+		p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.Patient(through)})
+		require.NoError(t, p.PublishDelayed(rig.Unhurried(t), "work", l.Config().Unit, amqp.Publishing{}))
+		return proxy.Traffic()
+	}
+	t.Run("first and second start", func(t *testing.T) {
+		t.Parallel()
+		l, url := rig.MustLadder(t, ladder.Config{QueueType: ladder.Classic}), brokertest.VHost(t)
+		for range 2 {
+			cost := start(t, l, url)
+			assert.LessOrEqual(t, cost.Answers, 7)
+			assert.Zero(t, cost.Refusals)
+		}
+	})
+	t.Run("ladder of an early version", func(t *testing.T) {
+		t.Parallel()
+		l, url := twoLevels(t), brokertest.VHost(t)
+		rig.Declare(t, rig.Internals.LegacyChain(l), url)
+		cost := start(t, l, url)
+		assert.LessOrEqual(t, cost.Answers, 9)
+		assert.Equal(t, 1, cost.Refusals)
+	})
+}
+
+func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
+	t.Parallel()
+	work := ladder.ConsumerConfig{Queue: "work", Destinations: numbered("work-", 40)}
+	operator := func(t *testing.T, l *ladder.Ladder, url string) *ops.Operator {
+		t.Helper()
+		o, err := ops.New(ops.Config{Ladder: l, Connection: rig.Patient(url)})
+		require.NoError(t, err)
+		return o
+	}
+	foreign := func(arguments amqp.Table) func(*testing.T, *ladder.Ladder, string) {
+		return func(t *testing.T, _ *ladder.Ladder, url string) {
+			t.Helper()
+			_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, arguments)
+			require.NoError(t, err)
+		}
+	}
+	for name, c := range map[string]struct {
+		config   ladder.ConsumerConfig
+		prepare  func(*testing.T, *ladder.Ladder, string)
+		refusals int
+	}{
+		"own queue":               {config: work},
+		"rate":                    {config: ladder.ConsumerConfig{Queue: "work", Destinations: work.Destinations, RateLimit: ladder.Rate{Messages: 100}}},
+		"another's classic queue": {work, foreign(nil), 1},
+		"another's quorum queue":  {work, foreign(amqp.Table{"x-queue-type": "quorum"}), 1},
+		"temporary queue":         {config: ladder.ConsumerConfig{Queue: "work", QueueArguments: map[string]any{"x-expires": 3_600_000}}, refusals: 1},
+		"passive": {ladder.ConsumerConfig{Queue: "work", Passive: true}, func(t *testing.T, l *ladder.Ladder, url string) {
+			t.Helper()
+			require.NoError(t, operator(t, l, url).Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "work"}))
+		}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, url := twoLevels(t), brokertest.VHost(t)
+			if c.prepare != nil {
+				c.prepare(t, l, url)
+			}
+			for _, start := range []string{"first", "second"} {
+				cost := startCost(t, l, url, c.config)
+				t.Logf("%s start: %+v", start, cost)
+				assert.LessOrEqual(t, cost.Answers, 25, start)
+				assert.Equal(t, c.refusals, cost.Refusals, start)
+			}
+		})
+	}
+}
+
+func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
+	t.Parallel()
+	l, url := twoLevels(t), brokertest.VHost(t)
+	ch, all := rig.OpenChannel(t, url), string(entry.AllIsolated(l.String()))
+	require.NoError(t, ch.ExchangeDeclare(all, "fanout", true, false, true, false, nil))
+	require.NoError(t, ch.ExchangeBind(all, "", all, false, nil))
+	var configs []ladder.ConsumerConfig
+	for _, queue := range numbered("work-", 3) {
+		configs = append(configs, ladder.ConsumerConfig{Queue: queue, Destinations: []string{queue}, FailedQueue: "failed"})
+	}
+	assert.Equal(t, 1+len(configs), startCost(t, l, url, configs...).Refusals, "each new queue is looked for")
+	assert.Equal(t, 1, startCost(t, l, url, configs...).Refusals)
+}
+
+func TestReconnectingConsumerLogsNoError(t *testing.T) {
+	t.Parallel()
+	l, url := twoLevels(t), brokertest.VHost(t)
+	_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, amqp.Table{"x-max-length": 10, "x-message-ttl": 60_000})
+	require.NoError(t, err)
+	proxy, through := counting(t, url)
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Destinations: []string{"work"}})
+	require.NoError(t, err)
+	rig.Internals.Subscriber(c).SetPauseInterval(time.Hour)
+	rig.StartConsumer(t, c, doNothing)
+	first := proxy.Traffic()
+	assert.Equal(t, 3, first.Refusals, "one for each argument that differs")
+
+	proxy.Cut()
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(first).Answers > 10 && c.Healthy() == nil }, patience.Limit, 5*time.Millisecond)
+	assert.Zero(t, proxy.Traffic().Since(first).Refusals)
+}
+
+func TestIdleConsumerOpensNoChannels(t *testing.T) {
+	t.Parallel()
+	l, url := twoLevels(t), brokertest.VHost(t)
+	proxy, through := counting(t, url)
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Destinations: []string{"work"}})
+	require.NoError(t, err)
+	rig.Internals.Subscriber(c).SetPauseInterval(20 * time.Millisecond)
+	rig.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
+	rig.StartConsumer(t, c, doNothing)
+	started := proxy.Traffic()
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 100 }, patience.Limit, 5*time.Millisecond)
+	assert.LessOrEqual(t, proxy.Traffic().Since(started).Channels, 2, "one for the requests on each connection")
+}
+
+func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
+	t.Parallel()
+	l, url := twoLevels(t), brokertest.VHost(t)
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: "work", Destinations: []string{"work"}})
+	require.NoError(t, err)
+	rig.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
+	rig.StartConsumer(t, c, doNothing)
+	ch, name := rig.OpenChannel(t, url), l.EntryQueue("work")
+	api, err := management.New(management.Config{URL: brokertest.For(t).Broker.ManagementURL(), Timeout: patience.Limit})
+	require.NoError(t, err)
+	vhost := rig.VHostOf(t, url)
+	bindings := func(exchange string) int {
+		found, _ := api.BindingsFrom(t.Context(), vhost, exchange)
+		return len(found)
+	}
+	key, err := l.BindingKey("work")
+	require.NoError(t, err)
+	for what, remove := range map[string]func() error{
+		"destination":      func() error { return ch.QueueUnbind("work", key, l.DeliveryExchange(), nil) },
+		"entry's binding":  func() error { return ch.QueueUnbind("work", "", name, nil) },
+		"entry's exchange": func() error { return ch.ExchangeDelete(name, false, false) },
+		"entry queue":      func() error { _, err := ch.QueueDelete(name, false, false, false); return err },
+	} {
+		require.NoError(t, remove(), what)
+		require.Eventually(t, func() bool { return bindings(l.DeliveryExchange()) == 3 && bindings(name) == 1 }, patience.Limit, 20*time.Millisecond, what)
+	}
+}
+
+// TestFaultManyIdleConsumers has a classic ladder, because 500 entry queues take long to declare.
+func TestFaultManyIdleConsumers(t *testing.T) {
+	t.Parallel()
+	const consumers, callsASecond = 500, 50
+	l, url := rig.MustLadder(t, ladder.Config{Levels: 2, QueueType: ladder.Classic}), brokertest.VHost(t)
+	proxy, through := counting(t, url)
+	var log rig.LockedBuffer
+	connection := rig.Patient(through)
+	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	var all []*ladder.Consumer
+	for _, queue := range numbered("work-", consumers) {
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: queue, Destinations: []string{queue}, FailedQueue: "failed"})
+		require.NoError(t, err)
+		all = append(all, c)
+	}
+	rig.StartAtOnce(t, doNothing, all...)
+	assert.Zero(t, proxy.Traffic().Refusals)
+
+	began, before := time.Now(), proxy.Traffic()
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(before).Calls > 3*consumers/2 }, patience.Limit, 50*time.Millisecond)
+	idle := proxy.Traffic().Since(before)
+	t.Logf("in %v: %+v", time.Since(began), idle)
+	assert.LessOrEqual(t, float64(idle.Calls), callsASecond*time.Since(began).Seconds())
+	assert.Less(t, idle.Channels, idle.Calls/10, "only when the broker is slow, and looks overlap")
+	assert.Equal(t, 2, proxy.Connections())
+	assert.NotContains(t, log.String(), "level=WARN")
+}
