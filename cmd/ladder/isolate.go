@@ -43,7 +43,17 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return err
 	}
 	defer o.Close()
-	queues, err := o.With(flags.intent("", c.Note)).Isolate(ctx, ops.IsolateConfig{Queues: c.Queues, All: c.All, Force: c.Force, Undo: c.Undo})
+	show, end := func(int) {}, func() {}
+	queues, err := o.With(flags.intent("", c.Note)).Isolate(ctx, ops.IsolateConfig{
+		Queues: c.Queues, All: c.All, Force: c.Force, Undo: c.Undo,
+		Progress: func(done, total int) {
+			if done == 1 && total > 1 {
+				show, end = progress(with.err, fmt.Sprintf("switching %d queues, done:", total))
+			}
+			show(done)
+		},
+	})
+	end()
 	switch {
 	case errors.Is(err, ops.ErrOtherConsumers):
 		return fmt.Errorf("%w. Update them, or use --force if they never bind the queue or are up to date", err)

@@ -158,7 +158,7 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	return err
 }
 
-// progress returns a function that shows how many messages are done, and one that ends the display.
+// progress returns a function that shows how many items are done, and one that ends the display.
 // It is a bar on a terminal, and otherwise at most one line a second.
 func progress(out io.Writer, verb string) (show func(done int), end func()) {
 	if isTerminal(out) {

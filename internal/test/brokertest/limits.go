@@ -41,6 +41,11 @@ func (b *Broker) LimitConnections(ctx context.Context, vhost string, most int) e
 	return b.manage(ctx, http.MethodPut, "/api/vhost-limits/"+url.PathEscape(vhost)+"/max-connections", map[string]int{"value": most}, nil)
 }
 
+// LimitQueues limits the number of queues in a virtual host.
+func (b *Broker) LimitQueues(ctx context.Context, vhost string, most int) error {
+	return b.manage(ctx, http.MethodPut, "/api/vhost-limits/"+url.PathEscape(vhost)+"/max-queues", map[string]int{"value": most}, nil)
+}
+
 // LimitChannels limits the number of channels that a user can have open.
 func (b *Broker) LimitChannels(ctx context.Context, user string, most int) error {
 	return b.manage(ctx, http.MethodPut, "/api/user-limits/"+url.PathEscape(user)+"/max-channels", map[string]int{"value": most}, nil)
