@@ -32,6 +32,35 @@ var (
 	plusCelery = ladder.Config{Format: ladder.FormatCelery, Name: "a+b"}
 )
 
+func TestPermissionsFor200Queues(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	queues := []string{"mail", "mailä", "maö", "maü", "a+b"}
+	for i := len(queues); i < 200; i++ {
+		queues = append(queues, fmt.Sprintf("billing.invoice.created%02d", i))
+	}
+	s.user(ops.ConsumerPermissions(s.ladder, queues, true))
+	for _, p := range []ops.Permissions{ops.ConsumerPermissions(s.ladder, queues, false), ops.OperatorPermissionsFor(s.ladder, queues)} {
+		require.NoError(t, p.Validate())
+		conn, err := amqp.Dial(s.user(p))
+		require.NoError(t, err)
+		mayDelete := func(queue string) bool { // it needs configure permission, even if the queue is missing
+			ch, err := conn.Channel()
+			require.NoError(t, err)
+			defer func() { _ = ch.Close() }()
+			_, err = ch.QueueDelete(queue, false, false, false)
+			return err == nil
+		}
+		for _, queue := range queues {
+			assert.True(t, mayDelete(queue) && mayDelete(ladder.FailedQueue(queue)), queue)
+		}
+		for _, queue := range []string{"ma", "mailö", "aab", "mail.failed.failed", "billing.invoice.created04", "billing.invoice.created200", "billing.invoice.created1"} {
+			assert.False(t, mayDelete(queue), queue)
+		}
+		require.NoError(t, conn.Close())
+	}
+}
+
 // Each role can do its work with these permissions alone.
 func TestPermissionsSuffice(t *testing.T) {
 	t.Parallel()
