@@ -26,7 +26,7 @@ type dockerNode struct {
 
 // dockerBrokers creates a cluster of n containers.
 func dockerBrokers(ctx context.Context, n int) (*site, error) {
-	e, err := docker(ctx, cmp.Or(os.Getenv("LADDER_BROKER_IMAGE"), "rabbitmq:4-management"))
+	e, err := docker(ctx, cmp.Or(os.Getenv("LADDER_BROKER_IMAGE"), "rabbitmq:4.3.6-management"))
 	if err != nil {
 		return nil, err
 	}
