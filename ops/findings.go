@@ -61,6 +61,8 @@ const (
 	// also reported if the failed queue is gone.
 	PolicyExpires Code = "policy-expires"
 	// PolicyMaxLength is a policy that limits the length of failed queues or queues of the ladder.
+	// With reject-publish, a limit of at least 100,000 messages or 100 MB is a warning until a queue
+	// reaches 80 % of it.
 	PolicyMaxLength Code = "policy-max-length"
 	// PolicyOverflow is a policy that makes a level queue drop messages, and with it turns
 	// at-least-once dead-lettering off.

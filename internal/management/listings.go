@@ -15,7 +15,7 @@ func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, er
 }
 
 const queueColumns = "name,type,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
-	"messages,messages_ready,messages_unacknowledged,messages_delayed,last_delayed_at,messages_dlx"
+	"messages,messages_ready,messages_unacknowledged,messages_delayed,last_delayed_at,messages_dlx,message_bytes_ready,message_bytes_dlx"
 
 // Names lists the "queues" or "exchanges" of a virtual host whose names match a pattern.
 func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.Regexp) (names []string, err error) {

@@ -103,6 +103,30 @@ func TestPoliciesAreChosenAsTheBrokerDoes(t *testing.T) {
 	}
 }
 
+// Amazon MQ limits all queues of a cluster, and lets them reject messages.
+func TestLargeLimitOfAHostedBroker(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	declareOrders(s)
+	for key, limit := range map[string]int64{"max-length": 500_000, "max-length-bytes": 1 << 30} {
+		s.putPolicy("default", ".*", 1, map[string]any{key: limit, "overflow": "reject-publish"})
+		found, report := s.reports(ops.PolicyMaxLength, "policy default", "Its "+key+" is")
+		assert.Contains(t, found.Problem, "no harm yet")
+		assert.Len(t, objectsWith(report, ops.PolicyMaxLength), 1)
+		assert.False(t, report.Has(ops.Error), "%+v", report.Findings)
+	}
+
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	require.NoError(t, err)
+	defer api.Close()
+	s.park(1, "nobody")
+	s.until("a listing has the bytes to compare with the limit", func() bool {
+		queues, err := api.Queues(patience.Context(t), s.vhost, "parking$")
+		require.NoError(t, err)
+		return queues[0].ReadyBytes != nil && *queues[0].ReadyBytes > 0
+	})
+}
+
 func TestDefaultPolicyOfAHostedBroker(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
