@@ -1,7 +1,10 @@
 package ops
 
 import (
+	"cmp"
+	"fmt"
 	"math/bits"
+	"slices"
 	"time"
 )
 
@@ -21,37 +24,169 @@ type CanaryReport struct {
 	Holding []Probe `json:"holding,omitempty"`
 	// HoldingUntested says why holding queues were not tested, although the broker offers them.
 	HoldingUntested string `json:"holding_untested,omitempty"`
+	// Paths has the result of each path. The counts above include only the messages of
+	// [PathLevels], [PathChain] and [PathHolding].
+	Paths []PathReport `json:"paths"`
 }
 
-// all returns the probes in the order in which they are sent.
-func (r *CanaryReport) all() []*Probe {
-	var all []*Probe
-	for _, probes := range [][]Probe{r.Holding, r.Probes} {
-		for i := range probes {
-			all = append(all, &probes[i])
+// OK tells whether each message arrived once and on time, and no path has failed.
+func (r *CanaryReport) OK() bool {
+	return r.Lost+r.Early+r.Late+r.Doubled == 0 && !slices.ContainsFunc(r.Paths, func(p PathReport) bool { return p.Result == PathFailed })
+}
+
+// A Path is a way that messages take through the broker.
+type Path string
+
+const (
+	// PathLevels is the way through one level, or a few.
+	PathLevels Path = "levels"
+	// PathChain is the way through five levels or more.
+	PathChain Path = "chain"
+	// PathEntry is the way of a retry: through a level, and then an entry queue.
+	PathEntry Path = "entry"
+	// PathHolding is the way through a holding queue, on RabbitMQ 4.4 and later.
+	PathHolding Path = "holding"
+	// PathParking is the way of a message that no queue is bound for.
+	PathParking Path = "parking"
+)
+
+// A PathResult says whether a path works.
+type PathResult string
+
+const (
+	// PathPassed means that the path's messages arrived once and on time.
+	PathPassed PathResult = "passed"
+	// PathFailed means that they did not, or that the broker refused them.
+	PathFailed PathResult = "failed"
+	// PathSkipped means that the ladder does not have the path, or that the canary cannot test it.
+	PathSkipped PathResult = "skipped"
+)
+
+// A PathReport is the result of one path.
+type PathReport struct {
+	Path   Path       `json:"path"`
+	Result PathResult `json:"result"`
+	// Detail says what was tested, what went wrong, or why the path was skipped. It is for people.
+	Detail string `json:"detail"`
+}
+
+// A pathOutcome is the result of a path, or of a part of it.
+type pathOutcome struct {
+	result PathResult
+	detail string
+}
+
+// judge counts the messages that were lost, early, late or doubled, and judges the paths.
+func (c *canary) judge() {
+	r := c.report
+	var few, many []Probe
+	for _, p := range r.Probes {
+		if p.Hops < chainLevels {
+			few = append(few, p)
+		} else {
+			many = append(many, p)
 		}
 	}
-	return all
-}
-
-// OK tells whether each message arrived once and on time.
-func (r *CanaryReport) OK() bool { return r.Lost+r.Early+r.Late+r.Doubled == 0 }
-
-// judge counts the messages that were lost, early, late or doubled.
-func (r *CanaryReport) judge(config CanaryConfig) {
-	for _, p := range r.all() {
+	for _, p := range slices.Concat(r.Probes, r.Holding) {
 		switch {
 		case p.Arrived == 0:
 			r.Lost++
 		case p.Lateness < 0:
 			r.Early++
-		case p.Lateness > config.Tolerance:
+		case p.Lateness > c.config.Tolerance:
 			r.Late++
 		}
 		if p.Arrived > 1 {
 			r.Doubled++
 		}
 	}
+	add := func(path Path, v pathOutcome) { r.Paths = append(r.Paths, PathReport{path, v.result, v.detail}) }
+	add(PathLevels, c.judgeProbes(few, fmt.Sprintf("each level up to %02d", bits.Len64(uint64(c.config.MaxDelay/c.site.Ladder.Config().Unit))-1)))
+	add(PathChain, c.judgeChain(many))
+	entry := c.judgeEntry()
+	add(PathEntry, entry)
+	add(PathHolding, c.judgeHolding())
+	add(PathParking, c.judgeParking(entry))
+}
+
+// fault says what went wrong with a message, or returns "".
+func (c *canary) fault(p Probe) string {
+	switch {
+	case p.Arrived == 0:
+		return "did not arrive"
+	case p.Lateness < 0:
+		return fmt.Sprintf("was %s early", -p.Lateness.Round(time.Microsecond))
+	case p.Lateness > c.config.Tolerance:
+		return fmt.Sprintf("was %s late", p.Lateness.Round(time.Microsecond))
+	case p.Arrived > 1:
+		return fmt.Sprintf("arrived %d times", p.Arrived)
+	}
+	return ""
+}
+
+// judgeProbes names the first message with a fault.
+func (c *canary) judgeProbes(probes []Probe, tested string) pathOutcome {
+	for _, p := range probes {
+		way := fmt.Sprintf("%d levels", p.Hops)
+		if p.Level >= 0 {
+			way = c.site.Ladder.Level(p.Level)
+		}
+		if fault := c.fault(p); fault != "" {
+			return pathOutcome{PathFailed, fmt.Sprintf("a message of %s through %s %s", p.Delay, cmp.Or(p.Queue, way), fault)}
+		}
+	}
+	return pathOutcome{PathPassed, tested}
+}
+
+func (c *canary) judgeChain(probes []Probe) pathOutcome {
+	switch config := c.site.Ladder.Config(); {
+	case config.Levels < chainLevels:
+		return pathOutcome{PathSkipped, fmt.Sprintf("the ladder has fewer than %d levels", chainLevels)}
+	case len(probes) == 0:
+		return pathOutcome{PathSkipped, fmt.Sprintf("%d levels take %s, but the longest delay to test is %s", chainLevels, chainUnits*config.Unit, c.config.MaxDelay)}
+	}
+	longest := slices.MaxFunc(probes, func(a, b Probe) int { return cmp.Compare(a.Hops, b.Hops) })
+	return c.judgeProbes(probes, fmt.Sprintf("one message through %d levels", longest.Hops))
+}
+
+func (c *canary) judgeHolding() pathOutcome {
+	v := c.judgeProbes(c.report.Holding, "each holding queue")
+	switch {
+	case len(c.site.Ladder.HoldingQueues()) == 0:
+		return pathOutcome{PathSkipped, "classic ladders and those of other formats have no holding queues"}
+	case !c.holds:
+		return pathOutcome{PathSkipped, "the broker is older than RabbitMQ 4.4"}
+	case v.result == PathPassed && c.report.HoldingUntested != "":
+		return pathOutcome{PathSkipped, c.report.HoldingUntested}
+	}
+	return v
+}
+
+func (c *canary) judgeEntry() pathOutcome {
+	switch fault := c.fault(c.retry); {
+	case c.entry.result != PathPassed:
+		return c.entry
+	case fault != "" && c.fault(c.report.Probes[0]) != "":
+		return pathOutcome{PathSkipped, "its message passes level 00, which has failed"}
+	case fault != "":
+		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " " + fault}
+	case c.rekeyed:
+		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " lost its routing key"}
+	}
+	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
+}
+
+// judgeParking joins the two halves of parking. The stray message counts only if the entry works.
+func (c *canary) judgeParking(entry pathOutcome) pathOutcome {
+	switch fault := c.fault(c.stray); {
+	case c.parking.result == PathFailed:
+		return c.parking
+	case entry.result == PathPassed && fault != "":
+		return pathOutcome{PathFailed, "a dead letter through an alternate exchange " + fault}
+	case entry.result == PathPassed && c.parking.result == PathPassed:
+		return pathOutcome{PathPassed, "a message into the parking queue, and a dead letter through an alternate exchange"}
+	}
+	return c.parking
 }
 
 // A Probe is one message of a canary.

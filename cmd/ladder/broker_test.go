@@ -62,6 +62,7 @@ func TestTheLifeOfALadder(t *testing.T) {
 	require.Equal(t, 0, r.code, r.out+r.err)
 	assert.Contains(t, r.out, "7 messages: 0 lost, 0 early, 0 late, 0 doubled\n")
 	assert.NotContains(t, r.out, "Not tested")
+	assert.Regexp(t, `\nlevels +passed .*\nchain +skipped .*\nentry +\w+ .*\nholding +skipped .*\nparking +passed `, r.out)
 	r = do("canary", "--max-delay", "400ms", "--random", "0")
 	assert.NotRegexp(t, `[1-9]\d* early`, r.out, brokertest.LostOrEarly)
 	require.Equal(t, 0, r.code, r.out+r.err)

@@ -338,7 +338,7 @@ func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 }
 
 type canaryCommand struct {
-	MaxDelay  duration      `help:"The longest delay to test. Default: 10s, or the ladder's longest delay if that is shorter."`
+	MaxDelay  duration      `help:"The longest delay to test. Five levels need 31 units. Default: 31s with a unit of 1s, and about 10s with a much shorter or a longer one."`
 	Random    int           `help:"How many messages with random delays to send, besides one for each level." default:"8"`
 	Tolerance time.Duration `help:"How late a message may be." default:"10s"`
 }
@@ -361,7 +361,7 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if flags.json() {
 		err = writeJSON(with.out, report)
 	} else {
-		err = errors.Join(printCanary(with.out, report), printUntried(with.out, l, report))
+		err = errors.Join(printCanary(with.out, report), printUntried(with.out, l, report), printPaths(with.out, report))
 	}
 	if err == nil && !report.OK() {
 		return errors.Join(errFindings, errReported)
@@ -379,6 +379,20 @@ func printUntried(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) err
 		}
 	}
 	return nil
+}
+
+// printPaths prints the result of each path. A failure stands out in capitals.
+func printPaths(out io.Writer, report *ops.CanaryReport) error {
+	var text strings.Builder
+	for _, p := range report.Paths {
+		result := string(p.Result)
+		if p.Result == ops.PathFailed {
+			result = strings.ToUpper(result)
+		}
+		fmt.Fprintf(&text, "%-8s %-8s %s\n", p.Path, result, p.Detail)
+	}
+	_, err := io.WriteString(out, "\n"+text.String())
+	return err
 }
 
 // printCanary prints what a canary measured, for people.
@@ -403,8 +417,5 @@ func printCanary(out io.Writer, report *ops.CanaryReport) error {
 		return err
 	}
 	_, err := fmt.Fprintf(out, "\n%s: %d lost, %d early, %d late, %d doubled\n", countOf(len(probes), "message"), report.Lost, report.Early, report.Late, report.Doubled)
-	if report.HoldingUntested != "" {
-		_, err = fmt.Fprintf(out, "Holding queues not tested: %s.\n", report.HoldingUntested)
-	}
 	return err
 }

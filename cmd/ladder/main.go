@@ -64,7 +64,7 @@ type commandLine struct {
 	Inspect     inspectCommand     `cmd:"" help:"Show levels, destinations and parked messages, and report problems."`
 	Verify      verifyCommand      `cmd:"" help:"Check the ladder during a deployment. Prints only problems."`
 	UI          uiCommand          `cmd:"" name:"ui" help:"Serve a web page that shows, retries and deletes messages."`
-	Canary      canaryCommand      `cmd:"" help:"Test the ladder: send messages through it and measure how late they are."`
+	Canary      canaryCommand      `cmd:"" help:"Test the levels, entry queues, holding queues and parking with messages, in about half a minute."`
 	Publish     publishCommand     `cmd:"" help:"Publish a message with a delay."`
 	Bind        bindCommand        `cmd:"" help:"Bind a queue to destinations."`
 	Unbind      unbindCommand      `cmd:"" help:"Remove bindings of a queue to destinations."`

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -142,7 +143,9 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 		if err := keepIsolated(ctx, to, old, report, with); err != nil {
 			return err
 		}
-		if canary, err = to.Canary(ctx, ops.CanaryConfig{}); err != nil {
+		// Operators repeat this command, so it does not wait half a minute for five levels.
+		short := max(to.Ladder().Config().Unit, min(10*time.Second, to.Ladder().Horizon()))
+		if canary, err = to.Canary(ctx, ops.CanaryConfig{MaxDelay: short}); err != nil {
 			return err
 		}
 		ready = canary.OK()
@@ -164,7 +167,7 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 		printProblems(with.out, report.Findings, report.Unseen)
 		if canary != nil {
 			fmt.Fprintln(with.out)
-			err = printCanary(with.out, canary)
+			err = errors.Join(printCanary(with.out, canary), printPaths(with.out, canary))
 		}
 		fmt.Fprintf(with.out, "\n%s\n", next)
 	}

@@ -76,8 +76,17 @@ func TestCanaryPrintsHoldingQueues(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	require.NoError(t, printCanary(&out, &ops.CanaryReport{
-		Ladder: "a", Probes: []ops.Probe{{Arrived: 1}}, Holding: []ops.Probe{{Queue: "a.hold-3", Hops: 1}}, Lost: 1, HoldingUntested: "why",
+		Ladder: "a", Probes: []ops.Probe{{Arrived: 1}}, Holding: []ops.Probe{{Queue: "a.hold-3", Hops: 1}}, Lost: 1,
 	}))
 	assert.Regexp(t, ` hold-3 +1 +0 +LOST`, out.String())
-	assert.Contains(t, out.String(), "2 messages: 1 lost, 0 early, 0 late, 0 doubled\nHolding queues not tested: why.\n")
+	assert.Contains(t, out.String(), "2 messages: 1 lost, 0 early, 0 late, 0 doubled\n")
+}
+
+func TestCanaryPrintsPaths(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	require.NoError(t, printPaths(&out, &ops.CanaryReport{Paths: []ops.PathReport{
+		{Path: ops.PathHolding, Result: ops.PathSkipped, Detail: "why"}, {Path: ops.PathEntry, Result: ops.PathFailed, Detail: "what"},
+	}}))
+	assert.Equal(t, "\nholding  skipped  why\nentry    FAILED   what\n", out.String())
 }

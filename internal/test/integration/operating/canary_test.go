@@ -85,6 +85,8 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 	assert.Equal(t, 1, report.Lost, "%+v", report)
 	assert.False(t, report.OK())
 	assert.Zero(t, report.Probes[1].Arrived)
+	assert.Equal(t, []ops.Path{ops.PathLevels}, pathsWith(report, ops.PathFailed))
+	assert.Contains(t, pathOf(t, report, ops.PathLevels).Detail, s.ladder.Level(1)+" did not arrive")
 	s.declare()
 	report, err = s.operator.Canary(patience.Context(t), config)
 	require.NoError(t, err)
@@ -123,7 +125,7 @@ func TestCanaryIsInterrupted(t *testing.T) {
 			require.ErrorIs(t, <-ended, context.Canceled)
 			queue := ""
 			for _, d := range s.inspect().Destinations {
-				if strings.HasPrefix(d.Destination, "ladder-canary.") {
+				if strings.HasPrefix(d.Destination, "ladder-canary.") && !strings.HasSuffix(d.Target, ".level-entry") {
 					queue = d.Target
 				}
 			}

@@ -111,6 +111,12 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	for i, name := range s.ladder.HoldingQueues() {
 		assert.Equal(t, name, report.Holding[i].Queue)
 	}
+	assert.Equal(t, ops.PathPassed, pathOf(t, report, ops.PathHolding).Result)
+
+	setPolicy("queues", "hold-3$", false, map[string]any{"dead-letter-routing-key": "astray"})(s)
+	report = s.canaryFails(ops.PathHolding, ops.CanaryConfig{Random: -1, Tolerance: 3 * time.Second})
+	assert.Contains(t, pathOf(t, report, ops.PathHolding).Detail, "hold-3 did not arrive")
+	deletePolicy(false)(s)
 
 	deleteExchange(s.ladder.HoldingQueues()[7])(s)
 	s.until("a message takes the levels", func() bool {
@@ -119,6 +125,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	})
 	assert.Contains(t, report.HoldingUntested, "went another way")
 	assert.Empty(t, report.Holding[7].Queue)
+	assert.Equal(t, ops.PathSkipped, pathOf(t, report, ops.PathHolding).Result)
 }
 
 func TestPassiveUsersUseImportedHoldingQueues(t *testing.T) {

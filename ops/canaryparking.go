@@ -1,0 +1,75 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/site"
+)
+
+// park tests that the parking queue takes a message that no queue is bound for. The broker's confirm
+// is the proof, so nobody reads the queue. The message expires on arrival, so a crash leaves nothing.
+// It has its own connection, which a queue without a leader or an alarm can block.
+func (c *canary) park(ctx context.Context) pathOutcome {
+	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryPatience))
+	defer cancel()
+	var v pathOutcome
+	err := c.site.Connected(ctx, func(s *session.Session) error {
+		return s.Call(ctx, func() (err error) {
+			v, err = c.parkOn(ctx, s.Channel)
+			return err
+		})
+	})
+	if v == (pathOutcome{}) {
+		return outcomeOfStep("send a message to "+c.site.Ladder.ParkingQueue(), err)
+	}
+	return v
+}
+
+func (c *canary) parkOn(ctx context.Context, ch *amqp.Channel) (pathOutcome, error) {
+	l, queue := c.site.Ladder, c.site.Ladder.ParkingQueue()
+	withoutPolicy := pathOutcome{PathSkipped, "ladders of other formats park only after `ladder parking policy --apply`"}
+	state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+	switch {
+	case site.IsNotFound(err) && !c.site.Format.Parks:
+		return withoutPolicy, nil
+	case err != nil:
+		return pathOutcome{}, err
+	case state.Messages > 0: // a message expires only when it is first in line
+		return pathOutcome{PathSkipped, fmt.Sprintf("%s is not empty, and a test message would stay behind the others", queue)}, nil
+	case state.Consumers > 0:
+		return pathOutcome{PathSkipped, fmt.Sprintf("%s has a consumer, which would get the test message", queue)}, nil
+	}
+	route, err := l.Route(0, c.unboundDestination())
+	if err != nil {
+		return pathOutcome{}, err
+	}
+	returned, closed := ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))
+	if err := ch.Confirm(false); err != nil {
+		return pathOutcome{}, err
+	}
+	confirm, err := ch.PublishWithDeferredConfirm(l.DeliveryExchange(), route.Key, true, false, amqp.Publishing{Expiration: "0"})
+	if err != nil {
+		return pathOutcome{}, err
+	}
+	taken, err := confirm.WaitContext(ctx)
+	switch {
+	case err != nil:
+		return pathOutcome{}, err
+	case !taken && ch.IsClosed():
+		if reason := <-closed; reason != nil {
+			return pathOutcome{}, reason
+		}
+		return pathOutcome{}, amqp.ErrClosed
+	case !taken:
+		return pathOutcome{PathFailed, queue + " refused a message"}, nil
+	case len(returned) == 0: // a return comes before the confirm
+		return pathOutcome{PathPassed, "a message into the parking queue"}, nil
+	case !c.site.Format.Parks:
+		return withoutPolicy, nil
+	}
+	return pathOutcome{PathFailed, "a message that no queue is bound for did not reach " + queue}, nil
+}
