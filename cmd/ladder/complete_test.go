@@ -1,7 +1,12 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -40,4 +45,49 @@ func TestCompleteAnExport(t *testing.T) {
 		r := complete(wrong)
 		assert.Equal(t, ran{exitUsage, "", r.err}, r, wrong)
 	}
+}
+
+func TestCompleteDropsBindingsOfTransientObjects(t *testing.T) {
+	t.Parallel()
+	binding := func(source, kind, destination string) string {
+		return fmt.Sprintf(`{"source": %q, "destination": %q, "destination_type": %q}`, source, destination, kind)
+	}
+	complete := func(bindings ...string) ran {
+		return commandWith(t, `{"bindings": [ `+strings.Join(bindings, " , ")+` ], "queues": [{"name": "q"}, {"name": "l.3x1s.canary-b"}],
+"exchanges": [{"name": "l.3x1s.echo"}, {"name": "l.3x1s.delivery"}]}`, "definitions", "--complete", "-")
+	}
+	kept := binding("l.3x1s.delivery", "queue", "l.3x1s.canary-b")
+	none, twice := complete(), complete(kept, kept)
+	assert.Equal(t, 2, strings.Count(twice.out, `"source"`))
+	for _, dropped := range []string{
+		binding("l.3x1s.echo", "queue", "l.3x1s.echo-ABCDEFGHIJKLMNOPQRSTUVW234"),
+		binding("l.3x1s.delivery", "queue", "l.3x1s.canary-a"),
+		binding("nsb.v2.delay-delivery", "queue", "nsb.v2.canary-a"),
+		binding("l.3x1s.delivery", "queue", "amq.gen-JzTY20BRgKO"),
+		binding("l.3x1s.ladder-replay-ABCDEFGHIJ", "queue", "q"),
+		binding("l.3x1s.level-paused.q", "exchange", "l.3x1s.pause-note.q"),
+	} {
+		r := complete(dropped, dropped)
+		assert.Equal(t, ran{0, none.out, r.err}, r)
+		assert.Contains(t, r.err, "Dropped the bindings")
+		assert.Equal(t, twice.out, complete(dropped, kept, dropped, dropped, kept, dropped).out)
+	}
+	for _, missing := range []string{
+		binding("l.3x1s.delivery", "queue", "mailer"), binding("amq.topic", "queue", "amq.gen-JzTY20BRgKO"), binding("l.3x1s.echo", "queue", "l.3x1s.echo-rate.q"),
+	} {
+		r := complete(missing)
+		assert.Equal(t, exitFindings, r.code, missing)
+		assert.Contains(t, r.out, `"source"`)
+	}
+}
+
+// The command reads such a file in one part, and prints it in several.
+func TestCompleteALargeFile(t *testing.T) {
+	t.Parallel()
+	export := `{"exchanges":[],"a\"],":{"exchanges":[{},[ ],-1e3,true,"\\"]},"text":"` + strings.Repeat("€", 100_000) + `"}` + "\n"
+	path := filepath.Join(t.TempDir(), "export.json")
+	require.NoError(t, os.WriteFile(path, []byte(export), 0o600))
+	var want bytes.Buffer
+	require.NoError(t, json.Indent(&want, []byte(export), "", "  "))
+	assert.Equal(t, want.String(), command(t, "definitions", "--complete", path).out)
 }

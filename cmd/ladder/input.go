@@ -25,19 +25,27 @@ func (e tooLargeError) Error() string { return fmt.Sprintf("must have at most %d
 
 // readAll reads up to most bytes. It refuses a larger file without reading it.
 func readAll(in io.Reader, most int) ([]byte, error) {
+	const partSize = 64 << 10
+	next := partSize
 	if file, ok := in.(*os.File); ok {
-		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > int64(most) {
-			return nil, tooLargeError(most)
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+			if info.Size() > int64(most) {
+				return nil, tooLargeError(most)
+			}
+			next += int(info.Size()) // one part takes it all, and needs no copy
 		}
 	}
 	var parts [][]byte // io.ReadAll would need twice the memory for an input that is refused
-	for size := 0; size <= most; {
-		part := make([]byte, 64<<10)
+	for size := 0; size <= most; next = partSize {
+		part := make([]byte, next)
 		n, err := io.ReadFull(in, part)
 		parts, size = append(parts, part[:n]), size+n
 		switch {
 		case err == nil || size > most:
 		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+			if len(parts) == 1 && n >= partSize {
+				return parts[0], nil
+			}
 			return slices.Concat(parts...), nil
 		default:
 			return nil, err

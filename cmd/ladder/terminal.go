@@ -10,6 +10,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"unicode"
+	"unicode/utf8"
 
 	"golang.org/x/term"
 )
@@ -19,8 +20,16 @@ import (
 type shield struct{ to io.Writer }
 
 func (s shield) Write(text []byte) (int, error) {
-	if _, err := io.WriteString(s.to, harmless(string(text), "\n\t")); err != nil {
-		return 0, err
+	const most = 64 << 10 // harmless copies its text, which can have hundreds of megabytes
+	for rest := text; len(rest) > 0; {
+		size := min(len(rest), most)
+		for size < len(rest) && !utf8.RuneStart(rest[size]) {
+			size++
+		}
+		if _, err := io.WriteString(s.to, harmless(string(rest[:size]), "\n\t")); err != nil {
+			return 0, err
+		}
+		rest = rest[size:]
 	}
 	return len(text), nil
 }

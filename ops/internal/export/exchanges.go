@@ -20,17 +20,17 @@ type Exchange struct {
 // Lacking returns the objects that the file uses but does not define: the internal exchanges of
 // ladders, and the other objects that have bindings.
 func (f *File) Lacking() (internal []Exchange, others []Reference) {
-	known, bound := f.defined(), f.bound()
-	for i, r := range slices.Concat(bound, f.inArguments()) {
-		if known[r] || r.isBuiltIn() {
+	seen := map[Reference]bool{}
+	for i, r := range slices.Concat(f.bound, f.named) {
+		if seen[r] || !f.lacks(r) {
 			continue
 		}
-		known[r] = true
+		seen[r] = true
 		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
 			// The marks of a pause for a time are auto-delete.
 			timer, isMark := entry.TimerOfMark(r.Name)
-			internal = append(internal, Exchange{r, arguments, isMark && known[Reference{ladder.ToQueue, r.VHost, timer}]})
-		} else if i < len(bound) {
+			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
+		} else if i < len(f.bound) {
 			others = append(others, r)
 		}
 	}

@@ -1,9 +1,11 @@
 // Package export reads the definitions that RabbitMQ exports, finds the exchanges of ladders that
-// they lack, and adds them. It does no I/O.
+// they lack, and adds them. It drops the bindings of transient objects that they lack. It does no
+// I/O.
 package export
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,15 +17,22 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// A File is a definitions file that RabbitMQ wrote. Only its text has everything.
+// A File is a definitions file that RabbitMQ wrote. It can have millions of objects, so File keeps
+// little more than its text and their names.
 type File struct {
-	Exchanges []object  `json:"exchanges"`
-	Queues    []object  `json:"queues"`
-	Bindings  []binding `json:"bindings"`
+	// Dropped are the transient objects that have bindings but are not in the file.
+	Dropped []Reference
 
-	text []byte
-	end  int // offset of the bracket that closes the exchanges
+	text    []byte
+	defined map[Reference]bool
+	bound   []Reference // ends of bindings that are not defined
+	named   []Reference // exchanges in arguments
+	end     int         // offset of the bracket that closes the exchanges
+	cuts    []span      // the bindings of Dropped
 }
+
+// A span is a part of the text.
+type span struct{ from, to int }
 
 // Parse reads an export in UTF-8 or UTF-16.
 func Parse(file []byte) (*File, error) {
@@ -31,78 +40,82 @@ func Parse(file []byte) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &File{text: bytes.TrimRight(text, " \t\r\n")}
-	if err := json.Unmarshal(f.text, f); err != nil {
+	f := &File{text: bytes.TrimRight(text, " \t\r\n"), defined: map[Reference]bool{}}
+	if err := json.Unmarshal(f.text, new(struct{})); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 			err = fmt.Errorf("line %d: %w", textfile.Line(f.text, int(syntax.Offset)), err)
 		}
 		return nil, err
 	}
-	d := json.NewDecoder(bytes.NewReader(f.text))
-	_, _ = d.Token() // the text is a valid object, or null
-	for d.More() {
-		key, _ := d.Token()
-		var value json.RawMessage
-		if err := d.Decode(&value); err != nil {
-			return nil, err
-		}
-		if key == "exchanges" && value[0] == '[' {
-			f.end = int(d.InputOffset()) - 1
-		}
-	}
-	if f.end == 0 {
+	values := valuesOf(f.text)
+	exchanges := values["exchanges"]
+	if !bytes.HasPrefix(f.text[exchanges.from:exchanges.to], []byte("[")) {
 		return nil, errors.New(`it has no list "exchanges"`)
 	}
-	return f, nil
+	f.end = exchanges.to - 1
+	return f, cmp.Or(
+		each(f.text, exchanges, f.define(ladder.ToExchange, topic.AlternateExchange)),
+		each(f.text, values["queues"], f.define(ladder.ToQueue, "x-dead-letter-exchange")),
+		each(f.text, values["bindings"], f.bind()),
+	)
 }
 
-func (f *File) defined() map[Reference]bool {
-	all := map[Reference]bool{}
-	for _, x := range f.Exchanges {
-		all[Reference{ladder.ToExchange, x.VHost, x.Name}] = true
+// define returns a function that notes an object, and the exchange that its argument names. That
+// of an entry has no binding if the consumer's queue was deleted, but must still park its messages.
+func (f *File) define(kind ladder.BindingTarget, argument string) func(object, span) {
+	return func(o object, _ span) {
+		f.defined[Reference{kind, o.VHost, o.Name}] = true
+		if r := (Reference{ladder.ToExchange, o.VHost, o.argument(argument)}); f.lacks(r) {
+			f.named = append(f.named, r)
+		}
 	}
-	for _, q := range f.Queues {
-		all[Reference{ladder.ToQueue, q.VHost, q.Name}] = true
-	}
-	return all
 }
 
-// bound returns both ends of each binding.
-func (f *File) bound() (all []Reference) {
-	for _, b := range f.Bindings {
-		all = append(all, Reference{ladder.ToExchange, b.VHost, b.Source}, Reference{ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination})
+// bind returns a function that notes the ends of a binding that are not defined.
+func (f *File) bind() func(binding, span) {
+	dropped, bound := map[Reference]bool{}, map[Reference]bool{}
+	return func(b binding, at span) {
+		ends := []Reference{{ladder.ToExchange, b.VHost, b.Source}, {ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination}}
+		for _, r := range ends {
+			if f.lacks(r) && isTransient(r, b) {
+				if f.cuts = append(f.cuts, at); !dropped[r] {
+					dropped[r], f.Dropped = true, append(f.Dropped, r)
+				}
+				return
+			}
+		}
+		for _, r := range ends {
+			if f.lacks(r) && !bound[r] {
+				bound[r], f.bound = true, append(f.bound, r)
+			}
+		}
 	}
-	return all
 }
 
-// inArguments returns the exchanges that arguments name. That of an entry has no binding if the
-// consumer's queue was deleted, but must still park its messages.
-func (f *File) inArguments() (all []Reference) {
-	for _, x := range f.Exchanges {
-		all = append(all, Reference{ladder.ToExchange, x.VHost, x.argument(topic.AlternateExchange)})
-	}
-	for _, q := range f.Queues {
-		all = append(all, Reference{ladder.ToExchange, q.VHost, q.argument("x-dead-letter-exchange")})
-	}
-	return all
-}
+func (f *File) lacks(r Reference) bool { return !r.isBuiltIn() && !f.defined[r] }
 
-// With returns the indented text with more exchanges, which it encodes as JSON.
+// With returns the indented text with more exchanges, which it encodes as JSON, and without the
+// bindings of Dropped.
 func (f *File) With(exchanges []any) ([]byte, error) {
 	var added []byte
-	for i, exchange := range exchanges {
+	for _, exchange := range exchanges {
 		text, err := json.Marshal(exchange)
 		if err != nil {
 			return nil, err
 		}
-		if i+len(f.Exchanges) > 0 {
-			added = append(added, ',')
-		}
-		added = append(added, text...)
+		added = append(append(added, ','), text...)
 	}
-	var out bytes.Buffer
-	err := json.Indent(&out, slices.Concat(f.text[:f.end], added, f.text[f.end:], []byte("\n")), "", "  ")
-	return out.Bytes(), err
+	insertion := span{f.end, f.end}
+	edits := append(slices.Clone(f.cuts), insertion)
+	slices.SortFunc(edits, func(a, b span) int { return a.from - b.from })
+	var pieces [][]byte
+	from := 0
+	for _, edit := range edits {
+		if pieces, from = append(pieces, f.text[from:edit.from]), edit.to; edit == insertion {
+			pieces = append(pieces, added)
+		}
+	}
+	return indent(append(pieces, f.text[from:])), nil
 }
 
 // A Reference names an exchange or a queue in an export.

@@ -2,6 +2,7 @@ package operating_test
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -41,6 +42,13 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 		_, err := ch.QueueDelete("deleted", false, false, false)
 		return err
 	})
+	ch, echo := rig.ChannelOn(t, s.conn), s.ladder.String()+".echo"
+	require.NoError(t, ch.ExchangeDeclare(echo, "direct", true, false, false, false, nil))
+	for queue, exchange := range map[string]string{echo + "-" + rand.Text(): echo, "": s.ladder.DeliveryExchange()} {
+		exclusive, err := ch.QueueDeclare(queue, false, true, true, false, nil)
+		require.NoError(t, err)
+		require.NoError(t, ch.QueueBind(exclusive.Name, "key", exchange, false, nil))
+	}
 	call := func(method, kind, vhost, query string, body []byte) []byte {
 		address := strings.TrimSuffix(s.broker.ManagementURL(), "/") + "/api/" + kind + "/" + url.PathEscape(vhost) + query
 		request, err := http.NewRequestWithContext(rig.Unhurried(t), method, address, bytes.NewReader(body))

@@ -1,0 +1,57 @@
+package export
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"github.com/rabbitladder/ladder/internal/text/textfile"
+)
+
+// valuesOf finds the values of a valid JSON object, by key. A json.Decoder would copy each of them.
+func valuesOf(text []byte) map[string]span {
+	values := map[string]span{}
+	member, colon, depth := 0, 0, 0 // the offsets are those of the current member
+	for at := 0; at < len(text); at += tokenSize(text[at:]) {
+		c := text[at]
+		if depth == 1 && (c == ',' || c == '}') && colon > member {
+			var key string
+			_ = json.Unmarshal(text[member:colon], &key) // it is valid
+			value := text[colon+1 : at]
+			from := at - len(bytes.TrimLeft(value, " \t\r\n"))
+			values[key] = span{from, from + len(bytes.TrimSpace(value))}
+		}
+		switch c {
+		case '{', '[':
+			depth++
+		case '}', ']':
+			depth--
+		}
+		if depth == 1 && (c == '{' || c == ',') {
+			member = at + 1
+		} else if depth == 1 && c == ':' {
+			colon = at
+		}
+	}
+	return values
+}
+
+// each decodes the elements of a list one by one. It calls f with each, and with its place in the
+// text, which can include the comma before it. The list can be missing or null.
+func each[T object | binding](text []byte, list span, f func(T, span)) error {
+	d := json.NewDecoder(bytes.NewReader(text[list.from:list.to]))
+	if first, _ := d.Token(); first == nil {
+		return nil
+	} else if first != json.Delim('[') {
+		return fmt.Errorf("line %d: a list is expected", textfile.Line(text, list.from))
+	}
+	for d.More() {
+		var element T
+		from := list.from + int(d.InputOffset())
+		if err := d.Decode(&element); err != nil {
+			return err
+		}
+		f(element, span{from, list.from + int(d.InputOffset())})
+	}
+	return nil
+}
