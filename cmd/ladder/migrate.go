@@ -184,26 +184,48 @@ func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, w
 	for _, d := range old.Destinations {
 		pending[d.Target] = pending[d.Target] || d.Isolated
 	}
+	var queues []string
 	for _, d := range now.Destinations {
 		queue := d.Target
 		if !pending[queue] || d.Isolated || d.ToExchange || d.Destination == l.RetryDestination(queue) || l.EntryQueue(queue) == "" {
 			continue
 		}
 		pending[queue] = false
-		switch _, err := to.Isolate(ctx, ops.IsolateConfig{Queues: []string{queue}}); {
-		case errors.Is(err, ops.ErrOtherConsumers), errors.Is(err, ladder.ErrAccessRefused):
-			fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queue, old.Ladder, err,
-				commandline.Complete("Solve that, then run `ladder isolate "+commandline.Quote(queue)+"`.", l))
-		case err != nil:
-			return err
-		default:
-			fmt.Fprintf(with.err, "%s is isolated in %s\n", queue, l)
-		}
+		queues = append(queues, queue)
+	}
+	if err := isolateEach(ctx, to, queues, old.Ladder, with); err != nil {
+		return err
 	}
 	if old.IsolatesNew && !now.IsolatesNew && l.EntryQueue("any") != "" {
 		fmt.Fprintf(with.err, "Only %s isolates new queues. %s\n", old.Ladder, commandline.Complete("Run `ladder isolate --all`.", l))
 	}
 	return nil
+}
+
+// isolateEach isolates queues together. One that cannot be isolated stops all others, so it then
+// tries each half.
+func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old string, with streams) error {
+	if len(queues) == 0 {
+		return nil
+	}
+	_, err := to.Isolate(ctx, ops.IsolateConfig{Queues: queues})
+	switch {
+	case err == nil:
+		for _, queue := range queues {
+			fmt.Fprintf(with.err, "%s is isolated in %s\n", queue, to.Ladder())
+		}
+		return nil
+	case !errors.Is(err, ops.ErrOtherConsumers) && !errors.Is(err, ladder.ErrAccessRefused):
+		return err
+	case len(queues) == 1:
+		fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queues[0], old, err,
+			commandline.Complete("Solve that, then run `ladder isolate "+commandline.Quote(queues[0])+"`.", to.Ladder()))
+		return nil
+	}
+	if err := isolateEach(ctx, to, queues[:len(queues)/2], old, with); err != nil {
+		return err
+	}
+	return isolateEach(ctx, to, queues[len(queues)/2:], old, with)
 }
 
 // finish empties and removes the old ladder.
