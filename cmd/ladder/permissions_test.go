@@ -23,7 +23,7 @@ func TestPermissionsOfManyQueuesFitOrSayWhyNot(t *testing.T) {
 	assert.Contains(t, command(t, "permissions", "operator", "--queue", strings.Join(append(similar, long), ",")).out, "ladder-sha256")
 
 	r = command(t, "permissions", "operator", "--queue", strings.Join(unrelated, ","))
-	assert.Equal(t, exitUsage, r.code)
+	assert.Zero(t, r.code)
 	assert.Contains(t, r.err, "divide the queues among several users")
 	assert.NotEmpty(t, r.out, "earlier brokers accept them")
 }
