@@ -53,7 +53,9 @@ func (c *Subscriber) handOver(ctx context.Context, s *subscription) {
 	s.held.hold()
 	patient, cancel := context.WithTimeout(ctx, s.patience)
 	defer cancel()
-	_ = c.takeLast(patient, s) // dismiss puts the others back, unless the broker has
+	if err := c.takeLast(patient, s); s.takesTurns && !errors.Is(err, errUnsuited) {
+		s.requeueIsFree = true // as in a pause: copies at the end of the queue would lose their order
+	}
 	c.dismiss(ctx, s)
 }
 

@@ -15,11 +15,11 @@ import (
 
 const (
 	// FirstStay is how long a consumer must work on its own connection before it comes back. That
-	// doubles each time that it has to leave again, or cannot come back, up to longestStay.
-	FirstStay   = 30 * time.Second
-	longestStay = 16 * time.Minute
+	// doubles each time that it has to leave again, or cannot come back, up to memory. A consumer whose
+	// queue fails regularly thus ends up staying away.
+	FirstStay = 30 * time.Second
 	// memory is how long the harm to a connection counts against its consumers.
-	memory = time.Hour
+	memory = 24 * time.Hour
 	// approachTime is how long a consumer that comes back waits for the shared connection.
 	approachTime = 30 * time.Second
 )
@@ -102,7 +102,7 @@ func (l *Consumer) Approach(ctx context.Context) *session.Session {
 // StayAway leaves the shared connection, and makes Approach wait longer.
 func (l *Consumer) StayAway(ctx context.Context) {
 	_ = l.pool.Leave(ctx)
-	l.shared, l.stay = nil, min(max(2*l.stay, l.firstStay), longestStay)
+	l.shared, l.stay = nil, min(max(2*l.stay, l.firstStay), memory)
 }
 
 // ComeBack makes the shared connection the present one. The consumer's own is closed when its

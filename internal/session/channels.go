@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
@@ -59,15 +60,21 @@ func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 // InUse reports whether a channel from OpenChannel is still open.
 func (s *Session) InUse() bool { return len(s.channels.lasting) > 0 }
 
-// startsAtOnce is how many consumers may declare their objects on a session at the same time. With
-// hundreds, the broker would be too slow for all of them.
-const startsAtOnce = 64
+const (
+	// startsAtOnce is how many consumers may declare their objects on a session at the same time. With
+	// hundreds, the broker would be too slow for all of them.
+	startsAtOnce = 64
+	// longestStart is how long one of them can keep another waiting.
+	longestStart = 5 * time.Second
+)
 
 // Admit waits until a consumer may declare its objects. Call done afterwards.
 func (s *Session) Admit(ctx context.Context) (done func(), err error) {
 	select {
 	case s.channels.starts <- struct{}{}:
-		return func() { <-s.channels.starts }, nil
+		free := sync.OnceFunc(func() { <-s.channels.starts })
+		late := time.AfterFunc(longestStart, free)
+		return func() { late.Stop(); free() }, nil
 	case <-ctx.Done():
 		return nil, NotConnected(ctx.Err())
 	}

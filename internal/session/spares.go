@@ -31,7 +31,7 @@ func (ch *channel) explain(err error) error {
 }
 
 // spares are the channels that requests have left. No channel is opened while there is one, so they
-// never raise the number that a session has at its peak.
+// fit into the share of the calls.
 type spares struct {
 	mu  sync.Mutex
 	all []*channel // the last one is used first, so that those expire that are not needed

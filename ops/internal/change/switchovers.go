@@ -3,6 +3,7 @@ package change
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -64,7 +65,7 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 	defer stop()
 
 	waiting, ended := slices.Clone(queues), make(chan outcome, len(queues))
-	running, load, done, crowded := 0, 0, 0, true
+	running, load, done, failed, crowded := 0, 0, 0, 0, true
 	for running > 0 || err == nil && len(waiting) > 0 {
 		var turn chan<- struct{}
 		if err == nil && len(waiting) > 0 && len(ended) == 0 && (running < site.AtOnce || crowded && load < mostLoad) {
@@ -93,9 +94,12 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 			case o.crowded && lacksRoom(o.err): // each lock is a queue
 				waiting, crowded = append(waiting, o.queue), false
 			default:
-				err = cmp.Or(err, o.err)
+				err, failed = cmp.Or(err, o.err), failed+1
 			}
 		}
+	}
+	if failed > 1 {
+		err = fmt.Errorf("%w; %d other queues are unfinished too: run the same command again", err, failed-1)
 	}
 	return len(queues) - len(waiting), err
 }

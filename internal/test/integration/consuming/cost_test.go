@@ -146,7 +146,7 @@ func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
 	for _, queue := range numbered("work-", 3) {
 		configs = append(configs, ladder.ConsumerConfig{Queue: queue, Destinations: []string{queue}, FailedQueue: "failed"})
 	}
-	assert.Equal(t, 1+len(configs), startCost(t, l, url, configs...).Refusals, "each new queue is looked for")
+	assert.Equal(t, 1+2*len(configs), startCost(t, l, url, configs...).Refusals, "each new queue and its entry are looked for")
 	assert.Equal(t, 1, startCost(t, l, url, configs...).Refusals)
 }
 
