@@ -87,7 +87,7 @@ type paced struct{ confirm.Sender }
 func (paced) Obstacle(confirm.Setup) error { return nil }
 
 func (paced) Send(ctx context.Context, m *confirm.Message) error {
-	m.Begun()
+	m.Begin()
 	wait, err := time.ParseDuration(m.Publishing.MessageId)
 	if err != nil {
 		return err

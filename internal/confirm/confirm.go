@@ -41,9 +41,9 @@ type Message struct {
 	// Alone sends the message on a lane for one message at a time, so that a refusal affects no
 	// others. Send sets it too; see connection.blame.
 	Alone bool
-	// Begun, if not nil, is called when the message has its place in the order: messages sent later
-	// come after it. It can be called more than once.
-	Begun func()
+	// Begun, if not nil, gets one value when the message has its place in the order: messages sent
+	// later come after it. It must have room for that value.
+	Begun chan<- struct{}
 
 	// Send sets the following fields.
 
@@ -62,9 +62,11 @@ type Message struct {
 	cameBack bool
 }
 
-func (m *Message) begun() {
+// Begin tells Begun, unless it has been told before. Only the goroutine that sends m may call it.
+func (m *Message) Begin() {
 	if m.Begun != nil {
-		m.Begun()
+		m.Begun <- struct{}{}
+		m.Begun = nil
 	}
 }
 

@@ -190,7 +190,7 @@ func (l *lane) begin(ctx context.Context, m *Message) *attempt {
 	select {
 	case l.slots <- struct{}{}:
 	default:
-		m.begun() // slots are granted in the order of waiting
+		m.Begin() // slots are granted in the order of waiting
 		select {
 		case l.slots <- struct{}{}:
 		case <-l.ended:
@@ -203,7 +203,7 @@ func (l *lane) begin(ctx context.Context, m *Message) *attempt {
 	l.mu.Lock()
 	a.before, l.last = l.last, a.turn
 	l.mu.Unlock()
-	m.begun()
+	m.Begin()
 	go a.run(ctx)
 	return a
 }
