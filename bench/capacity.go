@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/bits"
 	"math/rand/v2"
 	"slices"
@@ -23,6 +24,7 @@ const (
 
 // Names of the systems in the report.
 const (
+	undelayedIs   = "one queue, no delay"
 	slackNone     = "ladder"
 	slackPercent  = "ladder, slack 1 %"
 	slackEighth   = "ladder, slack 12.5 %"
@@ -52,72 +54,125 @@ func capacitySystems(queueType ladder.QueueType) ([]*system, error) {
 	return append(systems, nserviceBus(capacityUnit, queueType), kombu(capacityUnit, queueType)), nil
 }
 
-// capacity measures how many messages per second each system sustains from publish to delivery.
-func capacity(ctx context.Context, l *lab) (*section, error) {
-	s := &section{
-		title: "Capacity",
-		text: fmt.Sprintf("Messages per second from publish to delivery, with %d on their way at any time: one bare sender publishes "+
-			"the next one when one arrives. Delays are uniform over 1 to %d units of %s. NServiceBus's and Kombu's ladders have 28 "+
-			"levels, ours %d. After a warm-up in which as many messages arrive as are on their way, or of %s if that takes longer, %s are measured. "+
-			"The last column is the upper limit of the rate: the messages on their way, divided by the mean delay. A system close to it could do more.",
-			pick(l, quickOnTheirWay, onTheirWay), capacityRange-1, capacityUnit, ladder.DefaultLevels, warmUp.Round(time.Second), pick(l, quickWindow, fullWindow)),
+// undelayed is the physical limit: the sink alone, which messages enter directly.
+func undelayed(queueType ladder.QueueType) *system {
+	return &system{
+		name: undelayedIs, topology: ladder.Topology{Queues: []ladder.Queue{sinkQueue(queueType)}},
+		route: func(time.Duration) (exchange, key string, err error) { return "", sinkName, nil },
 	}
-	for _, queueType := range []ladder.QueueType{ladder.Quorum, ladder.Classic} {
-		systems, err := capacitySystems(queueType)
+}
+
+// A contender is a system with the load that saturates it.
+type contender struct {
+	*system
+	load load
+	hops float64
+	// limit is the rate that the load allows, or NaN: the messages on their way, divided by the mean
+	// delay.
+	limit float64
+}
+
+// contenders returns the systems of the scenario capacity. One with fewer hops is faster, and gets
+// more messages to stay far below the limit. The slow ones would need too long to warm up with
+// that many.
+func contenders(l *lab, queueType ladder.QueueType) ([]contender, error) {
+	systems, err := capacitySystems(queueType)
+	if err != nil {
+		return nil, err
+	}
+	if l.quick { // one of ours and one other
+		systems = slices.DeleteFunc(systems, func(of *system) bool { return !slices.Contains([]string{slackEighth, kombuIs}, of.name) })
+	}
+	all := []contender{{system: undelayed(queueType), load: usualLoad(l), limit: math.NaN()}}
+	for _, of := range systems {
+		delay, hops, err := encoded(of)
 		if err != nil {
 			return nil, err
 		}
-		rounds := pick(l, 1, 4)
-		if queueType == ladder.Classic {
-			rounds = pick(l, 0, 2)
+		c := contender{system: of, load: usualLoad(l), hops: hops}
+		if !l.quick {
+			c.load.onTheirWay = 1000 * int(math.Round(hopsOnTheirWay/hops/1000))
 		}
-		if l.quick { // one of ours and one other
-			systems = slices.DeleteFunc(systems, func(of *system) bool { return !slices.Contains([]string{slackEighth, kombuIs}, of.name) })
+		c.limit = float64(c.load.onTheirWay) / delay.Seconds()
+		all = append(all, c)
+	}
+	return all, nil
+}
+
+func capacity(ctx context.Context, l *lab) (*section, error) {
+	s, measured, err := capacityOf(ctx, l, ladder.Quorum, pick(l, 1, 3))
+	if err != nil {
+		return nil, err
+	}
+	s.targets = append(
+		s.targets,
+		target{what: "slack 1 % to NServiceBus", got: measured.ratio(slackPercent, nserviceBusIs), want: 1.6},
+		target{what: "slack 12.5 % to NServiceBus", got: measured.ratio(slackEighth, nserviceBusIs), want: 2},
+		target{what: "slack 12.5 % to Kombu", got: measured.ratio(slackEighth, kombuIs), want: 2.5},
+	)
+	return s, nil
+}
+
+func capacityClassic(ctx context.Context, l *lab) (*section, error) {
+	if l.quick {
+		return &section{title: "Capacity, classic queues", text: "Not measured in a quick run."}, nil
+	}
+	s, _, err := capacityOf(ctx, l, ladder.Classic, 2)
+	return s, err
+}
+
+// capacityOf measures how many messages per second each system sustains from publish to delivery.
+func capacityOf(ctx context.Context, l *lab, queueType ladder.QueueType, rounds int) (*section, *runs, error) {
+	all, err := contenders(l, queueType)
+	if err != nil {
+		return nil, nil, err
+	}
+	var measured runs
+	if err := interleaved(rounds, all, func(c contender) error {
+		rate, err := sustained(ctx, c.load, l.url, c.system)
+		if err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
 		}
-		var measured runs
-		if err := interleaved(rounds, systems, func(of *system) error {
-			rate, err := sustained(ctx, usualLoad(l), l.url, of)
-			if err != nil {
-				return fmt.Errorf("%s, %s queues: %w", of.name, queueType, err)
-			}
-			measured.add(of.name, rate)
-			l.say("%-8s %-24s %6.0f/s", queueType, of.name, rate)
-			return nil
-		}); err != nil {
-			return nil, err
-		}
-		if rounds == 0 {
-			continue
-		}
-		t := table{
-			caption: fmt.Sprintf("%s queues, median of %d", queueType, rounds),
-			columns: []string{"", "messages per second", "lowest", "highest", "to NServiceBus", "to Kombu", "hops, mean", "hops per second", "limit by the delay"},
-		}
-		f := figure{name: "capacity-" + string(queueType), title: fmt.Sprintf("Delayed messages per second, %s queues", queueType), x: "messages per second, from publish to delivery"}
-		for _, of := range systems {
-			low, high := measured.spread(of.name)
-			delay, hops, err := encoded(of)
-			if err != nil {
-				return nil, err
-			}
-			t.rows = append(t.rows, []string{
-				of.name, number(measured.median(of.name)), number(low), number(high),
-				number(measured.ratio(of.name, nserviceBusIs)), number(measured.ratio(of.name, kombuIs)),
-				number(hops), number(hops * measured.median(of.name)),
-				number(float64(pick(l, quickOnTheirWay, onTheirWay)) / delay.Seconds()),
-			})
-			f.bars = append(f.bars, bar{name: of.name, value: measured.median(of.name), ours: of.ours})
-		}
-		s.tables, s.figures = append(s.tables, t), append(s.figures, f)
-		if queueType == ladder.Quorum {
-			s.targets = []target{
-				{what: "slack 1 % to NServiceBus", got: measured.ratio(slackPercent, nserviceBusIs), want: 1.6},
-				{what: "slack 12.5 % to NServiceBus", got: measured.ratio(slackEighth, nserviceBusIs), want: 2},
-				{what: "slack 12.5 % to Kombu", got: measured.ratio(slackEighth, kombuIs), want: 2.5},
-			}
+		measured.add(c.name, rate)
+		l.say("%-8s %-24s %6.0f/s", queueType, c.name, rate)
+		return nil
+	}); err != nil {
+		return nil, nil, err
+	}
+	t := table{
+		caption: fmt.Sprintf("%s queues, median of %d", queueType, rounds),
+		columns: []string{
+			"", "messages per second", "lowest", "highest", "to no delay", "to NServiceBus", "to Kombu",
+			"hops, mean", "hops per second", "on their way", "limit by the delay",
+		},
+	}
+	f := figure{name: "capacity-" + string(queueType), title: fmt.Sprintf("Delayed messages per second, %s queues", queueType), x: "messages per second, from publish to delivery"}
+	var closest float64
+	for _, c := range all {
+		rate := measured.median(c.name)
+		low, high := measured.spread(c.name)
+		t.rows = append(t.rows, []string{
+			c.name, number(rate), number(low), number(high), number(measured.ratio(c.name, undelayedIs)),
+			number(measured.ratio(c.name, nserviceBusIs)), number(measured.ratio(c.name, kombuIs)),
+			number(c.hops), number(c.hops * rate), strconv.Itoa(c.load.onTheirWay), number(c.limit),
+		})
+		f.bars = append(f.bars, bar{name: c.name, value: rate, ours: c.ours})
+		if !math.IsNaN(c.limit) {
+			closest = max(closest, rate/c.limit)
 		}
 	}
-	return s, nil
+	return &section{
+		title: fmt.Sprintf("Capacity, %s queues", queueType),
+		text: fmt.Sprintf("Messages per second from publish to delivery, with a fixed number on their way: one bare sender publishes "+
+			"the next one when one arrives. Delays are uniform over 1 to %d units of %s. NServiceBus's and Kombu's ladders have 28 "+
+			"levels, ours %d. Without a delay, messages go straight into the queue that the others end in, so that is the physical limit. "+
+			"The warm-up lasts until as many messages have arrived as are on their way, but at least %s and at most %s. Then %s are measured. "+
+			"The last column is the method's own limit: the messages on their way, divided by the mean delay. A system close to it "+
+			"could do more, so systems with fewer hops get more messages.",
+			capacityRange-1, capacityUnit, ladder.DefaultLevels, usualLoad(l).leastWarmUp.Round(time.Second), warmUp.Round(time.Second), usualLoad(l).window),
+		tables: []table{t}, figures: []figure{f},
+		targets: []target{{what: "the rate that is closest to its limit by the delay, to that limit", got: closest, want: 0.75, atMost: true}},
+	}, &measured, nil
 }
 
 // encoded returns the mean delay and the mean number of hops of capacity's messages, according to
@@ -143,20 +198,28 @@ func encoded(of *system) (delay time.Duration, hops float64, err error) {
 const (
 	quickOnTheirWay = 2_000
 	onTheirWay      = 8_000
-	quickWindow     = time.Second
-	fullWindow      = 2 * time.Second
-	// warmUp limits the time for warming up: twice the longest delay.
-	warmUp = 2 * capacityRange * capacityUnit
+	// hopsOnTheirWay is the messages on their way times their mean hops. There are 6 without slack.
+	hopsOnTheirWay = 6 * onTheirWay
+	quickWindow    = time.Second
+	fullWindow     = 3 * time.Second
+	longestDelay   = capacityRange * capacityUnit
+	// warmUp limits the time for warming up.
+	warmUp = 2 * longestDelay
 )
 
 // A load says how sustained measures.
 type load struct {
 	onTheirWay     int
 	warmUp, window time.Duration
+	// leastWarmUp is the shortest warm-up. The first messages are all sent at once, so until the
+	// last of them is due, more can arrive than the system could sustain.
+	leastWarmUp time.Duration
 }
 
 func usualLoad(l *lab) load {
-	return load{onTheirWay: pick(l, quickOnTheirWay, onTheirWay), warmUp: warmUp, window: pick(l, quickWindow, fullWindow)}
+	return pick(l,
+		load{onTheirWay: quickOnTheirWay, warmUp: warmUp, window: quickWindow},
+		load{onTheirWay: onTheirWay, warmUp: warmUp, window: fullWindow, leastWarmUp: longestDelay})
 }
 
 // sustained declares a system, keeps a constant number of messages on their way through it, and
@@ -214,7 +277,7 @@ func sustained(ctx context.Context, load load, url string, of *system) (perSecon
 		case !from.IsZero():
 			counted++
 			to = at
-		case arrived >= load.onTheirWay || at.Sub(start) > load.warmUp:
+		case arrived >= load.onTheirWay && at.Sub(start) > load.leastWarmUp || at.Sub(start) > load.warmUp:
 			from, to = at, at
 		}
 		return to.Sub(from) < load.window

@@ -61,8 +61,8 @@ func holding(ctx context.Context, l *lab) (*section, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The load of the scenario capacity would limit the rate to 3,900 per second.
-	load := pick(l, usualLoad(l), load{onTheirWay: 3 * onTheirWay, warmUp: 3 * warmUp, window: 4 * fullWindow})
+	// The usual load would limit the rate to 3,900 per second.
+	load := pick(l, usualLoad(l), load{onTheirWay: 3 * onTheirWay, warmUp: 3 * warmUp, window: 8 * time.Second, leastWarmUp: longestDelay})
 	s.text = fmt.Sprintf("Capacity and lateness are measured as above, but with %d messages on their way, for %s. "+
 		"The messages of one destination use one holding queue.", load.onTheirWay, load.window)
 	if err := holdingCapacity(ctx, l, s, load, all, one); err != nil {

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -69,6 +72,9 @@ func number(f float64) string {
 	}
 }
 
+// whole formats a count.
+func whole(f float64) string { return strconv.FormatFloat(f, 'f', 0, 64) }
+
 // write writes the report to a directory: report.md, results.csv and a picture for each figure.
 func write(directory string, about []string, sections map[string]*section, order []string) error {
 	if err := os.MkdirAll(directory, 0o755); err != nil { //nolint:gosec // documentation is public
@@ -79,9 +85,7 @@ func write(directory string, about []string, sections map[string]*section, order
 	}); err != nil {
 		return err
 	}
-	if err := writeFile(filepath.Join(directory, "results.csv"), func(w io.Writer) error {
-		return writeCSV(w, sections, order)
-	}); err != nil {
+	if err := updateCSV(filepath.Join(directory, "results.csv"), sections, order); err != nil {
 		return err
 	}
 	for _, name := range order {
@@ -140,23 +144,38 @@ func writeRow(b *strings.Builder, cells []string) {
 	b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 }
 
-// writeCSV writes one line for each cell of each table.
-func writeCSV(w io.Writer, sections map[string]*section, order []string) error {
-	out := csv.NewWriter(w)
-	if err := out.Write([]string{"scenario", "table", "row", "column", "value"}); err != nil {
+// updateCSV writes one line for each cell of each table. It keeps the file's lines of scenarios that
+// were not measured.
+func updateCSV(file string, sections map[string]*section, order []string) error {
+	content, err := os.ReadFile(file) //nolint:gosec // the directory is the user's choice
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	lines, err := csv.NewReader(bytes.NewReader(content)).ReadAll()
+	if err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	if len(lines) == 0 {
+		lines = [][]string{{"scenario", "table", "row", "column", "value"}}
+	}
 	for _, name := range order {
+		var fresh [][]string
 		for _, t := range sections[name].tables {
 			for _, row := range t.rows {
 				for i, cell := range row[1:] {
-					if err := out.Write([]string{name, t.caption, row[0], t.columns[i+1], cell}); err != nil {
-						return err
-					}
+					fresh = append(fresh, []string{name, t.caption, row[0], t.columns[i+1], cell})
 				}
 			}
 		}
+		if len(fresh) == 0 {
+			continue
+		}
+		old := func(line []string) bool { return line[0] == name }
+		at := slices.IndexFunc(lines, old)
+		if at < 0 {
+			at = len(lines)
+		}
+		lines = slices.Insert(slices.DeleteFunc(lines, old), at, fresh...)
 	}
-	out.Flush()
-	return out.Error()
+	return writeFile(file, func(w io.Writer) error { return csv.NewWriter(w).WriteAll(lines) })
 }
