@@ -42,7 +42,7 @@ func (c *Subscriber) workAndComeBack(ctx context.Context, via *link.Consumer, st
 		if s != nil {
 			c.handOver(ctx, s)
 		}
-		via.ComeBack()
+		via.ComeBack(ctx)
 		c.config.Logger.Info("ladder: consumer is back on the shared connection", "queue", c.config.Queue)
 		st = next
 	}

@@ -107,15 +107,15 @@ func (l *Consumer) StayAway(ctx context.Context) {
 
 // ComeBack makes the shared connection the present one. The consumer's own is closed when its
 // subscriptions have ended.
-func (l *Consumer) ComeBack() {
+func (l *Consumer) ComeBack(ctx context.Context) {
 	own := l.own
 	l.own = nil
 	l.closing.Go(func() {
 		on, err := own.Present()
 		for err == nil && on.InUse() {
-			err = await.Sleep(l.lasting, 100*time.Millisecond)
+			err = await.Sleep(l.lasting, 100*time.Millisecond) //nolint:contextcheck // the handlers outlast ctx
 		}
-		_ = own.Close(context.Background())
+		_ = own.Close(context.WithoutCancel(ctx))
 	})
 }
 
