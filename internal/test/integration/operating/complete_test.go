@@ -43,7 +43,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 		return err
 	})
 	ch, echo := rig.ChannelOn(t, s.conn), s.ladder.String()+".echo"
-	require.NoError(t, ch.ExchangeDeclare(echo, "direct", true, false, false, false, nil))
+	require.NoError(t, ch.ExchangeDeclare(echo, "direct", true, false, false, false, amqp.Table{"alternate-exchange": echo + ".lost"}))
 	for queue, exchange := range map[string]string{echo + "-" + rand.Text(): echo, "": s.ladder.DeliveryExchange()} {
 		exclusive, err := ch.QueueDeclare(queue, false, true, true, false, nil)
 		require.NoError(t, err)
