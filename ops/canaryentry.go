@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/site"
@@ -42,13 +43,13 @@ func (c *canary) openEntry(ctx context.Context) pathOutcome {
 	arguments := site.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
 	arguments["x-dead-letter-exchange"], arguments["x-expires"] = name, c.expires().Milliseconds()
 	err = c.site.Connected(ctx, func(s *session.Session) error {
+		if err := c.addExchange(ctx, s, c.alternateName(), "fanout", "", nil); err != nil {
+			return err
+		}
+		if err := c.addExchange(ctx, s, name, "topic", key, amqp.Table{"alternate-exchange": c.alternateName()}); err != nil {
+			return err
+		}
 		return s.Do(ctx, func(ch *amqp.Channel) error {
-			if err := c.addExchange(ch, c.alternateName(), "fanout", "", nil); err != nil {
-				return err
-			}
-			if err := c.addExchange(ch, name, "topic", key, amqp.Table{"alternate-exchange": c.alternateName()}); err != nil {
-				return err
-			}
 			if _, err := ch.QueueDeclare(name, true, false, false, false, arguments); err != nil {
 				return err
 			}
@@ -60,18 +61,11 @@ func (c *canary) openEntry(ctx context.Context) pathOutcome {
 
 // addExchange declares an exchange that leads to the canary's queue and ends with it. An auto-delete
 // exchange that was never bound stays, so the binding does not wait for the declaration.
-func (c *canary) addExchange(ch *amqp.Channel, name, kind, key string, arguments amqp.Table) error {
-	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	err := ch.ExchangeDeclare(name, kind, true, true, true, true, arguments)
-	if err == nil {
-		err = ch.QueueBind(c.queue, key, name, false, nil)
+func (c *canary) addExchange(ctx context.Context, s *session.Session, name, kind, key string, arguments amqp.Table) error {
+	exchange := func(ch *amqp.Channel, noWait bool) error {
+		return ch.ExchangeDeclare(name, kind, true, true, true, noWait, arguments)
 	}
-	if errors.Is(err, amqp.ErrClosed) {
-		if reason := <-closed; reason != nil {
-			return reason
-		}
-	}
-	return err
+	return s.Ask(ctx, exchange, declare.Binding(name, key, c.queue))
 }
 
 // closeEntry deletes what exists of the entry. The exchanges go first: deleting a quorum queue while
