@@ -1,4 +1,4 @@
-// Package cron parses the expressions of crontab(5) and finds their instants in a time zone.
+// Package cron parses cron expressions and intervals, and finds their instants in a time zone.
 //
 // It exists because robfig, gronx, cronexpr and go-cron each lost or repeated a run when clocks
 // changed. Seeded tests compare it with a clock that is read each minute.
@@ -16,12 +16,16 @@ const secondsPerDay = 24 * 60 * 60
 //
 // A time that the clocks skip runs later by as much: 02:30 runs at 03:30. A time that occurs twice
 // runs the first time. Schedules for all 24 hours follow real time instead: they run whenever the
-// clocks show a matching time.
+// clocks show a matching time. So do intervals in hours, minutes and seconds.
 type Schedule struct {
-	minutes, hours, days, months, weekdays set
+	seconds, minutes, hours, months set
 
+	days      days
+	weekdays  weekdays
 	eitherDay bool // a date needs its day or its weekday to match, not both
-	zone      *time.Location
+
+	grid grid // of an interval, which has none of the fields above
+	zone *time.Location
 }
 
 // A set has a bit for each value that a field allows.
@@ -36,11 +40,17 @@ func (s set) from(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
 
+// Zone returns the zone that Parse was given, or that the expression names.
+func (s Schedule) Zone() *time.Location { return s.zone }
+
 // Next returns the first instant strictly after the given one, in the schedule's zone. Only the
 // zero Schedule returns the zero time.
 func (s Schedule) Next(after time.Time) time.Time {
 	if s.zone == nil {
 		return time.Time{}
+	}
+	if s.grid.step > 0 && !s.grid.calendar {
+		return time.Unix(s.grid.from(after.Unix()+1), 0).In(s.zone)
 	}
 	for from := after.Unix() + 1; ; {
 		at := s.estimate(from)
@@ -87,29 +97,27 @@ func (s Schedule) offset(at int64) int64 {
 // match returns the first Unix time at or after from that matches on a clock with a fixed offset.
 // The loop ends because Parse refuses expressions that never match.
 func (s Schedule) match(from, offset int64) int64 {
-	clock := time.Unix(from+offset+59, 0).UTC().Truncate(time.Minute)
+	if s.grid.calendar {
+		return s.grid.from(from+offset) - offset
+	}
+	clock := time.Unix(from+offset, 0).UTC()
 	for {
 		year, month, day := clock.Date()
-		hour, minute, _ := clock.Clock()
+		hour, minute, second := clock.Clock()
 		switch {
 		case !s.months.has(int(month)):
-			month, day, hour, minute = month+1, 1, 0, 0
-		case !s.matchesDay(day, clock.Weekday()):
-			day, hour, minute = day+1, 0, 0
+			month, day, hour, minute, second = month+1, 1, 0, 0, 0
+		case !s.matchesDate(date{day, int(clock.Weekday()), monthLength(year, month)}):
+			day, hour, minute, second = day+1, 0, 0, 0
 		case !s.hours.has(hour):
-			hour, minute = s.hours.from(hour, 24), 0
+			hour, minute, second = s.hours.from(hour, 24), 0, 0
 		case !s.minutes.has(minute):
-			minute = s.minutes.from(minute, 60)
+			minute, second = s.minutes.from(minute, 60), 0
+		case !s.seconds.has(second):
+			second = s.seconds.from(second, 60)
 		default:
 			return clock.Unix() - offset
 		}
-		clock = time.Date(year, month, day, hour, minute, 0, 0, time.UTC)
+		clock = time.Date(year, month, day, hour, minute, second, 0, time.UTC)
 	}
-}
-
-func (s Schedule) matchesDay(day int, weekday time.Weekday) bool {
-	if s.eitherDay {
-		return s.days.has(day) || s.weekdays.has(int(weekday))
-	}
-	return s.days.has(day) && s.weekdays.has(int(weekday))
 }

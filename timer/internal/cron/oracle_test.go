@@ -5,8 +5,6 @@ import (
 	"flag"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,48 +26,31 @@ var oddZones = []string{
 	"America/Nuuk", "Asia/Gaza",
 }
 
-// A model is a schedule that shares no code with Schedule. A nil field means "*".
-type model struct{ minutes, hours, days, months, weekdays []int }
-
-func (m model) String() string {
-	var words []string
-	for _, values := range [][]int{m.minutes, m.hours, m.days, m.months, m.weekdays} {
-		var items []string
-		for _, value := range values {
-			items = append(items, strconv.Itoa(value))
-		}
-		words = append(words, cmp.Or(strings.Join(items, ","), "*"))
-	}
-	return strings.Join(words, " ")
-}
-
-func (m model) matches(clock time.Time) bool {
-	allows := func(values []int, value int) bool { return values == nil || slices.Contains(values, value) }
-	if !allows(m.minutes, clock.Minute()) || !allows(m.hours, clock.Hour()) || !allows(m.months, int(clock.Month())) {
-		return false
-	}
-	day, weekday := allows(m.days, clock.Day()), allows(m.weekdays, int(clock.Weekday()))
-	return day && weekday || m.days != nil && m.weekdays != nil && (day || weekday)
-}
-
 // runs watches the clock minute by minute, and returns the runs before end in order.
 func (m model) runs(begin, end time.Time) []time.Time {
 	var runs []time.Time
+	add := func(at, clock time.Time) {
+		if !at.Before(end) || !m.matchesMinute(clock) {
+			return
+		}
+		for second := range 60 {
+			if m.second.allows(clock.Add(time.Duration(second) * time.Second)) {
+				runs = append(runs, at.Add(time.Duration(second)*time.Second))
+			}
+		}
+	}
+	hourly := m.hourly()
 	unseen := clockAt(begin) // the earliest time that the clock has not reached yet
 	for now := begin; now.Before(end); now = now.Add(time.Minute) {
 		clock := clockAt(now)
-		if m.hours == nil {
+		if hourly {
 			unseen = clock
 		}
 		for at := now; unseen.Before(clock); at, unseen = at.Add(time.Minute), unseen.Add(time.Minute) {
-			if m.matches(unseen) && at.Before(end) {
-				runs = append(runs, at)
-			}
+			add(at, unseen)
 		}
 		if clock.Equal(unseen) {
-			if m.matches(clock) {
-				runs = append(runs, now)
-			}
+			add(now, clock)
 			unseen = unseen.Add(time.Minute)
 		}
 	}
@@ -101,40 +82,26 @@ func nearChanges(zone *time.Location, year int) []time.Time {
 	return times
 }
 
-// drawModel prefers the values that the clock shows around a time.
-func drawModel(t *rapid.T, near time.Time) model {
-	field := func(label string, most int, values *rapid.Generator[int]) []int {
-		if list := rapid.SliceOfN(values, 0, most).Draw(t, label); len(list) > 0 {
-			return list
-		}
-		return nil
-	}
-	around := func(unit time.Duration, part func(time.Time) int) *rapid.Generator[int] {
-		return rapid.Map(rapid.IntRange(-2, 3), func(n int) int {
-			return part(clockAt(near).Add(time.Duration(n) * unit))
-		})
-	}
-	m := model{
-		minutes: field("minutes", 4, rapid.OneOf(rapid.IntRange(0, 59), rapid.SampledFrom([]int{0, 29, 30, 45, 59}))),
-		hours:   field("hours", 4, around(time.Hour, time.Time.Hour)),
-	}
-	if rapid.Bool().Draw(t, "dated") {
-		const day = 24 * time.Hour
-		m.days = field("days", 2, around(day, time.Time.Day))
-		m.weekdays = field("weekdays", 1, rapid.IntRange(0, 6))
-		if m.days == nil {
-			m.months = field("months", 1, around(day, func(t time.Time) int { return int(t.Month()) }))
-		}
-	}
-	return m
-}
-
 // checkNear compares Next with the model for four days around a time.
 func checkNear(t *rapid.T, near time.Time) {
-	m := drawModel(t, near)
-	s := mustParse(t, m.String(), near.Location().String())
 	begin, end := near.Add(-48*time.Hour), near.Add(48*time.Hour)
-	runs := m.runs(begin, end)
+	var expression string
+	var runs []time.Time
+	switch rapid.IntRange(0, 5).Draw(t, "kind") {
+	case 0:
+		expression, runs = drawElapsed(t, begin, end)
+	case 1:
+		m := drawDays(t, near)
+		expression, runs = m.text, m.runs(begin, end)
+	default:
+		m := drawModel(t, near)
+		expression, runs = m.text, m.runs(begin, end)
+	}
+	s, err := Parse(expression, near.Location().String())
+	if rapid.Bool().Draw(t, "prefix") {
+		s, err = Parse("CRON_TZ="+near.Location().String()+" "+expression, "")
+	}
+	require.NoError(t, err)
 
 	check := func(after time.Time) {
 		got := s.Next(after)
@@ -143,9 +110,9 @@ func checkNear(t *rapid.T, near time.Time) {
 			i++
 		}
 		if i == len(runs) {
-			require.False(t, got.Before(end), "%q after %v: got %v", m, after, got)
+			require.False(t, got.Before(end), "%q after %v: got %v", expression, after, got)
 		} else if !got.Equal(runs[i]) {
-			t.Fatalf("%q after %v: got %v, want %v", m, after, got, runs[i])
+			t.Fatalf("%q after %v: got %v, want %v", expression, after, got, runs[i])
 		}
 	}
 	for i := 0; i < len(runs); i += 1 + len(runs)/30 {
@@ -167,7 +134,10 @@ func TestNextAgreesWithTheModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		zone, err := Zone(rapid.SampledFrom(oddZones).Draw(t, "zone"))
 		require.NoError(t, err)
-		checkNear(t, rapid.SampledFrom(nearChanges(zone, years.Draw(t, "year"))).Draw(t, "near"))
+		near := rapid.SampledFrom(nearChanges(zone, years.Draw(t, "year"))).Draw(t, "near")
+		for range 2 {
+			checkNear(t, near)
+		}
 	})
 }
 
@@ -185,4 +155,26 @@ func TestNextAgreesWithTheModelAtUnusualChanges(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) { checkNear(t, near.In(zone)) })
 		})
 	}
+}
+
+func TestDatesAgreeWithTheModel(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		begin := time.Date(rapid.IntRange(2020, 2100).Draw(t, "year"), time.January, 1, 0, 0, 0, 0, time.UTC)
+		end := begin.AddDate(4, 0, 0)
+		for range 4 {
+			near := begin.AddDate(0, 0, rapid.IntRange(0, 365).Draw(t, "near"))
+			m := model{second: exactly(0, time.Time.Second), minute: exactly(0, time.Time.Minute), hour: exactly(0, time.Time.Hour)}
+			m.drawDates(t, near, false)
+			s := mustParse(t, m.text, "")
+			next := s.Next(begin.Add(-1))
+			for day := begin; day.Before(end); day = day.AddDate(0, 0, 1) {
+				if m.matchesMinute(day) {
+					require.Equal(t, day, next, m.text)
+					next = s.Next(day)
+				}
+			}
+			require.False(t, next.Before(end), "%q runs on %v", m.text, next)
+		}
+	})
 }

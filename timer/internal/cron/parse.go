@@ -1,10 +1,9 @@
 package cron
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -25,199 +24,121 @@ var shorthands = map[string]string{
 	"@hourly":   "0 * * * *",
 }
 
-// A field describes one of the five words of an expression.
-type field struct {
-	name     string
-	min, max int
-	cycle    int      // the number of distinct values
-	names    []string // of the values, from min on
-}
+var errFields = errors.New("must have 5 fields (minute, hour, day of month, month, weekday), or 6 with the second first")
 
-var fields = [...]field{
-	{name: "minute", max: 59, cycle: 60},
-	{name: "hour", max: 23, cycle: 24},
-	{name: "day of month", min: 1, max: 31, cycle: 31},
-	{name: "month", min: 1, max: 12, cycle: 12, names: strings.Fields(
-		"JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER")},
-	{name: "weekday", max: 7, cycle: 7, names: strings.Fields(
-		"SUNDAY MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY")},
-}
-
-// quartz matches the items L, W and # of Quartz, such as L-2, 15W, FRIL and MON#2.
-var quartz = regexp.MustCompile(`(?i)^(L-\d+|L?W|\d+W|(\d*|SUN|MON|TUE|WED|THU|FRI|SAT)L|\w+#\d)$`)
-
-// Parse returns the schedule of a crontab(5) expression in a zone. The zone "" means UTC.
+// Parse returns the schedule of an expression in a zone. The zone "" means the one that the
+// expression names, or else UTC.
 //
-// A date matches if its day of month or its weekday does. If one of these two fields begins with
-// "*", both must match: "0 0 */2 * MON" runs on Mondays with an odd date.
+// It reads crontab(5), and what robfig/cron and Spring add to it. An expression beyond crontab(5) is
+// refused if well-known programs read it in different ways.
+//
+// Relays of all versions read the stored expressions, so one that was ever accepted must keep its
+// meaning.
 func Parse(expression, zone string) (Schedule, error) {
-	s, err := parse(expression)
-	if err != nil {
-		return Schedule{}, invalid("Cron", expression, err)
-	}
-	if s.zone, err = Zone(zone); err != nil {
-		return Schedule{}, err
-	}
-	return s, nil
-}
-
-func parse(expression string) (Schedule, error) {
-	words, err := split(expression)
+	location, err := Zone(zone)
 	if err != nil {
 		return Schedule{}, err
 	}
-	var s Schedule
-	for i, values := range []*set{&s.minutes, &s.hours, &s.days, &s.months, &s.weekdays} {
-		if *values, err = fields[i].parseList(words[i]); err != nil {
-			return Schedule{}, err
-		}
-	}
-	s.eitherDay = words[2][0] != '*' && words[4][0] != '*'
-	if !s.eitherDay && !s.hasDate() {
-		return Schedule{}, invalid(fields[2].name, words[2],
-			fmt.Errorf("never occurs in month %s", quote(words[3])))
-	}
-	return s, nil
-}
-
-// split returns the five words of an expression or of its shorthand.
-func split(expression string) ([]string, error) {
 	if len(expression) > maxExpression {
-		return nil, fmt.Errorf("must be at most %d bytes", maxExpression)
+		return Schedule{}, invalid("Cron", expression, fmt.Errorf("must be at most %d bytes", maxExpression))
 	}
-	const five = "must have 5 fields (minute, hour, day of month, month, weekday)"
 	words := strings.Fields(expression)
+	if len(words) > 0 && namesZone(words[0]) {
+		if location, err = prefixZone(words[0], zone); err != nil {
+			return Schedule{}, invalid("Cron", expression, err)
+		}
+		words = words[1:]
+	}
+	s, err := parse(words, location)
+	if err != nil {
+		return Schedule{}, invalid("Cron", expression, cmp.Or(misplacedZone(words), err))
+	}
+	s.zone = location
+	return s, nil
+}
+
+func namesZone(word string) bool {
+	variable, _, assigns := strings.Cut(word, "=")
+	return assigns && (strings.EqualFold(variable, "CRON_TZ") || strings.EqualFold(variable, "TZ"))
+}
+
+// prefixZone returns the zone of a word such as CRON_TZ=Europe/Berlin.
+func prefixZone(word, given string) (*time.Location, error) {
+	_, name, _ := strings.Cut(word, "=")
+	switch {
+	case name == "":
+		return nil, fmt.Errorf("must have a zone directly after %s", word)
+	case given != "" && given != name:
+		return nil, fmt.Errorf("names the zone %s, but Zone is %s; give only one of them", quote(name), quote(given))
+	}
+	return Zone(name)
+}
+
+func parse(words []string, zone *time.Location) (Schedule, error) {
 	if len(words) == 0 {
-		return nil, errors.New(five)
+		return Schedule{}, errFields
 	}
 	switch first := strings.ToLower(words[0]); {
-	case strings.HasPrefix(first, "tz="), strings.HasPrefix(first, "cron_tz="):
-		return nil, errors.New("must not name a time zone; use Zone")
-	case first == "@reboot":
-		return nil, errors.New("@reboot is not supported; a schedule must name times")
 	case first == "@every":
-		return nil, errors.New(`@every is not supported; use a step, such as "*/5 * * * *"`)
+		g, err := parseInterval(words[1:], zone)
+		return Schedule{grid: g}, err
+	case first == "@reboot":
+		return Schedule{}, errors.New("@reboot is not supported, because a schedule must name times")
 	case shorthands[first] != "" && len(words) > 1:
-		return nil, fmt.Errorf("must have nothing after %s", first)
+		return Schedule{}, fmt.Errorf("must have nothing after %s; for another time of day, write 5 fields", first)
 	case shorthands[first] != "":
-		return strings.Fields(shorthands[first]), nil
+		words = strings.Fields(shorthands[first])
 	case first[0] == '@':
-		return nil, errors.New("must be @yearly, @annually, @monthly, @weekly, @daily, @midnight, " +
-			"@hourly or 5 fields")
-	case len(words) < len(fields):
-		return nil, fmt.Errorf("%s, not %d", five, len(words))
-	case len(words) > len(fields):
-		return nil, fmt.Errorf("%s, not %d; leave out seconds, year and command", five, len(words))
+		return Schedule{}, errors.New("must be @yearly, @annually, @monthly, @weekly, @daily, @midnight, @hourly, " +
+			`an interval such as "@every 5m", or 5 fields`)
 	}
-	return words, nil
-}
-
-// hasDate reports whether one of the days occurs in one of the months. Weekdays do not matter:
-// each date falls on each weekday within 40 years.
-func (s Schedule) hasDate() bool {
-	const leapYear = 2000
-	for month := time.January; month <= time.December; month++ {
-		last := time.Date(leapYear, month+1, 0, 0, 0, 0, 0, time.UTC).Day()
-		if s.months.has(int(month)) && s.days.from(1, 32) <= last {
-			return true
-		}
-	}
-	return false
-}
-
-func (f field) parseList(list string) (set, error) {
-	var all set
-	for item := range strings.SplitSeq(list, ",") {
-		if item == "" {
-			return 0, invalid(f.name, list, errors.New("must have no empty list item"))
-		}
-		values, err := f.parseItem(item)
-		if err != nil {
-			return 0, invalid(f.name, item, err)
-		}
-		all |= values
-	}
-	return all, nil
-}
-
-// parseItem parses "5", "*", "1-5", "*/2" or "1-5/2".
-func (f field) parseItem(item string) (set, error) {
-	bounds, stepText, stepped := strings.Cut(item, "/")
-	low, high, err := f.parseRange(bounds)
+	s, err := parseFields(words)
 	if err != nil {
-		return 0, err
+		return s, withOtherReadings(words, err)
 	}
-	step := 1
-	if stepped {
-		var ok bool
-		if step, ok = number(stepText, 1, f.cycle); !ok {
-			return 0, fmt.Errorf("step must be from 1 to %d", f.cycle)
-		}
-		if !strings.ContainsAny(bounds, "*-") {
-			return 0, fmt.Errorf("step must follow * or a range, such as %d-%d/%d", low, f.max, step)
-		}
-	}
-	var values set
-	for value := low; value <= high; value += step {
-		values |= 1 << f.wrap(value)
-	}
-	return values, nil
+	return s, s.checkReadings(words)
 }
 
-func (f field) parseRange(text string) (low, high int, err error) {
+// parseFields parses five fields, or six with the second first.
+//
+// A date matches if its day of month or its weekday does. If one of these two fields is "?" or
+// begins with "*", both must match: "0 0 */2 * MON" runs on Mondays with an odd date.
+func parseFields(words []string) (s Schedule, err error) {
+	if len(words) == 5 {
+		words = append([]string{"0"}, words...)
+	}
+	if len(words) != 6 {
+		return s, fmt.Errorf("%w, not %d", errFields, len(words))
+	}
+	day, month, weekday := words[3], words[4], words[5]
+	for _, err := range []error{
+		secondField.each(words[0], secondField.addTo(&s.seconds)),
+		minuteField.each(words[1], minuteField.addTo(&s.minutes)),
+		hourField.each(words[2], hourField.addTo(&s.hours)),
+		dayField.each(orStar(day), s.days.add),
+		monthField.each(month, monthField.addTo(&s.months)),
+		weekdayField.each(orStar(weekday), s.weekdays.adder(weekdayField)),
+	} {
+		if err != nil {
+			return s, err
+		}
+	}
+	s.eitherDay = orStar(day)[0] != '*' && orStar(weekday)[0] != '*'
 	switch {
-	case text == "*":
-		return f.min, f.max, nil
-	case text == "?":
-		return 0, 0, errors.New("? is not supported; use *")
-	case quartz.MatchString(text):
-		return 0, 0, errors.New("must be a value, range or step; L, W and # are not supported")
+	case s.hasDate():
+		return s, nil
+	case s.days.plain.has(1): // which each month has
+		return s, invalid(weekdayField.name, weekday, fmt.Errorf("never falls on day %s", quote(day)))
 	}
-	first, last, ranged := strings.Cut(text, "-")
-	if !ranged {
-		last = first
-	}
-	if low, err = f.parseValue(first); err != nil {
-		return 0, 0, err
-	}
-	if high, err = f.parseValue(last); err != nil {
-		return 0, 0, err
-	}
-	if low > high {
-		low = f.wrap(low) // Sunday is 0 at the start of a range
-	}
-	if low > high && high+f.cycle == f.max {
-		high = f.max // and 7 at its end
-	}
-	if low > high {
-		return 0, 0, fmt.Errorf("range must ascend; to wrap around, use %d-%d,%d-%d",
-			low, f.max, f.min, high)
-	}
-	return low, high, nil
+	return s, invalid(dayField.name, day, fmt.Errorf("never occurs in month %s; the last day of a month is L", quote(month)))
 }
 
-func (f field) parseValue(text string) (int, error) {
-	if value, ok := number(text, f.min, f.max); ok {
-		return value, nil
+// orStar returns "*" for "?", which means the same.
+func orStar(word string) string {
+	if word == "?" {
+		return "*"
 	}
-	for i, name := range f.names {
-		if strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
-			return f.min + i, nil
-		}
-	}
-	if f.names != nil {
-		return 0, fmt.Errorf("must be from %d to %d, or a name such as %.3s", f.min, f.max, f.names[1])
-	}
-	return 0, fmt.Errorf("must be from %d to %d", f.min, f.max)
-}
-
-// wrap turns weekday 7 into 0, and keeps all other values.
-func (f field) wrap(value int) int { return f.min + (value-f.min)%f.cycle }
-
-// number parses digits without a sign, and reports whether they are from low to high.
-func number(text string, low, high int) (int, bool) {
-	n, err := strconv.ParseUint(text, 10, 8)
-	return int(n), err == nil && low <= int(n) && int(n) <= high
+	return word
 }
 
 func invalid(name, value string, rule error) error {

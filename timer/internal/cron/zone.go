@@ -69,3 +69,9 @@ func spell(word string) string {
 	}
 	return strings.ToUpper(word[:1]) + strings.ToLower(word[1:])
 }
+
+// isZone reports whether a word is the name of a zone, in any letter case.
+func isZone(word string) bool {
+	_, err := Zone(zoneWord.ReplaceAllStringFunc(word, spell))
+	return err == nil
+}

@@ -1,0 +1,65 @@
+package cron
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"strings"
+)
+
+// People do what a refusal says. So an error names the cause, and gives advice only if following it
+// keeps what the expression was meant to do.
+
+var (
+	foreign = regexp.MustCompile(`[^0-9A-Za-z*?#,/()~-]`)
+	random  = regexp.MustCompile(`(?i)^[HR](\(.*\))?$|~`)
+	// fromEnd matches other spellings of L, such as -1, last, 29-L and L5.
+	fromEnd = regexp.MustCompile(`(?i)^-\d|^L(AST|\d*)$|-L$`)
+)
+
+// valueError says why text is no value or range of the field.
+func (f field) valueError(text string) error {
+	first, last, _ := strings.Cut(text, "-")
+	_, isWeekday := weekdayField.named(first)
+	_, isMonth := monthField.named(first)
+	_, isOwn := f.named(first)
+	switch {
+	case foreign.MatchString(text):
+		return fmt.Errorf("must not contain %+q; a field has only digits, letters and the characters * , - / ? #", foreign.FindString(text))
+	case strings.Contains(text, "?"):
+		return errors.New("? must stand alone, and only as the day of month or the weekday")
+	case random.MatchString(text):
+		return errors.New("random and hashed values are not supported; choose a number in their place")
+	case (isWeekday || isMonth) && !isOwn:
+		return errors.New("is in the wrong field; the last two are the month and the weekday")
+	case f.name == dayField.name && fromEnd.MatchString(text):
+		return errors.New("the last day of a month is L, and the day before it is L-1; a range that ends with 31 reaches the end of each month")
+	case f.name == weekdayField.name && fromEnd.MatchString(text):
+		return errors.New("L must follow a weekday: FRIL is the last Friday of a month; L alone is SAT in Quartz")
+	case f.name == hourField.name && (first == "24" || last == "24"):
+		return errors.New("must be from 0 to 23; midnight is 0, and belongs to the next day")
+	case f.name == monthField.name && first == "0":
+		return errors.New("must be from 1 to 12, because January is 1; if you count from 0, write names such as JAN")
+	case f.names != nil:
+		return fmt.Errorf("must be from %d to %d, or an English name in full or in three letters, such as %.3s", f.min, f.max, f.names[1])
+	}
+	return fmt.Errorf("must be from %d to %d", f.min, f.max)
+}
+
+// stepError says why text is no step of the field.
+func (f field) stepError(text string) error {
+	rule := fmt.Sprintf("step must be from 1 to %d", f.cycle)
+	step, tooLong := number(text, f.cycle+1, math.MaxUint16)
+	if !tooLong {
+		return errors.New(rule)
+	}
+	rule += ", because it starts again in each " + f.within
+	switch f.unit {
+	case "":
+		return errors.New(rule)
+	case "d":
+		return fmt.Errorf(`%s; to run every %d days, write "@every %[2]dd from" and the date and time of the first run`, rule, step)
+	}
+	return fmt.Errorf(`%s; "@every %d%s" runs at that interval on all days, around the clock`, rule, step, f.unit)
+}

@@ -1,0 +1,124 @@
+package cron
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+)
+
+// A field describes one word of an expression.
+type field struct {
+	name      string
+	min, max  int
+	star, end int      // * reaches from star to end, and so does a step after a single value
+	cycle     int      // the number of distinct values
+	names     []string // of the values, from min on
+	within    string   // the period in which the values repeat
+	unit      string   // of an interval that has the length of one value
+}
+
+var (
+	secondField = field{name: "second", max: 59, end: 59, cycle: 60, within: "minute", unit: "s"}
+	minuteField = field{name: "minute", max: 59, end: 59, cycle: 60, within: "hour", unit: "m"}
+	hourField   = field{name: "hour", max: 23, end: 23, cycle: 24, within: "day", unit: "h"}
+	dayField    = field{name: "day of month", min: 1, max: 31, star: 1, end: 31, cycle: 31, within: "month", unit: "d"}
+	monthField  = field{name: "month", min: 1, max: 12, star: 1, end: 12, cycle: 12, within: "year", names: strings.Fields(
+		"JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER")}
+	weekdayField = field{name: "weekday", max: 7, end: 6, cycle: 7, within: "week", unit: "d", names: strings.Fields(
+		"SUNDAY MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY")}
+)
+
+// each calls add for each item of a list.
+func (f field) each(list string, add func(item string) error) error {
+	if strings.Contains(","+list+",", ",,") {
+		return invalid(f.name, list, errors.New("must have no empty list item, and no space beside a comma"))
+	}
+	for item := range strings.SplitSeq(list, ",") {
+		if err := add(item); err != nil {
+			return invalid(f.name, item, err)
+		}
+	}
+	return nil
+}
+
+// addTo returns a function that adds the values of an item to a set.
+func (f field) addTo(values *set) func(item string) error {
+	return func(item string) error {
+		more, err := f.parseItem(item)
+		*values |= more
+		return err
+	}
+}
+
+// parseItem parses "5", "*" or "1-5", each with or without a step such as "/2".
+func (f field) parseItem(item string) (set, error) {
+	bounds, stepText, stepped := strings.Cut(item, "/")
+	low, high, err := f.parseRange(bounds)
+	if err != nil {
+		return 0, err
+	}
+	step := 1
+	if stepped {
+		var ok bool
+		if step, ok = number(stepText, 1, f.cycle); !ok {
+			return 0, f.stepError(stepText)
+		}
+		if !strings.Contains(bounds, "-") {
+			high = max(low, f.end)
+		}
+	}
+	var values set
+	for value := low; value <= high; value += step {
+		values |= 1 << f.wrap(value)
+	}
+	return values, nil
+}
+
+// parseRange returns a high beyond f.max for a range that wraps around, such as the hours 22-6.
+func (f field) parseRange(text string) (low, high int, err error) {
+	if text == "*" {
+		return f.star, f.end, nil
+	}
+	first, last, ranged := strings.Cut(text, "-")
+	if !ranged {
+		last = first
+	}
+	low, lowOK := f.value(first)
+	high, highOK := f.value(last)
+	if !lowOK || !highOK {
+		return 0, 0, f.valueError(text)
+	}
+	if low > high {
+		low = f.wrap(low) // Sunday is 0 at the start of a range
+	}
+	if low > high {
+		high += f.cycle
+	}
+	return low, high, nil
+}
+
+// value parses a number or a name.
+func (f field) value(text string) (int, bool) {
+	if value, ok := number(text, f.min, f.max); ok {
+		return value, true
+	}
+	return f.named(text)
+}
+
+func (f field) named(text string) (int, bool) {
+	for i, name := range f.names {
+		if strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
+			return f.min + i, true
+		}
+	}
+	return 0, false
+}
+
+// wrap turns weekday 7 into 0, hour 25 into 1, and so on.
+func (f field) wrap(value int) int { return f.min + (value-f.min)%f.cycle }
+
+// number parses digits without a sign, and reports whether they are from low to high.
+func number(text string, low, high int) (int, bool) {
+	n, err := strconv.ParseUint(text, 10, 16)
+	return int(n), err == nil && low <= int(n) && int(n) <= high
+}
