@@ -64,7 +64,7 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 		d.skipped = append(d.skipped, len(d.keys))
 	}
 	d.destinations, d.keys = append(d.destinations, destination), append(d.keys, key)
-	d.runKeys, d.headers = append(d.runKeys, r.key(key)), append(d.headers, r.headersJSON())
+	d.runKeys, d.headers = append(d.runKeys, r.key(key)), append(d.headers, r.headersJSON(key))
 	d.from, d.until = append(d.from, r.from), append(d.until, r.until)
 }
 

@@ -23,7 +23,8 @@ type Recurring struct {
 	// Destination is the destination that consumers bind their queues to.
 	Destination string
 	// Key identifies the schedule within its destination, for example "digest:42". It is required,
-	// and has at most 230 bytes. A timer can have the same key.
+	// and has at most 230 bytes. A timer can have the same key. Each run has the key in its header
+	// recurring-key.
 	Key string
 	// Cron says when runs are due, as in crontab(5): minute, hour, day of the month, month and day
 	// of the week. For example "30 8 * * MON" or "@daily".
@@ -207,6 +208,6 @@ func (p postgres) AddRun(ctx context.Context, db DB, destination, key string) (f
 		return false, err
 	}
 	added := addedRun(times, now)
-	err = p.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON()).Scan(&found)
+	err = p.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON(key)).Scan(&found)
 	return found, err
 }

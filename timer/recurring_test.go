@@ -144,7 +144,7 @@ func TestRunsComeOnceWhenClocksChange(t *testing.T) {
 	}, s.spans(inbox))
 	run := inbox.all()[slices.IndexFunc(inbox.all(), func(a arrival) bool { return a.Headers["recurring-run"] == "2021-03-28T03:30:00+02:00" })]
 	require.Equal(t, "text/plain", run.ContentType)
-	require.Subset(t, run.Headers, amqp.Table{"tenant": "7", "recurring-next-run": "2021-03-29T02:30:00+02:00", "recurring-zone": "Europe/Berlin"})
+	require.Subset(t, run.Headers, amqp.Table{"tenant": "7", "recurring-next-run": "2021-03-29T02:30:00+02:00", "recurring-zone": "Europe/Berlin", "recurring-key": "night"})
 }
 
 func TestRepeatChangesOnlyWhatDiffers(t *testing.T) {
@@ -300,6 +300,10 @@ func TestPauseResumeAndRunNow(t *testing.T) {
 	require.True(t, s.do(s.timers.ResumeRepeat, "a"))
 	s.pass("2021-06-03T12:00Z")
 	require.ElementsMatch(t, append(want, "a 06-01 08:00 UTC to 06-04 08:00"), s.spans(inbox))
+	for _, a := range inbox.all() {
+		key, _ := a.Headers["recurring-key"].(string)
+		require.Equal(t, string(a.Body), key, "runs have their schedule's key, and timers have none")
+	}
 }
 
 // No run is made during an outage of the broker, so that one can stand for all.

@@ -10,6 +10,7 @@ import (
 
 // The headers of a run. The times are in RFC 3339, with the offset of the schedule's zone.
 const (
+	headerKey     = "recurring-key"
 	headerRun     = "recurring-run"
 	headerNextRun = "recurring-next-run"
 	headerZone    = "recurring-zone"
@@ -38,16 +39,17 @@ func addedRun(times cron.Schedule, now time.Time) run {
 // key returns the key under which [Timers.List] shows the run until it is sent.
 func (r run) key(schedule string) string { return schedule + "@" + r.from.UTC().Format(time.RFC3339) }
 
-func (r run) headers() map[string]string {
+func (r run) headers(schedule string) map[string]string {
 	zone := r.until.Location()
 	return map[string]string{
-		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.Format(time.RFC3339), headerZone: zone.String(),
+		headerKey: schedule, headerZone: zone.String(),
+		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.Format(time.RFC3339),
 	}
 }
 
-func (r run) headersJSON() string {
-	object, _ := json.Marshal(r.headers()) //nolint:errchkjson // strings cannot fail
-	return string(object)
+func (r run) headersJSON(schedule string) string {
+	object, _ := json.Marshal(r.headers(schedule)) //nolint:errchkjson // strings cannot fail
+	return unescape.Replace(string(object))
 }
 
 // Span returns the time that a run of a schedule covers, in the schedule's zone. from is when it

@@ -240,6 +240,9 @@ func TestPauseRunNowAndEnd(t *testing.T) {
 		require.True(s, must(s.timers.EndRepeat(ctx, nil, "mail", "k")))
 		s.Advance(day)
 		require.Equal(s, []string{"02:30 to 02:30", "01:00 to 03:45", "03:45 to 04:45"}, s.spans("15:04"))
+		for _, d := range s.got {
+			require.Equal(s, "k", d.Headers["recurring-key"])
+		}
 	})
 }
 
