@@ -24,6 +24,7 @@ type timersCommands struct {
 	Resend   timersResendCommand   `cmd:"" help:"Make relays try unsendable timers again."`
 
 	Schedules timersSchedulesCommand `cmd:"" help:"List schedules and their next runs."`
+	Explain   timersExplainCommand   `cmd:"" help:"Show when a cron expression or an interval would run. It needs no database."`
 	Run       timersRunCommand       `cmd:"" help:"Add one run of a schedule now."`
 	Pause     timersPauseCommand     `cmd:"" help:"Stop the runs of a schedule until it is resumed."`
 	Resume    timersResumeCommand    `cmd:"" help:"End the pause of a schedule."`
