@@ -26,7 +26,8 @@ type inspectCommand struct {
 func (inspectCommand) Help() string {
 	return `Exits with 1 if there are findings. Each names the problem and its remedy.
 
-With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code.
+With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code. If messages
+are parked, it names up to ten schedules whose runs find no queue.
 
 Examples:
   ladder inspect
@@ -38,7 +39,8 @@ Examples:
 // An inspection is the report about the broker, with the timers if a database is configured.
 type inspection struct {
 	*ops.Report
-	Timers *timersCheck `json:"timers,omitempty"`
+	Timers          *timersCheck     `json:"timers,omitempty"`
+	ParkedSchedules []parkedSchedule `json:"parked_schedules,omitempty"`
 }
 
 // Run runs the command.
@@ -57,8 +59,10 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		report, err := o.Inspect(ctx)
 		if err != nil {
 			cancel()
+			return inspection{Timers: <-timers}, err
 		}
-		return inspection{report, <-timers}, err
+		checked := <-timers
+		return inspection{report, checked, flags.parkedSchedules(ctx, report, checked)}, nil
 	}
 	if c.Watch {
 		return c.watch(ctx, flags, with, look)
@@ -78,7 +82,11 @@ func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report inspection
 	if flags.json() {
 		return writeJSON(out, report)
 	}
-	return printReport(out, report.Report, report.Timers.problems()...)
+	problems := report.Timers.problems()
+	for _, s := range report.ParkedSchedules {
+		problems = append(problems, s.problem())
+	}
+	return printReport(out, report.Report, problems...)
 }
 
 // once returns the text of a report or of an error. Watching continues after an error, because the

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"net"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -51,4 +53,45 @@ func TestProblemsOfTimers(t *testing.T) {
 	t.Parallel()
 	assert.Empty(t, (&timersCheck{Status: &timer.Status{Overdue: time.Minute}}).problems())
 	assert.Contains(t, (&timersCheck{Status: &timer.Status{SchedulesUnseen: true}}).problems()[0], "NOT SEEN: schedules")
+}
+
+func TestInspectNamesSchedulesWhoseRunsAreParked(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	flags, address := at(t)
+	do := func(arguments ...string) ran {
+		return command(t, slices.Concat(flags, []string{"--schema", s.schema}, arguments)...)
+	}
+	named := func(arguments ...string) []parkedSchedule {
+		var report inspection
+		require.NoError(t, json.Unmarshal([]byte(do(append([]string{"inspect", "-o", "json"}, arguments...)...).out), &report))
+		return report.ParkedSchedules
+	}
+	require.Zero(t, do("declare", "--consumer", "billing=billing").code)
+	for _, destination := range []string{"billing", "removed", "unread"} {
+		s.repeat(destination, "app:nightly")
+	}
+	assert.Empty(t, named("--database", s.url), "nothing is parked")
+
+	_, err := s.timers.RunNow(t.Context(), s.pool, "removed", "app:nightly")
+	require.NoError(t, err)
+	l, err := ladder.New(ladder.Config{Levels: 5, Unit: 100 * time.Millisecond})
+	require.NoError(t, err)
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{address}}})
+	require.NoError(t, err)
+	relay, err := s.timers.NewRelay(s.pool, publisher, timer.RelayConfig{})
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- ladder.Run(ctx, publisher, ladder.Task(relay.Run)) }()
+	defer func() {
+		stop()
+		assert.NoError(t, <-done)
+	}()
+
+	eventually(t, func() bool { return len(named()) > 0 })
+	assert.Regexp(t, `schedule "app:nightly" for removed find no queue, and are parked\.\n.*ladder timers end .*removed app:nightly`, do("inspect").out)
+	eventually(t, func() bool {
+		return slices.Equal(named("--database", s.url), []parkedSchedule{{"removed", "app:nightly"}, {"unread", "app:nightly"}})
+	})
 }

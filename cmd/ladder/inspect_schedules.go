@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// mostParkedSchedules limits how many schedules a report names.
+const mostParkedSchedules = 10
+
+// A parkedSchedule is a schedule whose runs find no queue. Usually it has outlived its code.
+type parkedSchedule struct {
+	Destination string `json:"destination"`
+	Key         string `json:"key"`
+}
+
+func (s parkedSchedule) problem() string {
+	return "TIMERS: " + harmless(fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination), "") +
+		"\n  Start a consumer for them. If no program needs the schedule any more, run " + harmless(commandline.For("timers end", s.Destination, s.Key), "") + "."
+}
+
+// parkedSchedules returns the schedules of the parked messages that the report shows. If the
+// database is usable and the bindings are known, it adds the other schedules that have no queue.
+func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
+	isBound := func(destination string) bool {
+		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
+	}
+	add := func(s parkedSchedule) {
+		if len(all) < mostParkedSchedules && !slices.Contains(all, s) {
+			all = append(all, s)
+		}
+	}
+	for _, p := range r.Parking.Sample {
+		if key, isRun := p.Message.Headers["recurring-key"].(string); isRun && !isBound(p.PublishedFor) {
+			add(parkedSchedule{p.PublishedFor, key})
+		}
+	}
+	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { // made by hand; they can match any destination
+		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
+	})
+	if given(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
+		return all
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckLimit))
+	defer cancel()
+	// The check of the timers reports errors of the database.
+	_ = f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		destinations, err := timers.Destinations(ctx, db)
+		for _, destination := range slices.DeleteFunc(destinations, isBound) {
+			entries, err := timers.Schedules(ctx, db, destination, timer.ListOptions{Limit: mostParkedSchedules})
+			if err != nil || len(all) == mostParkedSchedules {
+				return err
+			}
+			for _, e := range entries {
+				if !e.Paused {
+					add(parkedSchedule{destination, e.Key})
+				}
+			}
+		}
+		return err
+	})
+	return all
+}
