@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -118,9 +119,13 @@ func (s listedSchedule) record() []string {
 // cells returns the cells for a table. Each time names its zone, because clocks can change between
 // two runs.
 func (s listedSchedule) cells() []any {
+	layout := "2006-01-02 15:04 MST"
+	if slices.ContainsFunc(s.Next, func(at time.Time) bool { return at.Second() != 0 }) {
+		layout = "2006-01-02 15:04:05 MST"
+	}
 	runs := make([]string, len(s.Next))
 	for i, at := range s.Next {
-		runs[i] = at.Format("2006-01-02 15:04 MST")
+		runs[i] = at.Format(layout)
 	}
 	skipLate := "-"
 	if s.SkipLate > 0 {
