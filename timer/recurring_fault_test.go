@@ -19,8 +19,9 @@ import (
 )
 
 // Relays, the broker and the database are killed at random, while the database's clock runs fast.
-// In this night, Berlin's clocks go forward and Asunción's go back. The spans that take effect must
-// follow each other without a gap or an overlap.
+// In this night, Berlin's clocks go forward and Asunción's go back. The clock then jumps to the
+// ends of months, and once past one. The spans that take effect must follow each other without a
+// gap or an overlap.
 func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	t.Parallel()
 	const (
@@ -33,7 +34,7 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	database, broker := postgrestest.Private(t), brokertest.Private(t)
 	s := withClock(newSiteAt(t, database.URL()), "2021-03-27T23:30Z")
 	for _, zone := range []string{"Europe/Berlin", "America/Asuncion"} {
-		for _, cron := range []string{"30 2 * * *", "30 23 * * *", "*/5 * * * *", "@hourly", "15,45 23,0-3 * * *"} {
+		for _, cron := range []string{"30 2 * * *", "30 23 * * *", "*/5 * * * *", "@hourly", "15,45 23-3 * * *", "@every 7m", "0 0 L * *"} {
 			for i := range each {
 				s.repeat(timer.Recurring{Key: fmt.Sprint(zone, " ", cron, " ", i), Cron: cron, Zone: zone})
 			}
@@ -83,6 +84,13 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 		require.Eventually(t, func() bool { return s.ask(s.pool, condition) == "true" }, 3*patience.Limit, 100*time.Millisecond, otherwise)
 	}
 	until(`SELECT min(next) > '2021-03-28T04:30Z' FROM ladder.recurring`, "schedules have stopped")
+	for _, at := range []string{"2021-03-31T12:00Z", "2021-05-02T12:00Z", "2021-05-31T12:00Z"} {
+		s.run(`UPDATE ladder.clock SET at = '` + at + `', since = pg_catalog.clock_timestamp()`)
+		i := rand.IntN(len(relays))
+		relays[i]()
+		relays[i] = s.startRelay(broker.AMQPURL())
+		until(`SELECT min(next) > '`+at+`' FROM ladder.recurring`, "schedules have stopped")
+	}
 	s.run(`UPDATE ladder.recurring SET paused = true`)
 	until(`NOT EXISTS (SELECT FROM ladder.outbox) AND NOT EXISTS (
 		(SELECT key, next FROM ladder.first UNION SELECT key, until FROM ladder.effects)
@@ -94,5 +102,9 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 		require.Equal(t, strings.Repeat(want, each), s.ask(s.pool, `SELECT string_agg(to_char(since AT TIME ZONE 'UTC', 'HH24:MI'), '')
 			FROM ladder.effects WHERE starts_with(key, '`+schedule+`') AND since < '2021-03-28T12:00Z'`), schedule)
 	}
+	require.Equal(t, strings.Repeat("03-31 04-30 05-31 ", each), s.ask(s.pool, `SELECT string_agg(to_char(since AT TIME ZONE 'Europe/Berlin', 'MM-DD '), '' ORDER BY key, since)
+		FROM ladder.effects WHERE starts_with(key, 'Europe/Berlin 0 0 L')`), "the last days of the months")
+	require.Equal(t, "0", s.ask(s.pool, `SELECT max(abs(extract(epoch FROM since - '2023-01-01 00:00+01')::bigint % 420))
+		FROM ladder.effects WHERE starts_with(key, 'Europe/Berlin @every 7m')`), "the interval has left its grid")
 	t.Log("runs:", s.count("effects"))
 }
