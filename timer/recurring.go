@@ -27,12 +27,18 @@ type Recurring struct {
 	// recurring-key.
 	Key string
 	// Cron says when runs are due, as in crontab(5): minute, hour, day of the month, month and day
-	// of the week. For example "30 8 * * MON" or "@daily".
+	// of the week. For example "30 8 * * MON" or "@daily". As in Spring and robfig/cron, a second can
+	// come first, "L" is the last day, and "MON#2" is the second Monday.
+	//
+	// Cron can also be an interval of a second or more, such as "@every 45m" or
+	// "@every 2w from 2027-01-04 09:00". Its runs do not depend on when Repeat is called.
+	// [Recurring.NextRuns] shows them, and docs/schedules.md has the whole syntax.
 	//
 	// If clocks skip 02:30, that run comes at 03:30. If they show 02:30 twice, it comes the first
 	// time. Only schedules for every hour also run in the repeated hour.
 	Cron string
-	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC".
+	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to the zone that a prefix of
+	// Cron names, such as "CRON_TZ=Europe/Berlin", or else to "UTC".
 	Zone string
 	// SkipLate drops runs that are more than this late when a relay finds them, for example after an
 	// outage. A run can still wait in its queue afterwards: a handler sees that with [Span]. SkipLate

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -68,14 +69,65 @@ func TestTimersOfAReleaseFlowBeforeAndAfterMigrate(t *testing.T) {
 	}, 2*patience.Limit, 200*time.Millisecond)
 }
 
-// relay runs a relay of the working tree, which gives up on bodies of more than ten bytes.
-func (s site) relay(t *testing.T) (*timer.Timers, *pgxpool.Pool) {
+// crontabOnly is the last release that reads nothing but crontab(5).
+const crontabOnly = "a564a91"
+
+func TestAnOlderRelayReportsSchedulesThatItCannotRead(t *testing.T) {
+	t.Parallel()
+	all := releases(t)
+	release := all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == crontabOnly })]
+	s, ctx := newSite(t), t.Context()
+	old := s.deploy(t, release.program(t, "timing"))
+	timers, pool := s.timers(t)
+	require.NoError(t, timers.Migrate(ctx, pool))
+	newer := []string{
+		"@every 45m", "@every 2w from 2027-01-04 09:00", "0 9 L * *", "0 9 L-2 * *", "0 9 15W * *", "0 9 * * FRIL", "0 9 * * 1#2",
+		"0 9 ? * MON", "0/15 * * * *", "0 22-6 * * *", "0 9 * * FRI-MON", "CRON_TZ=Asia/Tokyo 0 9 * * *", "0 0 9 * * *",
+	}
+	for i, cron := range append(newer, "0 9 * * *") {
+		_, err := timers.Repeat(ctx, pool, timer.Recurring{Destination: "mail", Key: cron, Cron: cron, Body: fmt.Append(nil, "run", i)})
+		require.NoError(t, err)
+	}
+	_, err := pool.Exec(ctx, `UPDATE `+s.schema+`.recurring SET next = now() - interval '2 min'`)
+	require.NoError(t, err)
+	lines := func(part string) []string {
+		return slices.DeleteFunc(old.lines(), func(line string) bool { return !strings.Contains(line, part) })
+	}
+	runs := func() (bodies []string) {
+		for _, line := range lines(" run") {
+			if words := strings.Fields(line); len(words) == 3 && words[0] == "received" && !slices.Contains(bodies, words[2]) {
+				bodies = append(bodies, words[2])
+			}
+		}
+		return bodies
+	}
+
+	require.Eventually(t, func() bool {
+		return len(runs()) > 0 && len(lines("ERROR timer relay: cannot read a schedule, and does not run it: upgrade")) == len(newer)
+	}, patience.Limit, 100*time.Millisecond)
+	require.Equal(t, []string{fmt.Sprint("run", len(newer))}, runs())
+	// The old relay's metric comes from the same query as this report.
+	out, _ := s.run(t, release.command(t), "inspect", "--levels", "4")
+	require.Contains(t, out, "A timer or schedule is overdue by")
+
+	s.relay(t)
+	require.Eventually(t, func() bool { return len(runs()) == len(newer)+1 }, patience.Limit, 100*time.Millisecond, brokertest.LostOrEarly+"runs")
+}
+
+func (s site) timers(t *testing.T) (*timer.Timers, *pgxpool.Pool) {
 	t.Helper()
 	pool, err := pgxpool.New(t.Context(), s.database)
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	timers, err := timer.New(timer.Config{Schema: s.schema})
 	require.NoError(t, err)
+	return timers, pool
+}
+
+// relay runs a relay of the working tree, which gives up on bodies of more than ten bytes.
+func (s site) relay(t *testing.T) (*timer.Timers, *pgxpool.Pool) {
+	t.Helper()
+	timers, pool := s.timers(t)
 	l, err := ladder.New(ladder.Config{Levels: 4})
 	require.NoError(t, err)
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{s.url}}, MaxMessageBytes: 10})

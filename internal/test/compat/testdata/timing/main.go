@@ -1,6 +1,6 @@
 // Command timing schedules, cancels, relays and consumes timers until its input ends. It prints a
-// line for each timer that it has scheduled, and for each message. It must compile with every
-// release.
+// line for each timer that it has scheduled, and for each message, and it prints its log. It must
+// compile with every release.
 package main
 
 import (
@@ -19,6 +19,7 @@ import (
 )
 
 func main() {
+	log.SetOutput(io.MultiWriter(os.Stderr, os.Stdout))
 	ctx := context.Background()
 	running, stop := context.WithCancel(ctx)
 	go func() {
