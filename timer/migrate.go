@@ -17,6 +17,9 @@ func (t *Timers) Migration() string { return t.migration(schemaSteps) }
 
 func (t *Timers) migration(steps []schemaStep) string {
 	var script strings.Builder
+	for _, lock := range locksSQL(steps) {
+		script.WriteString("DO $$ BEGIN " + lock + " END $$;\n")
+	}
 	for i, s := range steps {
 		script.WriteString(s.sql + markSQL(i+1))
 	}
@@ -63,7 +66,7 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 // mayUpgradeSQL is the condition that the session can change the existing tables.
 const mayUpgradeSQL = `NOT current_setting('transaction_read_only')::bool
 AND has_schema_privilege(to_regnamespace('ladder')::oid, 'CREATE')
-AND NOT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass('ladder.timers') AND NOT pg_has_role(relowner, 'USAGE'))`
+AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (to_regclass('ladder.timers'), to_regclass('ladder.recurring')) AND NOT pg_has_role(relowner, 'USAGE'))`
 
 // needsMigration reports whether the tables are missing, or db can upgrade them to version.
 func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, error) {
@@ -91,16 +94,24 @@ EXCEPTION WHEN lock_not_available THEN NULL;
 END`
 )
 
-// attemptSQL returns a PL/pgSQL block that runs all missing steps, or none if a table is busy. It
-// takes its locks first: waiting for one after a slow step could make others fail with a deadlock.
-func attemptSQL(steps []schemaStep) string {
-	var body strings.Builder
+// locksSQL returns PL/pgSQL statements that lock the tables which the missing steps alter. They come
+// before all steps: waiting for a lock after a step could make others fail with a deadlock.
+func locksSQL(steps []schemaStep) (locks []string) {
 	for _, table := range lockOrder {
 		for i, s := range steps {
 			if s.alters == table {
-				fmt.Fprintf(&body, "IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;\n", belowSQL(i+1), table)
+				locks = append(locks, fmt.Sprintf("IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;", belowSQL(i+1), table))
 			}
 		}
+	}
+	return locks
+}
+
+// attemptSQL returns a PL/pgSQL block that runs all missing steps, or none if a table is busy.
+func attemptSQL(steps []schemaStep) string {
+	var body strings.Builder
+	for _, lock := range locksSQL(steps) {
+		body.WriteString(lock + "\n")
 	}
 	for i, s := range steps {
 		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", belowSQL(i+1), s.sql, markSQL(i+1))

@@ -26,9 +26,14 @@ const (
 	nextRunSQL = `
 SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + activeSQL + ` ORDER BY next LIMIT 1)`
 
+	// Tables before spansVersion lack two columns, whose names then refer to those of missing.
+	// PostgreSQL resolves the names again after Migrate, also in a prepared statement.
 	dueSchedulesSQL = `
-SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, next, now()` + activeSQL + `
-AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED`
+SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + spanStartSQL + `, next, now()
+FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
+    SELECT destination, key, cron, zone, skip_late, next, span_from, span_for` + activeSQL + `
+    AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED
+) AS r`
 )
 
 // beginSQL makes the server end the transaction of a relay that is frozen or cut off. Its locks
@@ -52,10 +57,10 @@ FROM advanced WHERE due < next RETURNING message_id::text`
 const runsSQL = `SELECT ` + messageSQL + ` FROM ladder.outbox
 WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
 
-// dueSchedules are schedules, each with its run. A run is empty if all its instants were skipped.
+// dueSchedules are schedules, each with its run. If all instants were skipped, due is next.
 type dueSchedules struct {
 	destinations, keys, runKeys, headers []string
-	from, until                          []time.Time
+	due, next                            []time.Time
 	skipped                              []int // indexes
 }
 
@@ -65,7 +70,7 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 	}
 	d.destinations, d.keys = append(d.destinations, destination), append(d.keys, key)
 	d.runKeys, d.headers = append(d.runKeys, r.key(key)), append(d.headers, r.headersJSON(key))
-	d.from, d.until = append(d.from, r.from), append(d.until, r.until)
+	d.due, d.next = append(d.due, r.due), append(d.next, r.next)
 }
 
 // untilNextRun returns the time until the next run is due, or sweepWait if there is none.
@@ -95,7 +100,7 @@ func (s *scheduler) claim(ctx context.Context, crowded []string) (batch []claime
 		if due, err = s.lockDue(ctx, tx, crowded); err != nil || len(due.keys) == 0 {
 			return err
 		}
-		rows, err := tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.from, due.until)
+		rows, err := tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.due, due.next)
 		if err == nil {
 			ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		}
@@ -120,15 +125,16 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, crowded []string) (d
 	var (
 		destination, key, expression, zone string
 		skipLate                           int64
+		start                              *time.Time
 		next, now                          time.Time
 	)
-	_, err = pgx.ForEachRow(rows, []any{&destination, &key, &expression, &zone, &skipLate, &next, &now}, func() error {
+	_, err = pgx.ForEachRow(rows, []any{&destination, &key, &expression, &zone, &skipLate, &start, &next, &now}, func() error {
 		times, err := parseSchedule(expression, zone)
 		if err != nil {
 			s.leave(ctx, zone+" "+expression, "destination", destination, "key", key, "error", err)
 			return nil
 		}
-		r, skipped := dueRun(times, time.Duration(skipLate)*time.Microsecond, next, now)
+		r, skipped := dueRun(times, time.Duration(skipLate)*time.Microsecond, start, next, now)
 		due.add(destination, key, r, skipped)
 		return nil
 	})

@@ -3,11 +3,13 @@ package timer
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/rabbitladder/ladder/timer/internal/cron"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // ErrInvalidSchedule is wrapped by the error for a wrong Cron, Zone or SkipLate of a [Recurring].
@@ -41,8 +43,8 @@ type Recurring struct {
 	// Cron names, such as "CRON_TZ=Europe/Berlin", or else to "UTC".
 	Zone string
 	// SkipLate drops runs that are more than this late when a relay finds them, for example after an
-	// outage. A run can still wait in its queue afterwards: a handler sees that with [Span]. SkipLate
-	// must be at least a second.
+	// outage. Their time is then in no [Span]. A run can still wait in its queue afterwards: a
+	// handler sees that with [Superseded]. SkipLate must be at least a second.
 	// Defaults to 0: one run stands for all that were missed.
 	SkipLate time.Duration
 	// ContentType, Headers and Body are those of each message, as for a [Timer].
@@ -51,32 +53,13 @@ type Recurring struct {
 	Body        []byte
 }
 
-const clockSQL = `SELECT clock_timestamp()`
-
-// repeatSQL keeps next unless the times have changed, and also keeps a run that is due. $6 and $7
-// are the next two instants. While the statement waits for the row, the first can pass, and a relay
-// can send the old schedule's run for it.
-const repeatSQL = `
-WITH changed AS (
-    INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, next, content_type, headers, body)
-    VALUES ($1::text, $2::text, $3::text, $4::text, $5::bigint * interval '1 microsecond', $6::timestamptz, $8::text, $9::text::jsonb, $10::bytea)
-    ON CONFLICT (destination, key) DO UPDATE SET
-        next = CASE WHEN (r.cron, r.zone) = (excluded.cron, excluded.zone) OR r.next <= clock_timestamp() THEN r.next
-            WHEN excluded.next <= clock_timestamp() THEN $7::timestamptz ELSE excluded.next END,
-        cron = excluded.cron, zone = excluded.zone, skip_late = excluded.skip_late,
-        content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
-    WHERE (r.cron, r.zone, r.skip_late, r.content_type, r.headers, r.body)
-        <> (excluded.cron, excluded.zone, excluded.skip_late, excluded.content_type, excluded.headers, excluded.body)
-    RETURNING true
-)
-SELECT EXISTS (SELECT FROM changed)`
-
 // Repeat stores a schedule, or changes the one with the same destination and key. It reports
 // whether anything has changed. In a transaction, it takes effect when the transaction commits.
 //
 // A program can call Repeat at each start: the same call again changes nothing. Only another Cron
-// or Zone moves the next run, and a run that is already due still comes. A paused schedule stays
-// paused. A schedule lasts until [Timers.EndRepeat], even if no program calls Repeat any more.
+// or Zone moves the next run, and a run that is already due still comes. The next [Span] still
+// begins where the last one has ended. A paused schedule stays paused. A schedule lasts until
+// [Timers.EndRepeat], even if no program calls Repeat any more.
 //
 // In a transaction, even a call that changes nothing delays the schedule's runs until the commit.
 // Make several calls in the order of their keys, or two transactions can deadlock.
@@ -84,32 +67,95 @@ SELECT EXISTS (SELECT FROM changed)`
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
 func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, err error) {
+	record, err := t.checkRecurring(r)
+	if err != nil {
+		return false, err
+	}
+	return t.store.PutSchedule(ctx, db, record)
+}
+
+// checkRecurring validates a schedule and returns its record.
+func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	r.Zone = cmp.Or(r.Zone, "UTC")
 	if err := checkSchedule(r.Destination, r.Key); err != nil {
-		return false, err
+		return storage.Recurring{}, err
 	}
 	headers, err := t.check(Timer{Destination: r.Destination, ContentType: r.ContentType, Headers: r.Headers, Body: r.Body})
 	if err != nil {
-		return false, err
+		return storage.Recurring{}, err
 	}
 	if r.SkipLate != 0 && (r.SkipLate < time.Second || r.SkipLate > century) {
-		return false, fmt.Errorf("%w: SkipLate %v: must be 0, or from a second to a hundred years", ErrInvalidSchedule, r.SkipLate)
+		return storage.Recurring{}, fmt.Errorf("%w: SkipLate %v: must be 0, or from a second to a hundred years", ErrInvalidSchedule, r.SkipLate)
 	}
 	times, err := parseSchedule(r.Cron, r.Zone)
+	return storage.Recurring{
+		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: r.Zone, Times: times, SkipMicros: r.SkipLate.Microseconds(),
+		ContentType: r.ContentType, Headers: headers, Body: r.Body,
+	}, err
+}
+
+// storedFormat is a part of a statement. It stores the schedules in given, and returns those that
+// have changed. It keeps next unless the times have changed, and also keeps a run that is due.
+//
+// While the statement waits for a row, the new next can pass, and a relay can send the old
+// schedule's run for it. The instant after it, following, then takes its place. It is looked up in
+// an object, because a search of given for each row would be quadratic.
+//
+// The arguments are the columns of spans, their first values, and their values after a change.
+const storedFormat = `stored AS (
+    INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next%[1]s)
+    SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next%[2]s
+    FROM given ORDER BY destination COLLATE "C", key COLLATE "C"
+    ON CONFLICT (destination, key) DO UPDATE SET
+        (next%[1]s) = (SELECT moved%[3]s FROM (SELECT CASE
+            WHEN (r.cron, r.zone) = (excluded.cron, excluded.zone) OR r.next <= clock_timestamp() THEN r.next
+            WHEN excluded.next > clock_timestamp() THEN excluded.next
+            ELSE ((SELECT jsonb_object_agg(zone || ' ' || cron, following) FROM given) ->> (excluded.zone || ' ' || excluded.cron))::timestamptz
+        END) AS once (moved)),
+        cron = excluded.cron, zone = excluded.zone, skip_late = excluded.skip_late,
+        content_type = excluded.content_type, headers = excluded.headers, body = excluded.body
+    WHERE (r.cron, r.zone, r.skip_late, r.content_type, r.headers, r.body)
+        <> (excluded.cron, excluded.zone, excluded.skip_late, excluded.content_type, excluded.headers, excluded.body)
+    RETURNING destination, key
+)`
+
+// givenSQL reads the schedules in $1.
+const givenSQL = `json_to_recordset($1::text::json) AS j (
+    destination text, key text, cron text, zone text, skip_micros bigint, content_type text, headers text, body text, next timestamptz, following text
+)`
+
+// prepareSchedules reads the database's clock and version. It returns storedFormat for that version,
+// and the schedules with their next two instants as the parameter of givenSQL.
+func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (storedSQL, given string, err error) {
+	var now time.Time
+	var old bool
+	if err := p.queryRow(ctx, db, `SELECT clock_timestamp(), `+belowSQL(spansVersion)).Scan(&now, &old); err != nil {
+		return "", "", err
+	}
+	storedSQL = fmt.Sprintf(storedFormat, ", span_for, span_from", ", next, NULL", ", moved, "+spanStartSQL)
+	if old {
+		storedSQL = fmt.Sprintf(storedFormat, "", "", "")
+	}
+	type timed struct {
+		storage.Recurring
+		Next      time.Time `json:"next"`
+		Following time.Time `json:"following"`
+	}
+	all := make([]timed, len(schedules))
+	for i, s := range schedules {
+		next := s.Times.Next(now)
+		all[i] = timed{s, next.UTC(), s.Times.Next(next).UTC()}
+	}
+	encoded, err := json.Marshal(all)
+	return storedSQL, unescape.Replace(string(encoded)), err
+}
+
+func (p postgres) PutSchedule(ctx context.Context, db DB, r storage.Recurring) (changed bool, err error) {
+	storedSQL, given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
 	if err != nil {
 		return false, err
 	}
-	return t.store.PutSchedule(ctx, db, r, headers, times)
-}
-
-func (p postgres) PutSchedule(ctx context.Context, db DB, r Recurring, headers string, times cron.Schedule) (changed bool, err error) {
-	var now time.Time
-	if err := p.queryRow(ctx, db, clockSQL).Scan(&now); err != nil {
-		return false, err
-	}
-	next := times.Next(now)
-	err = p.queryRow(ctx, db, repeatSQL, r.Destination, r.Key, r.Cron, r.Zone, r.SkipLate.Microseconds(), next.UTC(), times.Next(next).UTC(),
-		r.ContentType, headers, append([]byte{}, r.Body...)).Scan(&changed)
+	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+givenSQL+`), `+storedSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
 	return changed, err
 }
 

@@ -16,34 +16,48 @@ const (
 	headerZone    = "recurring-zone"
 )
 
-// A run is a message of a schedule. It stands for the schedule's instants from from, and before
-// until, which is in the schedule's zone.
-type run struct{ from, until time.Time }
+// A run is a message of a schedule. Its span reaches from from to until. next is when the following
+// run is due, in the schedule's zone.
+type run struct{ due, from, until, next time.Time }
 
-// dueRun returns the run of a schedule that has been due since next. skipped reports that the
-// first instants were too late. If all were, the run is empty: from is until.
-func dueRun(times cron.Schedule, skipLate time.Duration, next, now time.Time) (r run, skipped bool) {
-	r = run{from: next, until: times.Next(now)}
-	if earliest := now.Add(-skipLate); skipLate > 0 && next.Before(earliest) {
-		r.from, skipped = times.Next(earliest.Add(-1)), true
+// spanStartSQL is where the next span of the schedule r begins, or NULL if it has never run. Only
+// Repeat writes span_from, and span_for is the value of next that it holds for. After next has
+// advanced, span_from only keeps spans out of time that is covered. So programs that know neither
+// column cannot make them wrong. An infinite time, from an edit by hand, counts as NULL.
+const spanStartSQL = `nullif(nullif(CASE WHEN r.span_for = r.next THEN r.span_from ELSE greatest(r.next, r.span_from) END, 'infinity'), '-infinity')`
+
+// dueRun returns the run of a schedule that has been due since due. start is the value of
+// spanStartSQL. skipped reports that the first instants were too late. If all were, there is no run
+// to send: its due is its next.
+func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, now time.Time) (r run, skipped bool) {
+	next := times.Next(now)
+	r = run{due: due, from: due, until: next, next: next}
+	if earliest := now.Add(-skipLate); skipLate > 0 && due.Before(earliest) {
+		r.due, skipped = times.Next(earliest.Add(-1)), true
+		r.from = r.due
+	}
+	if start != nil && (!skipped || start.After(r.from)) {
+		r.from = *start
+	}
+	if !r.from.Before(r.until) { // earlier runs have covered all its time
+		r.from, r.until = r.due, r.due
 	}
 	return r, skipped
 }
 
 // addedRun returns the run that [Timers.RunNow] adds. It covers no time, which the regular runs do.
 func addedRun(times cron.Schedule, now time.Time) run {
-	now = now.In(times.Next(now).Location())
-	return run{from: now, until: now}
+	return run{due: now, from: now, until: now, next: times.Next(now)}
 }
 
 // key returns the key under which [Timers.List] shows the run until it is sent.
-func (r run) key(schedule string) string { return schedule + "@" + r.from.UTC().Format(time.RFC3339) }
+func (r run) key(schedule string) string { return schedule + "@" + r.due.UTC().Format(time.RFC3339) }
 
 func (r run) headers(schedule string) map[string]string {
-	zone := r.until.Location()
+	zone := r.next.Location()
 	return map[string]string{
 		headerKey: schedule, headerZone: zone.String(),
-		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.Format(time.RFC3339),
+		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.In(zone).Format(time.RFC3339),
 	}
 }
 
@@ -52,12 +66,19 @@ func (r run) headersJSON(schedule string) string {
 	return unescape.Replace(string(object))
 }
 
-// Span returns the time that a run of a schedule covers, in the schedule's zone. from is when it
-// was due, and until is when the next run is due. After an outage, the span includes all runs that
-// were missed. ok is false if the message is not a run.
+// Span returns the time that a run of a schedule covers, in the schedule's zone. It begins where the
+// previous span has ended, and ends when the next run is due. So spans have no overlaps, and no gaps
+// unless SkipLate drops runs. After an outage, the span includes all runs that were missed. ok is
+// false if the message is not a run.
 //
-// Each span begins where the previous one ends, unless SkipLate has dropped runs, or Cron or Zone
-// has changed. The span of a run that [Timers.RunNow] has added is empty: until is from.
+// from is the run's due time, except after a change of Cron or Zone: it can then be earlier or
+// later. For the due time, use [ladder.Delivery.FirstDue].
+//
+// The span is empty if [Timers.RunNow] has added the run, or if the runs before a change have
+// covered all its time. Both from and until are then the due time.
+//
+// A change can leave a gap or an overlap until [Timers.Migrate] has upgraded the tables, and while
+// programs of earlier releases run.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	header := func(name string) string {
 		value, _ := d.Headers[name].(string)
@@ -82,7 +103,8 @@ func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 // needs every span must not skip them.
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
-// schedule has been changed, paused or ended since. A run of [Timers.RunNow] is never superseded.
+// schedule has been changed, paused or ended since. A run with an empty span is never superseded:
+// one of [Timers.RunNow], or one in time that was covered before Cron or Zone changed.
 func Superseded(d *ladder.Delivery) bool {
 	from, until, ok := Span(d)
 	return ok && from.Before(until) && !time.Now().Before(until)

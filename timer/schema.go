@@ -18,6 +18,9 @@ var firstSchema string
 //go:embed recurring.sql
 var recurringSchema string
 
+//go:embed spans.sql
+var spansSchema string
+
 // schemaSteps lead to the versions 1, 2 and so on. Programs of all releases share the tables, which
 // sets the rules for a change:
 //
@@ -33,7 +36,11 @@ var recurringSchema string
 var schemaSteps = []schemaStep{
 	{sql: firstSchema},
 	{sql: recurringSchema},
+	{sql: spansSchema, alters: "ladder.recurring"},
 }
+
+// spansVersion is the first version in which a changed schedule remembers its last span.
+const spansVersion = 3
 
 // lockOrder is the order in which handlers and relays use the tables.
 var lockOrder = []string{"ladder.handled", "ladder.recurring", "ladder.timers", "ladder.outbox"}

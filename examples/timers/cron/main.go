@@ -1,4 +1,5 @@
-// Command cron sends a customer a digest each Monday. To see one now, run this beside it:
+// Command cron sends a customer a digest each Monday, and bills each month. To see a digest now, run
+// this beside it:
 //
 //	ladder timers run digest customer-42
 package main
@@ -33,8 +34,7 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 	if timer.Superseded(d) {
 		return nil
 	}
-	due, _, _ := timer.Span(d)
-	log.Printf("digest for %s, due %s", d.Body, due.Format(time.RFC1123))
+	log.Printf("digest for %s, due %s", d.Body, d.FirstDue.UTC().Format(time.RFC822))
 	return nil
 }
 
@@ -59,7 +59,11 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 	if err := errors.Join(timersErr, ladderErr); err != nil {
 		return err
 	}
-	if err := timers.Migrate(ctx, pool); err != nil {
+	books := ledger{pool}
+	if err := errors.Join(timers.Migrate(ctx, pool), books.create(ctx)); err != nil {
+		return err
+	}
+	if _, err := timers.Repeat(ctx, pool, timer.Recurring{Destination: "bill", Key: "job:bill", Cron: "0 0 15 * *"}); err != nil {
 		return err
 	}
 	if err := subscribe(ctx, timers, pool, "customer-42"); err != nil {
@@ -69,13 +73,14 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 
 	rabbit := &ladder.Connection{URLs: []string{rabbitURL}}
 	consumer, consumerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "digests", Destinations: []string{"digest"}})
+	biller, billerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "bills", Destinations: []string{"bill"}})
 	publisher, publisherErr := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-	if err := errors.Join(consumerErr, publisherErr); err != nil {
+	if err := errors.Join(consumerErr, billerErr, publisherErr); err != nil {
 		return err
 	}
 	relay, err := timers.NewRelay(pool, publisher, timer.RelayConfig{})
 	if err != nil {
 		return err
 	}
-	return ladder.Run(ctx, publisher, consumer.With(digest), ladder.Task(relay.Run))
+	return ladder.Run(ctx, publisher, consumer.With(digest), biller.With(bill(books.charge)), ladder.Task(relay.Run))
 }
