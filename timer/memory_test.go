@@ -124,19 +124,27 @@ func (c *caller) changeTimers(ctx context.Context, destination, key string) []an
 	}
 }
 
+func (c *caller) recurring(destination, key string) timer.Recurring {
+	r := timer.Recurring{Destination: destination, Key: key, Cron: "%d 8 * * *", Body: []byte("body")}
+	oneOf(c, func() {}, func() {},
+		func() { r.Cron = "%d * * * MON" }, func() { r.Zone = "America/New_York" }, func() { r.SkipLate = time.Minute },
+		func() { r.Headers = map[string]string{} }, func() { r.Headers = map[string]string{"a": "b"} },
+		func() { r.ContentType = "text/plain" }, func() { r.Body = []byte("other") })()
+	r.Cron = fmt.Sprintf(r.Cron, (c.start.UTC().Minute()+30)%60)
+	return r
+}
+
 func (c *caller) changeSchedules(ctx context.Context, destination, key string) []any {
 	var result bool
 	var err error
-	call := oneOf(c, "Repeat", "Repeat", "Repeat", "EndRepeat", "PauseRepeat", "ResumeRepeat", "RunNow")
+	call := oneOf(c, "Repeat", "Repeat", "Repeat", "SyncSchedules", "EndRepeat", "PauseRepeat", "ResumeRepeat", "RunNow")
 	switch call {
 	case "Repeat":
-		r := timer.Recurring{Destination: destination, Key: key, Cron: "%d 8 * * *", Body: []byte("body")}
-		oneOf(c, func() {}, func() {},
-			func() { r.Cron = "%d * * * MON" }, func() { r.Zone = "America/New_York" }, func() { r.SkipLate = time.Minute },
-			func() { r.Headers = map[string]string{} }, func() { r.Headers = map[string]string{"a": "b"} },
-			func() { r.ContentType = "text/plain" }, func() { r.Body = []byte("other") })()
-		r.Cron = fmt.Sprintf(r.Cron, (c.start.UTC().Minute()+30)%60)
-		result, err = c.timers.Repeat(ctx, c.db, r)
+		result, err = c.timers.Repeat(ctx, c.db, c.recurring(destination, key))
+	case "SyncSchedules":
+		list := []timer.Recurring{c.recurring(destination, key), c.recurring("mail", "a:1"), c.recurring("mail.x", c.key())}
+		synced, err := c.timers.SyncSchedules(ctx, c.db, oneOf(c, "a", "a:", key), list[:c.IntN(4)])
+		return []any{call, synced, synced.Changed == nil, synced.Ended == nil, err}
 	case "EndRepeat":
 		result, err = c.timers.EndRepeat(ctx, c.db, destination, key)
 	case "PauseRepeat":

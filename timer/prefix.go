@@ -22,10 +22,13 @@ type Changes struct {
 // hasPrefix returns the condition for the rows of a table with the destination $1 and the prefix
 // $2. They are a range of the primary key. The range ends at the first key after them, or else at
 // the last key: a constant bound would need the highest character, which depends on the encoding.
-func hasPrefix(table string) string {
-	return fmt.Sprintf(`destination = $1::text AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
-    (SELECT key FROM ladder.%[1]s WHERE destination = $1::text AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
-    (SELECT key FROM ladder.%[1]s WHERE destination = $1::text ORDER BY key DESC LIMIT 1))`, table)
+func hasPrefix(table string) string { return hasPrefixIn(table, "$1::text") }
+
+// hasPrefixIn is hasPrefix with another expression for the destination.
+func hasPrefixIn(table, destination string) string {
+	return fmt.Sprintf(`destination = %[2]s AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
+    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
+    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s ORDER BY key DESC LIMIT 1))`, table, destination)
 }
 
 // DELETE and UPDATE lock rows in any order, so a subquery first locks them all in the order of

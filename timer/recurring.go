@@ -59,7 +59,8 @@ type Recurring struct {
 // A program can call Repeat at each start: the same call again changes nothing. Only another Cron
 // or Zone moves the next run, and a run that is already due still comes. The next [Span] still
 // begins where the last one has ended. A paused schedule stays paused. A schedule lasts until
-// [Timers.EndRepeat], even if no program calls Repeat any more.
+// [Timers.EndRepeat], even if no program calls Repeat any more. For schedules that are declared in
+// code, use [Timers.SyncSchedules].
 //
 // In a transaction, even a call that changes nothing delays the schedule's runs until the commit.
 // Make several calls in the order of their keys, or two transactions can deadlock.
@@ -175,18 +176,21 @@ func checkSchedule(destination, key string) error {
 	return checkDestination(destination)
 }
 
-const (
-	endRepeatSQL = `
+// isRestingRun returns the condition that the row o of the outbox is a run of a schedule, and that
+// no relay is sending it. The arguments are expressions.
+func isRestingRun(destination, key string) string {
+	return fmt.Sprintf(`o.destination = %[1]s AND o.key > %[2]s || '@' AND o.key < %[2]s || 'A'
+    AND length(o.key) = length(%[2]s || '@2000-01-01T00:00:00Z') AND o.headers -> '%[3]s' IS NOT NULL AND %[4]s`, destination, key, headerRun, isRestingSQL)
+}
+
+var endRepeatSQL = `
 WITH gone AS (DELETE FROM ladder.recurring WHERE destination = $1::text AND key = $2::text RETURNING true),
-dropped AS (
-    DELETE FROM ladder.outbox WHERE destination = $1::text AND key > $2::text || '@' AND key < $2::text || 'A'
-    AND length(key) = length($2::text || '@2000-01-01T00:00:00Z') AND headers -> '` + headerRun + `' IS NOT NULL AND ` + isRestingSQL + `
-)
+dropped AS (DELETE FROM ladder.outbox AS o WHERE ` + isRestingRun("$1::text", "$2::text") + `)
 SELECT EXISTS (SELECT FROM gone)`
-	pauseSQL = `
+
+const pauseSQL = `
 WITH found AS (UPDATE ladder.recurring SET paused = $3::bool WHERE destination = $1::text AND key = $2::text RETURNING true)
 SELECT EXISTS (SELECT FROM found)`
-)
 
 // EndRepeat deletes a schedule and its unsendable runs, and reports whether there was a schedule.
 // In a transaction, it takes effect when the transaction commits. Runs that are already on their

@@ -40,6 +40,22 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 
 // timers: end
 
+// timers: sync
+
+// declare stores the program's own schedules, and ends those that were deleted from this list.
+func declare(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	synced, err := timers.SyncSchedules(ctx, db, "job:", []timer.Recurring{
+		{Destination: "bill", Key: "job:bill", Cron: "0 0 15 * *"},
+		{Destination: "digest", Key: "job:staff", Cron: "@daily", Body: []byte("the staff")},
+	})
+	for _, ended := range synced.Ended {
+		log.Printf("ended the schedule %s of %s", ended.Key, ended.Destination)
+	}
+	return err
+}
+
+// timers: end
+
 func main() {
 	rabbit := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")
 	database := cmp.Or(os.Getenv("LADDER_DATABASE"), "postgres://postgres:postgres@localhost:5432/postgres")
@@ -63,7 +79,7 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 	if err := errors.Join(timers.Migrate(ctx, pool), books.create(ctx)); err != nil {
 		return err
 	}
-	if _, err := timers.Repeat(ctx, pool, timer.Recurring{Destination: "bill", Key: "job:bill", Cron: "0 0 15 * *"}); err != nil {
+	if err := declare(ctx, timers, pool); err != nil {
 		return err
 	}
 	if err := subscribe(ctx, timers, pool, "customer-42"); err != nil {

@@ -3,12 +3,17 @@ package main
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/laddertest"
+	"github.com/rabbitladder/ladder/timer"
+	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -33,4 +38,25 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	logged.WaitFor(t, "charged for")
 	stop()
 	require.NoError(t, <-ended)
+}
+
+func TestDeletedJobEnds(t *testing.T) { //nolint:paralleltest // it redirects the log
+	logged := brokertest.Logged(t)
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		timers := timertest.New(t, b, timer.Config{})
+		var runs []any
+		b.Consume(ladder.ConsumerConfig{Queue: "all", Destinations: []string{"digest", "report"}}, func(_ context.Context, d *ladder.Delivery) error {
+			runs = append(runs, d.Headers["recurring-key"])
+			return nil
+		})
+		_, err := timers.Repeat(t.Context(), nil, timer.Recurring{Destination: "report", Key: "job:report", Cron: "@hourly"})
+		require.NoError(t, err)
+		require.NoError(t, subscribe(t.Context(), timers, nil, "customer-42"))
+		require.NoError(t, declare(t.Context(), timers, nil))
+		b.Advance(60 * time.Hour) // from Saturday to Monday
+		require.Equal(t, []any{"job:staff", "job:staff", "customer-42"}, runs)
+	})
+	logged.WaitFor(t, "ended the schedule job:report of report")
 }
