@@ -203,7 +203,7 @@ func (u turn) call(ctx context.Context, timers *timer.Timers, db timer.DB) (err 
 // A spanned is a run. Its times are in UTC.
 type spanned struct{ Due, From, Until time.Time }
 
-// runsBySchedule returns the runs of each schedule in the order of their due times, without duplicates.
+// runsBySchedule returns the runs of each schedule by due time, without duplicates.
 func runsBySchedule(deliveries []ladder.Delivery) map[int][]spanned {
 	slices.SortFunc(deliveries, func(a, b ladder.Delivery) int { return a.NotBefore.Compare(b.NotBefore) })
 	runs, seen := map[int][]spanned{}, map[string]bool{}
