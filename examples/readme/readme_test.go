@@ -38,7 +38,8 @@ func TestCodeIsCompiled(t *testing.T) {
 	for document, source := range map[string]string{
 		"README.md": "readme/start_test.go", "docs/retries.md": "readme/retries_test.go", "docs/testing.md": "readme/retries_test.go",
 		"docs/production.md": "service/main.go readme/retries_test.go", "docs/interop.md": "readme/interop_test.go",
-		"docs/timers.md":        "timers/readme_test.go timers/main.go timers/cron/main.go timers/cron/billing.go",
+		"docs/timers.md":        "timers/readme_test.go timers/main.go",
+		"docs/schedules.md":     "timers/cron/main.go timers/cron/billing.go",
 		"docs/journal.md":       "timers/journal_test.go",
 		"docs/outages.md":       "readme/outages_test.go",
 		"docs/observability.md": "observability/main.go", "docs/watermill.md": "watermill/main.go",
