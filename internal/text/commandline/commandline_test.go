@@ -1,6 +1,7 @@
 package commandline_test
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -33,7 +34,7 @@ func TestComplete(t *testing.T) {
 func TestDurations(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]time.Duration{
-		"42s": 42 * time.Second, "7d": 7 * 24 * time.Hour, "1d12h": 36 * time.Hour, "2w": 14 * 24 * time.Hour, "1.5d": 36 * time.Hour, "1w1d1h1m1s1ms": 193*time.Hour + time.Minute + time.Second + time.Millisecond,
+		"42s": 42 * time.Second, "7d": 7 * 24 * time.Hour, "1d12h": 36 * time.Hour, "2w": 14 * 24 * time.Hour, "1.5d": 36 * time.Hour, ".5d": 12 * time.Hour, "1w1d1h1m1s1ms": 193*time.Hour + time.Minute + time.Second + time.Millisecond,
 	} {
 		d, err := commandline.ParseDuration(text)
 		require.NoError(t, err, text)
@@ -42,7 +43,7 @@ func TestDurations(t *testing.T) {
 		require.NoError(t, err, text)
 		assert.Equal(t, d, again)
 	}
-	for _, text := range []string{"", "d", "7", "soon", "7dd", "1y"} {
+	for _, text := range []string{"", "d", "7", "soon", "7dd", "1y", "1.2.5d", "1,5d", "15251w"} {
 		_, err := commandline.ParseDuration(text)
 		require.Error(t, err, text)
 	}
@@ -59,6 +60,7 @@ func TestFromNow(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "now", 1400 * time.Millisecond: "in 1s", 3*time.Hour + 2*time.Minute + 10*time.Second: "in 3h2m", 72 * time.Hour: "in 3d",
 		-5 * time.Second: "5s ago", -200 * time.Millisecond: "now", -26 * time.Hour: "1d2h ago",
+		math.MinInt64: "106751d23h47m ago", // time.Until of the zero time
 	} {
 		assert.Equal(t, want, commandline.FromNow(d))
 	}

@@ -1,8 +1,8 @@
 package commandline
 
 import (
-	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -11,31 +11,57 @@ import (
 
 const day = 24 * time.Hour
 
-var longUnits = regexp.MustCompile(`(\d+(?:\.\d+)?)([dw])`)
-
-// ParseDuration is [time.ParseDuration] with days and weeks: "7d12h", "2w".
-func ParseDuration(text string) (time.Duration, error) {
-	var failure error
-	inHours := longUnits.ReplaceAllStringFunc(text, func(part string) string {
-		n, err := strconv.ParseFloat(part[:len(part)-1], 64)
-		failure = errors.Join(failure, err)
-		n *= 24
-		if strings.HasSuffix(part, "w") {
-			n *= 7
-		}
-		return strconv.FormatFloat(n, 'f', -1, 64) + "h"
-	})
-	d, err := time.ParseDuration(inHours)
-	if err := errors.Join(failure, err); err != nil {
-		return 0, fmt.Errorf("%.100q is not a duration such as 42s, 1h30m, 7d or 2w", text)
+var (
+	units = map[string]time.Duration{
+		"ns": time.Nanosecond, "us": time.Microsecond, "\u00b5s": time.Microsecond, "\u03bcs": time.Microsecond, "ms": time.Millisecond,
+		"s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day,
 	}
-	return d, nil
+	// firstPart matches the start of any text. Its groups are a whole number, a fraction and a unit.
+	firstPart = regexp.MustCompile(`^(\d*)\.?(\d*)([^\d.]*)`)
+)
+
+// ParseDuration is [time.ParseDuration] with days and weeks: "7d12h", "2w". It is exact to the
+// nanosecond, and refuses a sum that would overflow.
+func ParseDuration(text string) (time.Duration, error) {
+	rest, negative := strings.CutPrefix(text, "-")
+	if !negative {
+		rest = strings.TrimPrefix(rest, "+")
+	}
+	if rest == "0" {
+		return 0, nil
+	}
+	var sum time.Duration
+	for more := true; more; more = rest != "" {
+		part := firstPart.FindStringSubmatch(rest)
+		whole, fraction, unit := part[1], part[2], units[part[3]]
+		if whole+fraction == "" || unit == 0 {
+			return 0, fmt.Errorf("%.100q is not a duration such as 42s, 1h30m, 7d or 2w", text)
+		}
+		n, err := strconv.ParseInt("0"+whole, 10, 64)
+		extra := fractionOf(unit, fraction)
+		if room := math.MaxInt64 - sum - extra; err != nil || room < 0 || time.Duration(n) > room/unit {
+			return 0, fmt.Errorf("%.100q is not a duration of at most 292 years", text)
+		}
+		sum, rest = sum+time.Duration(n)*unit+extra, rest[len(part[0]):]
+	}
+	if negative {
+		return -sum, nil
+	}
+	return sum, nil
+}
+
+// fractionOf multiplies unit by the digits behind a decimal point, and rounds down.
+func fractionOf(unit time.Duration, digits string) (d time.Duration) {
+	for i := len(digits) - 1; i >= 0; i-- {
+		d = (d + time.Duration(digits[i]-'0')*unit) / 10
+	}
+	return d
 }
 
 // InWords formats a duration with days, such as "7d12h". ParseDuration reads this form.
 func InWords(d time.Duration) string {
 	if d < 0 {
-		return "-" + InWords(-d)
+		return "-" + InWords(d.Abs()) // the lowest duration is its own negation
 	}
 	days, rest := d/day, d%day
 	text := rest.String()
@@ -64,7 +90,7 @@ func FromNow(d time.Duration) string {
 	d = d.Round(unit)
 	switch {
 	case d < 0:
-		return InWords(-d) + " ago"
+		return InWords(d.Abs()) + " ago"
 	case d == 0:
 		return "now"
 	}

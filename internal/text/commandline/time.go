@@ -109,7 +109,8 @@ type typedTime struct {
 func scanTime(text string, zone *time.Location) (typedTime, error) {
 	date, rest, err := scanDate(strings.ToUpper(tidy(text)))
 	typed := typedTime{text: text, wall: date, zone: zone, dateAlone: true}
-	if clock := clockPattern.FindStringSubmatch(rest); err == nil && clock != nil {
+	clock := clockPattern.FindStringSubmatch(rest)
+	if err == nil && clock != nil {
 		var sinceMidnight time.Duration
 		sinceMidnight, err = scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
 		typed.wall, typed.dateAlone, rest = date.Add(sinceMidnight), false, clock[6]
@@ -117,7 +118,7 @@ func scanTime(text string, zone *time.Location) (typedTime, error) {
 		err = errNoTime // 2026-12-24-09:00 is more likely a time than an offset
 	}
 	if err == nil && rest != "" {
-		typed.zone, err = scanOffset(strings.TrimSpace(rest))
+		typed.zone, err = scanOffset(strings.TrimSpace(rest), len(clock) > 0 && clock[3] != "")
 	}
 	if err != nil {
 		return typedTime{}, fmt.Errorf("%.100q %w", text, err)
@@ -157,7 +158,9 @@ func scanClock(hour, minute, second, fraction, half string) (time.Duration, erro
 	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(number((fraction + "000000000")[:9])), nil
 }
 
-func scanOffset(text string) (*time.Location, error) {
+// scanOffset refuses an offset that is further west than any zone, as in 9:00-17:00. After a time
+// with seconds it accepts one, because RFC 3339 does.
+func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	found := offsetPattern.FindStringSubmatch(text)
 	if found == nil {
 		return nil, fmt.Errorf("%w or %s +01:00", errNoTime, timeExample)
@@ -168,6 +171,9 @@ func scanOffset(text string) (*time.Location, error) {
 	}
 	if found[1] == "-" {
 		seconds = -seconds
+	}
+	if seconds < -12*3600 && !afterSeconds {
+		return nil, errors.New("looks like a period, because no zone has this offset: write one time, as in " + timeExample)
 	}
 	return time.FixedZone("", seconds), nil
 }

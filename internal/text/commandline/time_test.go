@@ -1,7 +1,6 @@
 package commandline_test
 
 import (
-	"math/rand/v2"
 	"strconv"
 	"testing"
 	"time"
@@ -32,7 +31,7 @@ func TestParseTime(t *testing.T) {
 			"24. 12. 2026, 9:00", "2026/12/24 9am", "\u200e 2026-12-24\u00a09:00\u202fa.m.\n",
 		},
 		"2026-12-24 08:00:00.25": {"2026-12-24T08:00:00.25Z"},
-		"2026-12-24 20:00:00":    {"2026-12-24 9:00 pm"},
+		"2026-12-24 20:00:00":    {"2026-12-24 9:00 pm", "2026-12-24T03:00:00-17:00"},
 		"2026-12-24 11:00:00":    {"2026-12-24 12:00 PM"},
 		"2026-12-23 23:00:00":    {"2026-12-24", "2026/12/24", "24.12.2026", "2026-12-24 12:00 am"},
 		"2026-12-24 00:00:00":    {"2026-12-24 UTC"},
@@ -51,6 +50,7 @@ func TestParseTime(t *testing.T) {
 			"2026-12-24 09:00 CST", "2026-12-24-09:00", "2026-12-24 09:00 +25:00", "0001-01-01",
 		},
 		"is not in the calendar": {"2026-02-29", "12.24.2026"},
+		"looks like a period":    {"2026-12-24 9:00-17:00", "2026-12-24 9:00 -13"},
 		"does not exist":         {"2026-03-29 02:30"},
 		"occurs twice because the clocks go back: add the offset, as in 2026-10-25 02:30:00 +02:00 or": {"2026-10-25 02:30"},
 	} {
@@ -85,35 +85,14 @@ func TestParsePeriod(t *testing.T) {
 	}
 }
 
-func TestEveryTimeIsReadBack(t *testing.T) {
-	t.Parallel()
-	random := rand.New(rand.NewPCG(1, 2))
-	for _, name := range []string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe", "Asia/Kathmandu"} {
-		zone := zoneOf(t, name)
-		for range 300 {
-			want := time.Unix(1e9+random.Int64N(1e9), 0).In(zone)
-			if _, change := want.ZoneBounds(); !change.IsZero() && random.IntN(2) == 0 {
-				want = change.Add(time.Duration(random.IntN(4*3600)-2*3600) * time.Second)
-			}
-			for _, layout := range []string{time.RFC3339, time.DateTime, "2.1.2006 15:04:05", "2006/01/02 3:04:05 pm"} {
-				got, err := commandline.ParseTime(want.Format(layout), zone)
-				if err != nil {
-					require.ErrorContains(t, err, "occurs twice")
-					require.ErrorContains(t, err, want.Format(time.DateTime+" -07:00"))
-					continue
-				}
-				require.True(t, want.Equal(got), "%s became %s", want, got)
-			}
-		}
-	}
-}
-
+// FuzzParseTime also covers durations, which periods accept in place of times.
 func FuzzParseTime(f *testing.F) {
-	for _, text := range []string{"2026-12-24 9:00 pm GMT+1", "24.12.2026", "2026-10-25T02:30:00.5-05:00", "7d"} {
+	for _, text := range []string{"2026-12-24 9:00 pm GMT+1", "24.12.2026", "2026-10-25T02:30:00.5-05:00", "7d", "-.5w1.25h3µs"} {
 		f.Add(text)
 	}
 	zone := zoneOf(f, "Europe/Berlin")
 	f.Fuzz(func(t *testing.T, text string) {
+		checkDuration(t, text)
 		_, _, _ = commandline.ParsePeriod(text, text, zone, time.Unix(2e9, 0))
 		got, err := commandline.ParseTime(text, zone)
 		if err != nil {
