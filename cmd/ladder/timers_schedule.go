@@ -28,7 +28,10 @@ func (timersScheduleCommand) Help() string {
 	return `Each line is a timer. It needs a key, and either "at" or "delay":
 
   ` + timerlines.Example + `
-  {"key": "invoice:7", "at": "2027-01-02 15:04", "body": "{\"id\": 7}", "content_type": "application/json", "headers": {"tenant": "a"}}
+  {"key": 7, "at": "2027-01-02 15:04", "body": {"id": 7}, "headers": {"tenant": "a"}}
+
+A key is text or a whole number: 7 and "7" are the same key. A body is text, an object or an array. An object or an array is sent
+as you wrote it, with the content type application/json. Text has no content type. Set "content_type" for another one.
 
 A time without an offset is in this machine's zone, and must not be in the past. If a line is wrong, nothing is stored. The limits are
 100000 timers and 64 MiB of input, 64 KiB for a body and 366 days for a delay.

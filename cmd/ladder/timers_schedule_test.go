@@ -51,7 +51,7 @@ func TestWrongLinesStoreNothing(t *testing.T) {
 		timely + `"boddy": null}`:                    `unknown field "boddy"`,
 		timely + `"delay": "2h"}`:                    `"delay" occurs twice`,
 		timely + `"at": "2100-01-01"}`:               `either "at" or "delay"`,
-		timely + `"body": {"id": 7}}`:                "must be text",
+		timely + `"body": 7}`:                        "must be text",
 		timely + `"body": "\ud83d"}`:                 "half a character",
 		timely + `"body": "` + "\xfc" + `"}`:         "neither UTF-8 nor UTF-16",
 		timely + `"headers": {"a": null}}`:           "must be text",

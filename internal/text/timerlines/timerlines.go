@@ -54,7 +54,7 @@ func Read(in io.Reader, most int, now time.Time, do func(Timer) error) error {
 
 // parseTimer parses a line of the input.
 func parseTimer(line []byte, now time.Time) (t Timer, err error) {
-	var at, delay, body string
+	var at, delay, body, bodyType string
 	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "body": &body, "content_type": &t.ContentType}
 	err = eachField(line, func(name string, value json.RawMessage) (err error) {
 		switch {
@@ -63,6 +63,12 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 		case string(value) == "null":
 		case name == "headers":
 			t.Headers, err = parseHeaders(value)
+		case name == "key" && value[0] != '"':
+			t.Key, err = parseNumberKey(value)
+		case name == "body" && (value[0] == '{' || value[0] == '['):
+			body, bodyType = string(value), "application/json"
+		case name == "body" && value[0] != '"':
+			return fmt.Errorf("body %.100s: must be text in double quotes, an object or an array", value)
 		default:
 			*texts[name], err = parseText(name, value)
 		}
@@ -87,8 +93,19 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 	if t.Delay < 0 || at != "" && t.At.Before(now) {
 		return t, fmt.Errorf(`%.100q is in the past: use "delay": "0s" to send the message now`, cmp.Or(at, delay))
 	}
-	t.Body = []byte(body)
+	t.Body, t.ContentType = []byte(body), cmp.Or(t.ContentType, bodyType)
 	return t, nil
+}
+
+var wholeNumber = regexp.MustCompile(`^-?\d+$`)
+
+// parseNumberKey returns the digits of a number. It refuses 42.0 and 1e+21, which exports write
+// after a conversion to a float: a program would not find such a key, and digits may be lost.
+func parseNumberKey(value json.RawMessage) (string, error) {
+	if !wholeNumber.Match(value) {
+		return "", fmt.Errorf("key %.100s: must be text in double quotes, or a whole number without a point or an exponent", value)
+	}
+	return string(value), nil
 }
 
 func parseTime(text string, zone *time.Location) (time.Time, error) {

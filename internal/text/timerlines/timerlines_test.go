@@ -2,6 +2,7 @@ package timerlines
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -60,9 +61,59 @@ func TestEndlessInputIsRefused(t *testing.T) {
 	require.ErrorIs(t, eachLine(io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(io.ErrClosedPipe)), 1<<20, accept), io.ErrClosedPipe)
 }
 
+func readOne(line string) (one Timer, err error) {
+	err = Read(strings.NewReader(line), 1<<20, time.Now(), func(t Timer) error {
+		one = t
+		return nil
+	})
+	return one, err
+}
+
+func TestNumbersAsKeysAndJSONAsBodies(t *testing.T) {
+	t.Parallel()
+	const object = `{"z": 9007199254740993, "a": [1.10, "<\u00fc>"]}`
+	for fields, want := range map[string][3]string{
+		`"key": 42, "body": ` + object:                                    {"42", object, "application/json"},
+		`"key": 9007199254740993, "body" : [ ] `:                          {"9007199254740993", "[ ]", "application/json"},
+		`"key": -123456789012345678901234567890, "body": "{}"`:            {"-123456789012345678901234567890", "{}", ""},
+		`"key": 0, "content_type": null, "body": {}`:                      {"0", "{}", "application/json"},
+		`"key": "007", "content_type": "application/ld+json", "body": {}`: {"007", "{}", "application/ld+json"},
+		`"key": 7, "body": {}, "content_type": "text/plain"`:              {"7", "{}", "text/plain"},
+	} {
+		got, err := readOne(`{"delay": ".5d", ` + fields + `}`)
+		require.NoError(t, err)
+		assert.Equal(t, want, [3]string{got.Key, string(got.Body), got.ContentType})
+		assert.Equal(t, 12*time.Hour, got.Delay)
+	}
+	for fields, want := range map[string]string{
+		`"key": 42.0`:                  "key 42.0: must be text in double quotes, or a whole number",
+		`"key": 1e+21`:                 "key 1e+21: must be",
+		`"key": true`:                  "key true: must be",
+		`"key": [1]`:                   "key [1]: must be",
+		`"key": null`:                  `"key" is missing`,
+		`"Key": 1`:                     `unknown field "Key"`,
+		`"key": 1, "body": 7`:          "body 7: must be text in double quotes, an object or an array",
+		`"key": 1, "content_type": {}`: "content_type {}: must be text",
+		`"key": 1, "at": 1798761600`:   "at 1798761600: must be text",
+		`"key": 1, "delay": "1h"}` + "\n" + `{"key": "1"`: `the key "1" is also on line 1`,
+	} {
+		_, err := readOne(`{` + fields + `, "delay": "1h"}`)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+// textOf returns the text of a string or null, and other values as they are written.
+func textOf(value json.RawMessage) (text string) {
+	if json.Unmarshal(value, &text) != nil {
+		return string(value)
+	}
+	return text
+}
+
 func FuzzRead(f *testing.F) {
 	f.Add(Example + "\r\n\n" + `{"key": "b", "at": "2027-01-02 15:04", "content_type": null, "headers": {"a": "\ud83d\ude00"}}`)
 	f.Add(Example + "\n" + Example)
+	f.Add(`{"key": 9007199254740993, "delay": ".5d", "body": {"id": [7]}}`)
 	f.Add(`{"key": "\ud83d", "at": "2027-01-02T15:04:05Z"}`)
 	f.Add(inUTF16(binary.BigEndian, "\ufeff"+Example))
 	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.FixedZone("", 3600))
@@ -88,6 +139,10 @@ func FuzzRead(f *testing.F) {
 			keys[line.Key] = true
 			require.True(t, line.At.IsZero() && line.Delay >= 0 || line.Delay == 0 && !line.At.Before(now), line)
 			require.True(t, utf8.ValidString(line.Key) && utf8.Valid(line.Body), line)
+			var standard struct{ Key, Body json.RawMessage }
+			if json.Unmarshal([]byte(input), &standard) == nil { // the input is one line in UTF-8
+				require.Equal(t, [2]string{textOf(standard.Key), textOf(standard.Body)}, [2]string{line.Key, string(line.Body)})
+			}
 		}
 		if utf8.ValidString(input) && !strings.Contains(input, "\x00") { // it is not UTF-16 already
 			same, err := read(inUTF16(binary.LittleEndian, "\ufeff"+input))
