@@ -167,6 +167,14 @@ func TestDropSparesATwinWithOtherHeaders(t *testing.T) {
 	page.sees("None of the 1 message")
 }
 
+func TestAPeriodThatEndsSomeTimeAgoDoesNotMove(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	_, page := s.ask(http.MethodGet, "messages?queue=mailer.failed&until=1h+ago", nil)
+	require.Regexp(t, `name="until" value="20\d\d-`, page)
+}
+
 func TestBadSelectionsChangeNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)

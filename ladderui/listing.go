@@ -26,7 +26,7 @@ type listing struct {
 func newListing(r *request, page string) listing {
 	query := r.URL.Query() // a form has the destination of one entry
 	return listing{
-		Unsendable: page == "timers" && query.Get("unsendable") != "", Stopped: page == "schedules" && query.Get("stopped") != "",
+		Unsendable: page == "timers" && isOn(query.Get("unsendable")), Stopped: page == "schedules" && isOn(query.Get("stopped")),
 		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange,
 		page: page, from: query.Get("from"), after: query.Get("after"), due: query.Get("due"), id: query.Get("id"),
 		Since: strings.TrimSpace(query.Get("since")), Until: strings.TrimSpace(query.Get("until")), Zone: query.Get("zone"),

@@ -250,6 +250,9 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 	if failure != nil {
 		write("error", failure)
 	}
+	if err := ignoredIn(r.URL.Query(), name); err != nil && !r.isPost() { // a POST's frame must follow its change
+		write("error", err)
+	}
 	if pages[name].needsTimers && !r.isPost() {
 		ctx, cancel := context.WithTimeoutCause(r.Context(), databaseLimit, errSilentDatabase)
 		defer cancel()

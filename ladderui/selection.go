@@ -47,14 +47,17 @@ func parseSelection(r *request) (s selection, err error) {
 	return s, err
 }
 
-// pinned replaces a duration such as "2h" with the time that long ago. A button must mean the same
-// period as the list above it.
+// pinned replaces a duration such as "2h" or "2h ago" with the time that long ago. A button must
+// mean the same period as the list above it.
 func pinned(typed string, zone *time.Location) string {
-	ago, err := commandline.ParseDuration(typed)
-	if err != nil || ago < 0 {
+	if _, err := commandline.ParseTime(typed, zone); err == nil {
 		return typed
 	}
-	return time.Now().Add(-ago).In(zone).Format(commandline.WithOffset)
+	at, _, err := commandline.ParsePeriod(typed, "", zone, time.Now())
+	if err != nil || at.IsZero() {
+		return typed
+	}
+	return at.In(zone).Format(commandline.WithOffset)
 }
 
 // parseZone returns the time zone that page.js has put into a form, or UTC.
