@@ -91,7 +91,10 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 	}
 	s := f.settings[flag.Name]
 	if number, ok := s.value.(float64); ok {
-		s.value = strconv.FormatFloat(number, 'f', -1, 64) // kong would round it
+		s.value = s.written // a float would change the name 1.10
+		if flag.Target.Type() == reflect.TypeFor[*int]() {
+			s.value = strconv.FormatFloat(number, 'f', -1, 64) // 20.0 is whole, but kong would round 20.5
+		}
 	}
 	if s.value == nil || len(flag.Envs) == 0 { // Validate refuses the flags of single commands
 		return nil, nil //nolint:nilnil // as above

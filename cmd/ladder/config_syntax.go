@@ -15,8 +15,10 @@ import (
 
 // A setting is a value of the configuration file.
 type setting struct {
-	value any
-	line  int // of its key
+	value    any
+	written  string // the value as the file has it
+	line     int    // of its key
+	repeated bool   // an earlier line has the same key
 }
 
 const (
@@ -53,9 +55,12 @@ func parseConfig(file []byte) (map[string]setting, error) {
 		token, _ := next() // the text is valid
 		key, _ := token.(string)
 		s := setting{line: line}
-		if d.Decode(&s.value) != nil {
+		var written json.RawMessage
+		if d.Decode(&written) != nil || json.Unmarshal(written, &s.value) != nil {
 			return nil, fmt.Errorf("line %d: the number is too large", line)
 		}
+		s.written = string(written)
+		_, s.repeated = settings[key]
 		settings[key] = s // the last one wins, so that files of earlier versions stay valid
 	}
 	return settings, nil

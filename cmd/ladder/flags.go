@@ -10,6 +10,8 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"reflect"
+	"regexp"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -288,6 +290,22 @@ func (f *otherFlags) after(first *ladderFlags) *ladderFlags {
 	other.ManagementURL = cmp.Or(f.ManagementURL, other.ManagementURL)
 	return &other
 }
+
+var leadingZeros = regexp.MustCompile(`^([-+]?)0+(\d)`)
+
+// decimalInts makes kong read 020 as twenty. It would take that for an octal number.
+var decimalInts = kong.TypeMapper(reflect.TypeFor[int](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {
+	token, err := ctx.Scan.PopValue("int")
+	if err != nil {
+		return err
+	}
+	n, err := strconv.ParseInt(leadingZeros.ReplaceAllString(token.String(), "$1$2"), 0, strconv.IntSize)
+	if err != nil {
+		return fmt.Errorf("%.100q is not a whole number of at most %d bits", token.String(), strconv.IntSize)
+	}
+	target.SetInt(n)
+	return nil
+}))
 
 // A duration is a flag that also accepts days and weeks: "7d12h", "2w".
 type duration time.Duration

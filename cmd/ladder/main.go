@@ -88,12 +88,15 @@ type commandLine struct {
 	Completion  completionCommand  `cmd:"" help:"Print the completion script for your shell: ladder completion >> ~/.bashrc"`
 	Remove      removeCommand      `cmd:"" help:"Remove the ladder if it has no messages."`
 	ShowVersion versionCommand     `cmd:"" name:"version" help:"Print the version."`
+
+	environment []string // only for warnings; kong reads the variables itself
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends at once
-	os.Exit(new(commandLine).run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
+	line := commandLine{environment: os.Environ()}
+	os.Exit(line.run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
 }
 
 // streams are the standard streams of a command.
@@ -110,6 +113,7 @@ func (line *commandLine) run(ctx context.Context, arguments []string, with strea
 		line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
 		kong.Writers(raw(with.out), raw(with.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
 		kong.Exit(func(code int) { panic(exited(code)) }), kong.Bind(with, &line.ladderFlags, files),
+		decimalInts,
 	)
 	if err != nil {
 		fmt.Fprintln(with.err, "ladder:", err)
@@ -134,6 +138,9 @@ func (line *commandLine) run(ctx context.Context, arguments []string, with strea
 		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", shortened(withoutPasswords(err.Error(), true)))
 		return exitUsage
 	}
+	for _, warning := range line.warnings(parsed, files) {
+		fmt.Fprintln(with.err, "ladder: warning:", warning)
+	}
 	line.occasion = newOccasion(parsed, with.err)
 	parsed.BindTo(deadline.PerCall(ctx, line.Timeout), (*context.Context)(nil))
 	err = parsed.Run()
@@ -152,7 +159,7 @@ func (line *commandLine) run(ctx context.Context, arguments []string, with strea
 // format that the command line names.
 func (line *commandLine) separate(parsed *kong.Context, files configReader) error {
 	var configured generalFlags
-	parser, err := kong.New(&configured, kong.Bind(files))
+	parser, err := kong.New(&configured, kong.Bind(files), decimalInts)
 	if err != nil {
 		return err
 	}

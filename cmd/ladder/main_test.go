@@ -23,6 +23,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if os.Getenv("AS_COMMAND") == "main" { // with warnings about the environment
+		main()
+	}
 	if os.Getenv("AS_COMMAND") != "" { // as TestCompletion runs it
 		os.Exit(run(context.Background(), os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
 	}

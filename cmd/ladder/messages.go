@@ -86,7 +86,7 @@ func (f replayFlags) how(others ...string) []string {
 
 // check refuses a rate of 0, which means no limit to an operator.
 func (f replayFlags) check() error {
-	if f.Rate != nil && *f.Rate <= 0 {
+	if f.Rate != nil && (*f.Rate <= 0 || math.IsNaN(*f.Rate)) {
 		return fmt.Errorf("%w: --rate %v: must be positive", errUsage, *f.Rate)
 	}
 	return nil

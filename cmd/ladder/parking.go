@@ -28,6 +28,17 @@ type chosen struct {
 	filterFlags
 }
 
+// checkNoneEmpty refuses an empty --destination or --to in commands that change messages. An unset
+// shell variable must neither select all of them, nor send them to the wrong place.
+func checkNoneEmpty(parsed *kong.Context) error {
+	for _, flag := range typedFlags(parsed) {
+		if (flag.Name == "destination" || flag.Name == "to") && isEmpty(flag) {
+			return fmt.Errorf(`--%s "": must not be empty: pass a destination, or leave the flag out`, flag.Name)
+		}
+	}
+	return nil
+}
+
 func (c chosen) takes(filter filter) func(ops.Parked) bool {
 	return func(p ops.Parked) bool {
 		return (c.Destination == "" || p.Destination == c.Destination) && filter.parked(p)
@@ -112,6 +123,9 @@ Examples:
   ladder parking replay --destination email.delivry --to email.delivery`
 }
 
+// Validate is called by kong.
+func (*parkingReplayCommand) Validate(parsed *kong.Context) error { return checkNoneEmpty(parsed) }
+
 // Run runs the command.
 func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
 	filter, err := c.filter()
@@ -150,6 +164,9 @@ type parkingDropCommand struct {
 	chosen
 	dropFlags
 }
+
+// Validate is called by kong.
+func (*parkingDropCommand) Validate(parsed *kong.Context) error { return checkNoneEmpty(parsed) }
 
 // Run runs the command.
 func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -16,10 +17,10 @@ import (
 type publishCommand struct {
 	Destination string            `arg:"" help:"The destination."`
 	Delay       duration          `arg:"" help:"The delay, such as 42s or 7d."`
-	Body        string            `help:"The body, up to 16 MiB. Default: the standard input." xor:"body"`
+	Body        *string           `help:"The body, up to 16 MiB. Default: the standard input." xor:"body"`
 	BodyFile    string            `help:"Read the body from this file." type:"existingfile" xor:"body"`
 	ContentType string            `help:"The content type." default:"text/plain"`
-	Header      map[string]string `help:"A header, as NAME=VALUE." placeholder:"NAME=VALUE"`
+	Header      map[string]string `help:"A header, as NAME=VALUE. A semicolon begins another one, unless a backslash is before it." placeholder:"NAME=VALUE"`
 	MessageID   string            `help:"The message's identifier. Default: a random one."`
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
 	Declare     bool              `help:"Declare the ladder first. Adds only missing objects."`
@@ -51,6 +52,9 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	}
 	message := amqp.Publishing{MessageId: c.MessageID, ContentType: c.ContentType, Headers: amqp.Table{}}
 	for name, value := range c.Header {
+		if name != strings.TrimLeft(name, " ") { // as in "inline; filename=a"
+			return fmt.Errorf(`%w: --header %.100q: a name must not begin with a space: write a semicolon in a value as \;`, errUsage, name)
+		}
 		message.Headers[name] = value
 	}
 	if message.Body, err = c.body(with.in); errors.As(err, new(tooLargeError)) {
@@ -107,8 +111,8 @@ func (c *publishCommand) body(in io.Reader) ([]byte, error) {
 	switch {
 	case c.BodyFile != "":
 		return readFile(c.BodyFile, maxBody)
-	case c.Body != "":
-		return []byte(c.Body), nil
+	case c.Body != nil:
+		return []byte(*c.Body), nil
 	case isTerminal(in):
 		return nil, fmt.Errorf("%w: the body is missing: pass --body or --body-file, or pipe it to the standard input", errUsage)
 	}

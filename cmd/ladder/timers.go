@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -55,12 +56,14 @@ const (
 
 // database parses --database. Its errors do not contain the URL, which has a password.
 func (f *ladderFlags) database() (*pgx.ConnConfig, error) {
-	if f.Database == "" {
+	if strings.TrimSpace(f.Database) == "" {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)
 	}
 	config, err := pgx.ParseConfig(f.Database)
 	// An unescaped / in a password makes the rest of the URL look like the name of a database.
-	if err != nil || strings.Contains(config.Database, "@") {
+	// pgx takes a URL in quotes or of another scheme for a setting, and would use its default server.
+	isURL := func(setting string) bool { return strings.Contains(setting, "://") }
+	if err != nil || strings.Contains(config.Database, "@") || slices.ContainsFunc(sortedKeys(config.RuntimeParams), isURL) {
 		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F", errUsage)
 	}
 	return config, nil
@@ -108,8 +111,8 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	return err
 }
 
-// changeTimers calls do in a transaction, for changes that are not safe to repeat. Without one, a
-// statement that waits for a lock could take effect after the command has reported a timeout.
+// changeTimers calls do in a transaction, and an error says whether the change may have taken
+// effect. Without one, a statement that waits for a lock could do so after the command has ended.
 func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context, *timer.Timers, timer.DB) error) error {
 	var committing bool
 	err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, conn *pgx.Conn) error {
