@@ -233,6 +233,7 @@ linters:
             - $gostd
             - github.com/rabbitladder/ladder
             - github.com/rabbitmq/amqp091-go
+            - github.com/jackc/pgx/v5$ # for transactions; package timer needs it anyway
         # OpenTelemetry's API and no SDK: that is the program's choice.
         telemetry:
           list-mode: strict

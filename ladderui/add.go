@@ -59,9 +59,13 @@ func (h *handler) addAll(r *request) (template.URL, error) {
 		if err != nil {
 			return "", fmt.Errorf("nothing was stored: %w", err)
 		}
-		results, err := h.Timers.ScheduleMany(ctx, h.Database, all)
+		var results []timer.Scheduled
+		unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+			results, err = h.Timers.ScheduleMany(ctx, db, all)
+			return err
+		})
 		if err != nil {
-			return "", explainAdding(err, all, lines)
+			return "", explainAdding(err, unsure, all, lines)
 		}
 		var replaced, kept int
 		for _, result := range results {
@@ -107,7 +111,7 @@ func timersIn(form url.Values) (all []timer.Timer, lines []int, err error) {
 
 // explainAdding rewords an error of ScheduleMany, which names an invalid timer by its index. A dry
 // run of each line, as in the command, would store the timers of package timertest.
-func explainAdding(err error, all []timer.Timer, lines []int) error {
+func explainAdding(err error, unsure bool, all []timer.Timer, lines []int) error {
 	text := err.Error()
 	for i, t := range all {
 		switch why, found := strings.CutSuffix(text, fmt.Sprintf(" (timer %d, key %.300q)", i, t.Key)); {
@@ -117,5 +121,5 @@ func explainAdding(err error, all []timer.Timer, lines []int) error {
 			return fmt.Errorf("nothing was stored: line %d: %s", lines[i], why)
 		}
 	}
-	return fmt.Errorf("the timers may have been stored, so check before you try again: %w", err)
+	return withOutcome(unsure, err)
 }

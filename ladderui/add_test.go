@@ -92,5 +92,5 @@ func TestWrongFormsAddNothing(t *testing.T) {
 	refused("once", "", "form is incomplete")
 	require.Empty(t, s.list(destination))
 	s.exec(`DROP TABLE ladder.timers CASCADE`)
-	refused("lines", good, "check before you try again")
+	refused("lines", good, "nothing has changed")
 }

@@ -56,7 +56,8 @@ type Config struct {
 
 	// Timers and Database add pages with the timers and schedules. Database is a *pgxpool.Pool, for
 	// example. Set both or neither. Users who may change things can then add timers, and so send any
-	// message to any destination. Defaults to no such pages.
+	// message to any destination. If Database has the method BeginTx of pgx, changes of many timers
+	// use a transaction, so that an error can say that nothing has changed. Defaults to no such pages.
 	Timers   *timer.Timers
 	Database timer.DB
 }

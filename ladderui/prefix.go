@@ -133,17 +133,22 @@ func (h *handler) changeAll(r *request) (template.URL, error) {
 		}
 		var c timer.Changes
 		kind, filter := cancelTimers, withPrefix(page.Destination, page.Prefix)
-		if page.Action == "cancel" {
-			c, err = h.Timers.CancelAll(ctx, h.Database, page.Destination, page.Prefix)
-		} else {
+		if page.Action == "move" {
 			kind, filter = moveTimers, filter+", to "+page.Shift()
-			c, err = h.Timers.MoveAll(ctx, h.Database, page.Destination, page.Prefix, page.By)
 		}
+		unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+			if page.Action == "move" {
+				c, err = h.Timers.MoveAll(ctx, db, page.Destination, page.Prefix, page.By)
+			} else {
+				c, err = h.Timers.CancelAll(ctx, db, page.Destination, page.Prefix)
+			}
+			return err
+		})
 		switch {
 		case errors.Is(err, ladder.ErrDelayTooLong):
 			return "", fmt.Errorf("nothing was done: %w", err)
 		case err != nil:
-			return "", fmt.Errorf("the timers may have changed, so check them before you try again: %w", err)
+			return "", withOutcome(unsure, err)
 		}
 		h.acting(r, filter).NoteAction(ctx, kind, c.Changed)
 		return page.Link("changed", strconv.Itoa(c.Changed), "late", strconv.Itoa(c.TooLate)), nil

@@ -75,10 +75,14 @@ func (h *handler) resend(r *request, destination, key string) (string, error) {
 	if !slices.ContainsFunc(entries, isUnsendable) {
 		return "", errNotUnsendable
 	}
-	n, err := h.Timers.Resend(ctx, h.Database, destination, key)
+	var n int
+	unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+		n, err = h.Timers.Resend(ctx, db, destination, key)
+		return err
+	})
 	switch {
 	case err != nil:
-		return "", err
+		return "", withOutcome(unsure, err)
 	case n == 0:
 		return "", errNotUnsendable
 	}

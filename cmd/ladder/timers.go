@@ -125,7 +125,15 @@ func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context,
 	if err != nil && committing {
 		return fmt.Errorf("%w: the change may have taken effect, so check before you repeat it", err)
 	}
-	return err
+	return unchanged(err)
+}
+
+// unchanged adds to an error that it has had no effect. For wrong usage, that goes without saying.
+func unchanged(err error) error {
+	if err == nil || codeOf(err) == exitUsage {
+		return err
+	}
+	return fmt.Errorf("%w: nothing has changed", err)
 }
 
 // askAboutTimers asks a question that names the database in place of the broker.
@@ -135,7 +143,7 @@ func (q question) askAboutTimers(ctx context.Context, flags *ladderFlags, with s
 		return err
 	}
 	q.where = flags.timersPlace(database)
-	return q.ask(ctx, flags, with)
+	return unchanged(q.ask(ctx, flags, with))
 }
 
 // A timersOutcome is the outcome of a command that changes timers or schedules.

@@ -156,7 +156,7 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, with 
 	var verdict timer.Verdict
 	var deleted bool // although it is too late
 	var before []timer.Entry
-	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		if before, err = c.withKey(ctx, timers, db); err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	}
 	var verdict timer.Verdict
 	var unmoved []timer.Entry
-	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		verdict, err = timers.Move(ctx, db, c.Destination, *c.Key, due)
 		if verdict == timer.TooLate {
 			unmoved, err = c.withKey(ctx, timers, db)

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -62,19 +63,42 @@ func TestTimersWithAPrefix(t *testing.T) {
 	assert.Equal(t, none, s.do("move", "reminders", "--prefix", "b:", "--by", "1h", "--yes"))
 }
 
-func TestTimersDoNotMoveAfterATimeout(t *testing.T) {
+// hold runs a statement in a transaction, which keeps its locks until release is called.
+func (s *timerSite) hold(statement string) (release func()) {
+	s.Helper()
+	tx, err := s.pool.Begin(s.Context())
+	require.NoError(s, err)
+	release = func() { _ = tx.Rollback(context.Background()) }
+	s.Cleanup(release)
+	_, err = tx.Exec(s.Context(), strings.ReplaceAll(statement, "ladder.", s.schema+"."))
+	require.NoError(s, err)
+	return release
+}
+
+func TestNothingChangesAfterATimeout(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
-	scheduled := s.schedule(s.pool, "a:1", time.Hour, "")
-	tx, err := s.pool.Begin(t.Context())
-	require.NoError(t, err)
-	defer func() { _ = tx.Rollback(context.Background()) }()
-	_, err = s.timers.Cancel(t.Context(), tx, "reminders", "a:1")
-	require.NoError(t, err)
-	assert.Equal(t, 3, s.do("move", "reminders", "--prefix", "a:", "--by", "1h", "--yes", "--timeout", "500ms").code)
-	require.NoError(t, tx.Rollback(t.Context()))
-	s.exec(`DO $$ BEGIN LOCK ladder.timers; END $$`) // waits for the abandoned statement
-	assert.True(t, scheduled.Due.Equal(s.listed()[0].Due))
+	s.schedule(s.pool, "a:1", time.Hour, "")
+	s.leaving("reminders", "a:2", never, 1)
+	before := s.listed()
+	release := s.hold("SELECT FROM ladder.timers, ladder.outbox FOR UPDATE")
+	want := ran{exitUnreachable, "", "ladder: the database cannot be reached: it has not answered within 500ms (--timeout): nothing has changed\n"}
+	var all sync.WaitGroup
+	for _, line := range []string{
+		"move reminders --prefix a: --by 1h --yes", "cancel reminders --prefix a: --yes", "resend reminders --prefix a:", "schedule reminders",
+		"move reminders a:1 --delay 5h", "cancel reminders a:1 --yes",
+	} {
+		all.Go(func() {
+			const input = `{"key": "a:0", "delay": "2h"}` + "\n" + `{"key": "a:1", "delay": "2h"}`
+			assert.Equal(t, want, commandWith(t, input, s.line(strings.Fields(line+" --timeout 500ms")...)...), line)
+		})
+	}
+	all.Wait()
+	release()
+	release = s.hold("LOCK ladder.timers, ladder.outbox") // waits for the abandoned statements
+	assert.Equal(t, want, s.answering("cancel", "cancel", "reminders", "--prefix", "a:", "--timeout", "500ms"), "while it counts")
+	release()
+	assert.Equal(t, before, s.listed())
 }
 
 func TestUnsendableTimersAreListedAndResent(t *testing.T) {
@@ -137,4 +161,21 @@ func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
 func TestTheHelpOfMoveDefinesADay(t *testing.T) {
 	t.Parallel()
 	assert.Regexp(t, `day\s+is\s+24\s+hours`, command(t, "timers", "move", "--help").out)
+}
+
+func TestATimeoutAtTheCommitMayHaveTakenEffect(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule(s.pool, "a:1", time.Hour, "")
+	s.exec(`CREATE TABLE ladder.gate ();
+CREATE FUNCTION ladder.pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN LOCK ladder.gate; RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER pass AFTER DELETE ON ladder.timers INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION ladder.pass()`)
+	s.hold("LOCK ladder.gate")
+	var r ran
+	eventually(t, func() bool { // on a busy machine, time can run out before the commit
+		r = s.do("cancel", "reminders", "--prefix", "a:", "--yes", "--timeout", "500ms")
+		return !strings.Contains(r.err, "nothing has changed")
+	})
+	assert.Equal(t, exitUnreachable, r.code)
+	assert.Contains(t, r.err, "(--timeout): the change may have taken effect, so check before you repeat it")
 }

@@ -279,7 +279,7 @@ func TestTimersOfADatabaseThatDoesNotAnswer(t *testing.T) {
 	_, err = s.timers.Cancel(t.Context(), tx, "reminders", "b")
 	require.NoError(t, err)
 	r := s.do("cancel", "reminders", "b", "--yes", "--timeout", "1s")
-	assert.Equal(t, ran{3, "", "ladder: the database cannot be reached: it has not answered within 1s (--timeout)\n"}, r)
+	assert.Equal(t, ran{3, "", "ladder: the database cannot be reached: it has not answered within 1s (--timeout): nothing has changed\n"}, r)
 }
 
 func TestTimersAreConfigured(t *testing.T) { // no t.Parallel: it sets the environment and the working directory
