@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -59,13 +61,41 @@ func TestTimeRunsOutAtAnyStepInTheDatabase(t *testing.T) {
 	}
 }
 
+// A countedConn counts the bytes that it has read.
+type countedConn struct {
+	net.Conn
+	read atomic.Int64
+}
+
+func (c *countedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.read.Add(int64(n))
+	return n, err
+}
+
+// loginBytes returns what the broker sends for a login and a channel. That includes its host's name.
+func loginBytes(t *testing.T, address string) int {
+	t.Helper()
+	var socket countedConn
+	conn, err := amqp.DialConfig(address, amqp.Config{Dial: func(network, host string) (_ net.Conn, err error) {
+		socket.Conn, err = new(net.Dialer).DialContext(t.Context(), network, host)
+		return &socket, err
+	}})
+	require.NoError(t, err)
+	defer func() { _ = conn.Close() }()
+	_, err = conn.Channel()
+	require.NoError(t, err)
+	return int(socket.read.Load())
+}
+
 func TestTimeRunsOutAfterTheLogin(t *testing.T) {
 	t.Parallel()
 	_, address := at(t)
+	login := loginBytes(t, address)
 	var all sync.WaitGroup
 	for _, line := range []string{"declare", "verify", "bind a b", "unbind a b", "parking list --name missing", "failed list a", "publish a 1s --body b"} {
 		proxy, through := brokertest.Proxied(t, address)
-		proxy.Discard(brokertest.Downstream, 620) // a login takes a little less
+		proxy.Discard(brokertest.Downstream, login)
 		all.Go(func() { assertTimeouts(t, "broker", []string{"--timeout=1s", "--levels=1", "--url", through}, line) })
 	}
 	all.Wait()
