@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -26,17 +28,6 @@ type parkingCommands struct {
 type chosen struct {
 	Destination string `help:"Only messages for this destination."`
 	filterFlags
-}
-
-// checkNoneEmpty refuses an empty --destination or --to in commands that change messages. An unset
-// shell variable must neither select all of them, nor send them to the wrong place.
-func checkNoneEmpty(parsed *kong.Context) error {
-	for _, flag := range typedFlags(parsed) {
-		if (flag.Name == "destination" || flag.Name == "to") && isEmpty(flag) {
-			return fmt.Errorf(`--%s "": must not be empty: pass a destination, or leave the flag out`, flag.Name)
-		}
-	}
-	return nil
 }
 
 func (c chosen) takes(filter filter) func(ops.Parked) bool {
@@ -123,9 +114,6 @@ Examples:
   ladder parking replay --destination email.delivry --to email.delivery`
 }
 
-// Validate is called by kong.
-func (*parkingReplayCommand) Validate(parsed *kong.Context) error { return checkNoneEmpty(parsed) }
-
 // Run runs the command.
 func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
 	filter, err := c.filter()
@@ -165,8 +153,13 @@ type parkingDropCommand struct {
 	dropFlags
 }
 
-// Validate is called by kong.
-func (*parkingDropCommand) Validate(parsed *kong.Context) error { return checkNoneEmpty(parsed) }
+// Validate is called by kong. An unset shell variable must not delete all messages.
+func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
+	if c.Destination == "" && slices.ContainsFunc(typedFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
+		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)
+	}
+	return nil
+}
 
 // Run runs the command.
 func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {

@@ -84,8 +84,6 @@ func TestValuesThatWouldBeMisreadAreRefused(t *testing.T) {
 	flags := []string{"--url", "amqp://" + silentAddress(t), "--management-url=", "--timeout=1ms"}
 	for line, says := range map[string]string{
 		"parking|drop|--destination=|--note=a|--yes":      `--destination "": must not be empty`,
-		"parking|replay|--destination=":                   `--destination "": must not be empty`,
-		"parking|replay|--to=":                            `--to "": must not be empty`,
 		"parking|replay|--rate=NaN":                       "--rate NaN: must be positive",
 		"publish|a|1s|--body=b|--header=a=inline; name=c": `--header " name": a name must not begin with a space`,
 	} {
