@@ -84,7 +84,7 @@ func (r row) Scan(results ...any) error {
 // switchover, the old connections still lead to the server that was the primary.
 func dropStale(db DB, err error) {
 	const readOnlyTransaction = "25006"
-	if pool, ok := db.(interface{ Reset() }); ok && sqlState(err) == readOnlyTransaction { // a *pgxpool.Pool
+	if pool, ok := db.(interface{ Reset() }); ok && sqlState(err) == readOnlyTransaction { // a *pgxpool.Pool or *relayPool
 		pool.Reset()
 	}
 }

@@ -26,7 +26,8 @@ type RelayConfig struct {
 // work without a leader. [Timers.NewRelay] creates one.
 type Relay struct {
 	timers    *Timers
-	pool      *pgxpool.Pool
+	shared    *pgxpool.Pool // the program's
+	pool      *relayPool    // set by Run, in its copy of the relay
 	publisher *ladder.Publisher
 	logger    *slog.Logger
 	observer  Observer
@@ -35,6 +36,9 @@ type Relay struct {
 
 // NewRelay returns a relay that takes timers from the database and publishes them. An error wraps
 // [ladder.ErrInvalidConfig].
+//
+// The relay can share the pool with handlers. While all connections of the pool are in use, it
+// opens one more, with the pool's configuration and hooks.
 func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, config RelayConfig) (*Relay, error) {
 	if _, ok := t.store.(postgres); !ok {
 		return nil, fmt.Errorf("%w: the timers of package timertest take no relay: Broker.Advance and Broker.Drain send them", ladder.ErrInvalidConfig)
@@ -43,7 +47,7 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 		return nil, fmt.Errorf("%w: a relay needs a pool and a publisher", ladder.ErrInvalidConfig)
 	}
 	return &Relay{
-		timers: t, pool: pool, publisher: publisher,
+		timers: t, shared: pool, publisher: publisher,
 		logger: cmp.Or(config.Logger, slog.Default()), observer: cmp.Or[Observer](config.Observer, NopObserver{}),
 	}, nil
 }
@@ -145,6 +149,16 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
 func (r *Relay) Run(ctx context.Context) error {
+	pool, err := newRelayPool(ctx, r.shared)
+	if err != nil {
+		return err
+	}
+	defer pool.reserve.Close()
+	running := &Relay{timers: r.timers, pool: pool, publisher: r.publisher, logger: r.logger, observer: r.observer}
+	return running.run(ctx)
+}
+
+func (r *Relay) run(ctx context.Context) error {
 	if err := r.awaitTables(ctx); err != nil {
 		return err
 	}

@@ -1,0 +1,172 @@
+package timer
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	// poolWait is how long a relay waits for a full pool before it opens its reserve connection.
+	poolWait = 100 * time.Millisecond
+	// reserveIdle is how long an unused reserve connection stays open.
+	reserveIdle = time.Minute
+)
+
+// A relayPool runs the statements of a relay on the program's pool. While that pool is full, it
+// also uses a reserve connection, so that slow handlers cannot hold up timers.
+type relayPool struct {
+	shared, reserve *pgxpool.Pool
+}
+
+// newRelayPool opens no connection. The caller must close the reserve.
+func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
+	config := shared.Config() // a copy, with the program's hooks and tracers
+	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdle
+	reserve, err := pgxpool.NewWithConfig(ctx, config)
+	return &relayPool{shared, reserve}, err
+}
+
+// acquire returns a connection of the program's pool or the reserve, whichever is free first.
+func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	waiting, stop := context.WithCancel(ctx)
+	var spare *pgxpool.Conn
+	var starved error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		spare, starved = p.acquireReserve(waiting)
+		stop()
+	}()
+	conn, err := p.shared.Acquire(waiting)
+	stop()
+	<-done
+	switch {
+	case spare != nil && err == nil:
+		spare.Release()
+	case spare != nil:
+		return spare, nil
+	case err != nil && starved != nil:
+		return nil, fmt.Errorf("%w: %w", starved, err)
+	}
+	return conn, err
+}
+
+// acquireReserve waits until the program's pool is full and the reserve is free. If ctx ends first,
+// it returns no connection, and an error only if the pool was full.
+func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, starved error) {
+	wait := poolWait
+	if p.reserve.Stat().TotalConns() > 0 {
+		wait = 0
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, starved
+		case <-time.After(wait):
+		}
+		wait = poolWait
+		stat := p.shared.Stat()
+		if stat.AcquiredConns() < stat.MaxConns() {
+			continue
+		}
+		conn, err := p.reserve.Acquire(ctx)
+		switch {
+		case err == nil:
+			return conn, nil
+		case ctx.Err() == nil:
+			// Without its SQLSTATE: a refused reserve must not end Run.
+			starved, wait = errFullPool(stat, "was refused ("+err.Error()+")"), time.Second
+		case starved == nil:
+			starved = errFullPool(stat, "is busy or does not answer")
+		}
+	}
+}
+
+func errFullPool(stat *pgxpool.Stat, reserve string) error {
+	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
+}
+
+// Reset replaces all connections; see dropStale.
+func (p *relayPool) Reset() {
+	p.shared.Reset()
+	p.reserve.Reset()
+}
+
+// Exec is like [pgxpool.Pool.Exec].
+func (p *relayPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	conn, err := p.acquire(ctx)
+	if err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	defer conn.Release()
+	return conn.Exec(ctx, sql, args...)
+}
+
+// QueryRow is like [pgxpool.Pool.QueryRow], but the statement runs when the row is scanned.
+func (p *relayPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	return scanFunc(func(results ...any) error {
+		conn, err := p.acquire(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Release()
+		return conn.QueryRow(ctx, sql, args...).Scan(results...)
+	})
+}
+
+type scanFunc func(results ...any) error
+
+func (f scanFunc) Scan(results ...any) error { return f(results...) }
+
+// Query is like [pgxpool.Pool.Query], but the rows are nil after an error, and must be closed.
+func (p *relayPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	conn, err := p.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := conn.Query(ctx, sql, args...) //nolint:sqlclosecheck // the caller closes them
+	if err != nil {
+		conn.Release()
+		return nil, err
+	}
+	return pooledRows{rows, conn}, nil
+}
+
+type pooledRows struct {
+	pgx.Rows
+	conn *pgxpool.Conn
+}
+
+func (r pooledRows) Close() {
+	r.Rows.Close()
+	r.conn.Release()
+}
+
+// BeginTx is for [pgx.BeginTxFunc], which ends each transaction with Rollback, even after Commit.
+func (p *relayPool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
+	conn, err := p.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tx, err := conn.BeginTx(ctx, options)
+	if err != nil {
+		conn.Release()
+		return nil, err
+	}
+	return pooledTx{tx, conn}, nil
+}
+
+type pooledTx struct {
+	pgx.Tx
+	conn *pgxpool.Conn
+}
+
+func (tx pooledTx) Rollback(ctx context.Context) error {
+	defer tx.conn.Release()
+	return tx.Tx.Rollback(ctx)
+}

@@ -1,0 +1,88 @@
+package timer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// withFullPool returns the site with a pool of one connection, and that connection, which is taken.
+// open counts the connections that have passed the pool's hooks.
+func (s *site) withFullPool(database string) (_ *site, taken *pgxpool.Conn, open *atomic.Int32) {
+	s.Helper()
+	config, err := pgxpool.ParseConfig(database)
+	require.NoError(s, err)
+	open = new(atomic.Int32)
+	config.MaxConns = 1
+	config.AfterConnect = func(context.Context, *pgx.Conn) error { open.Add(1); return nil }
+	config.BeforeClose = func(*pgx.Conn) { open.Add(-1) }
+	full := *s
+	full.pool, err = pgxpool.NewWithConfig(s.Context(), config)
+	require.NoError(s, err)
+	s.Cleanup(full.pool.Close)
+	taken, err = full.pool.Acquire(s.Context())
+	require.NoError(s, err)
+	s.Cleanup(taken.Release)
+	return &full, taken, open
+}
+
+func TestAFullPoolHoldsUpNoTimer(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	broker := brokertest.VHost(t)
+	inbox := newMailbox(t, broker)
+	s.schedule(timer.Timer{Destination: "mail"})
+	_, err := s.timers.Repeat(t.Context(), s.pool, timer.Recurring{Destination: "mail", Key: "yearly", Cron: "@yearly"})
+	require.NoError(t, err)
+	_, err = s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.recurring SET next = '2021-01-01T00:00Z'`)
+	require.NoError(t, err)
+
+	full, _, open := s.withFullPool(postgrestest.URL(t))
+	t.Cleanup(func() { require.EqualValues(t, 1, open.Load(), "Run closes the reserve") })
+	full.relay(newPublisher(t, broker), timer.RelayConfig{})
+	inbox.wait(t, 2)
+	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, patience.Limit, 10*time.Millisecond)
+	require.EqualValues(t, 2, open.Load(), "the reserve is one connection, with the pool's hooks")
+}
+
+// The user may open no connection beyond its pool. It takes ten seconds until the relay logs.
+func TestFaultRelayNamesAFullPool(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	role := s.schema + "_user"
+	_, err := s.pool.Exec(t.Context(), fmt.Sprintf(`CREATE ROLE %s LOGIN PASSWORD 'secret' CONNECTION LIMIT 1;
+		GRANT USAGE ON SCHEMA %s TO %[1]s; GRANT ALL ON ALL TABLES IN SCHEMA %[2]s TO %[1]s`, role, s.schema))
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		_, err := s.pool.Exec(context.Background(), fmt.Sprintf(`DROP OWNED BY %s; DROP ROLE %[1]s`, role))
+		require.NoError(t, err)
+	})
+	database, err := url.Parse(postgrestest.URL(t))
+	require.NoError(t, err)
+	database.User = url.UserPassword(role, "secret")
+	broker := brokertest.VHost(t)
+	inbox := newMailbox(t, broker)
+	id := s.schedule(timer.Timer{Destination: "mail"}).MessageID
+
+	full, taken, _ := s.withFullPool(database.String())
+	logged := make(brokertest.Log, 100)
+	full.relay(newPublisher(t, broker), timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+	line := logged.WaitFor(t, "retrying")
+	require.Contains(t, line, "the pool is full (MaxConns 1)")
+	require.Contains(t, line, "53300", "too many connections")
+	taken.Release()
+	require.Equal(t, id, inbox.wait(t, 1)[0].MessageId)
+}
