@@ -1,6 +1,7 @@
 package confirm
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -47,8 +48,10 @@ type lane struct {
 	open   atomic.Int64
 	silent atomic.Bool // a message has waited for longer than silence
 
-	mu   sync.Mutex      // guards the order of attempts
-	last <-chan struct{} // closed when the last attempt has been written
+	mu       sync.Mutex      // guards the order of attempts
+	last     <-chan struct{} // closed when the last attempt has been written
+	waiting  list.List       // attempts without a slot, the oldest first
+	draining bool            // no attempt gets a slot any more
 
 	opened  chan struct{}
 	channel *amqp.Channel // set before opened is closed
@@ -159,10 +162,11 @@ func (l *lane) send(ctx context.Context, m *Message) answer {
 
 // An attempt is one attempt to send a message on a lane.
 type attempt struct {
-	message *Message
-	lane    *lane
-	before  <-chan struct{} // the previous attempt's turn
-	turn    chan struct{}   // closed when this one has been written
+	message  *Message
+	lane     *lane
+	admitted chan struct{}   // of one that had to wait: closed when it has a slot
+	before   <-chan struct{} // the previous attempt's turn
+	turn     chan struct{}   // closed when this one has been written
 
 	// taken is set by the attempt right before it writes, or by a caller that gives up earlier.
 	taken   atomic.Bool
@@ -174,6 +178,9 @@ type attempt struct {
 
 // drain stops new messages, and waits for those in flight until enough is closed.
 func (l *lane) drain(enough <-chan struct{}) {
+	l.mu.Lock()
+	l.draining = true
+	l.mu.Unlock()
 	for range cap(l.slots) {
 		select {
 		case l.slots <- struct{}{}:
@@ -186,26 +193,61 @@ func (l *lane) drain(enough <-chan struct{}) {
 }
 
 // begin waits for a slot and starts an attempt. It returns nil if ctx or the lane ends first.
+// Attempts are written in the order in which they begin.
 func (l *lane) begin(ctx context.Context, m *Message) *attempt {
-	select {
-	case l.slots <- struct{}{}:
-	default:
-		m.Begin() // slots are granted in the order of waiting
+	a := &attempt{message: m, lane: l, turn: make(chan struct{}), done: make(chan struct{})}
+	place := l.enter(a)
+	m.Begin()
+	if place != nil {
 		select {
-		case l.slots <- struct{}{}:
+		case <-a.admitted:
 		case <-l.ended:
-			return nil
 		case <-ctx.Done():
+		}
+		if !isClosed(a.admitted) && l.leave(a, place) {
 			return nil
 		}
 	}
-	a := &attempt{message: m, lane: l, turn: make(chan struct{}), done: make(chan struct{})}
-	l.mu.Lock()
-	a.before, l.last = l.last, a.turn
-	l.mu.Unlock()
-	m.Begin()
 	go a.run(ctx)
 	return a
+}
+
+// enter gives an attempt a slot and returns nil, or returns its place among those that wait.
+func (l *lane) enter(a *attempt) *list.Element {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.draining {
+		select {
+		case l.slots <- struct{}{}:
+			a.before, l.last = l.last, a.turn
+			return nil
+		default:
+		}
+	}
+	a.admitted = make(chan struct{})
+	return l.waiting.PushBack(a)
+}
+
+// leave ends an attempt's wait. It returns false if the attempt has a slot by now.
+func (l *lane) leave(a *attempt, place *list.Element) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.waiting.Remove(place)
+	return !isClosed(a.admitted)
+}
+
+// release passes a slot to the attempt that has waited longest, or frees it. That attempt gets its
+// turn here, because goroutines do not run in the order in which they are woken.
+func (l *lane) release() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.draining || l.waiting.Len() == 0 {
+		<-l.slots
+		return
+	}
+	a, _ := l.waiting.Remove(l.waiting.Front()).(*attempt)
+	a.before, l.last = l.last, a.turn
+	close(a.admitted)
 }
 
 // run writes the message and waits for the broker's answer, even after the caller has given up. The
@@ -213,7 +255,7 @@ func (l *lane) begin(ctx context.Context, m *Message) *attempt {
 func (a *attempt) run(ctx context.Context) {
 	l := a.lane
 	defer func() {
-		<-l.slots
+		l.release()
 		close(a.done)
 	}()
 	confirm := a.write(ctx)

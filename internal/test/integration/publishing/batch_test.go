@@ -106,3 +106,18 @@ func TestCloseWaitsForABatch(t *testing.T) {
 func crowded() []ladder.Message {
 	return slices.Repeat([]ladder.Message{{Destination: "work", Delay: time.Hour}}, 11_000)
 }
+
+// The batch is many times as large as a channel's window, so most messages wait for a slot.
+func TestBatchKeepsItsOrder(t *testing.T) {
+	t.Parallel()
+	l, url, got := rig.Declared(t)
+	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	batch := make([]ladder.Message, 1000)
+	for i := range batch {
+		batch[i].Destination, batch[i].Publishing.Body = "work", rig.Body(i)
+	}
+	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	for i, arrival := range got.WaitFor(t, len(batch)) {
+		require.Equal(t, string(rig.Body(i)), string(arrival.Body))
+	}
+}
