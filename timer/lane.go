@@ -59,6 +59,7 @@ type claim func(ctx context.Context, crowded []string) (batch []claimedTimer, ro
 type claimedTimer struct {
 	ladder.Message
 	key     string
+	due     int64 // in microseconds, by the database's clock
 	invalid error // of a row that was edited by hand
 }
 
@@ -98,7 +99,10 @@ func (r *Relay) follow(ctx context.Context, c claim, untilNext step, longest tim
 // for example after an outage, and those that need another attempt.
 func (r *Relay) sweep(ctx context.Context, c claim) {
 	r.publish(ctx, c, func(ctx context.Context, l *lane) (time.Duration, error) {
-		_, took, err := l.publishDue(ctx)
+		claimed, took, err := l.publishDue(ctx)
+		if claimed > 0 {
+			return 0, err // a batch that ends before a group is not full, although more is due
+		}
 		// A claim can be slow while a transaction stays open. Wait longer then, to spare the database.
 		return min(max(sweepWait, 10*took), slowSweepWait), err
 	})
@@ -125,7 +129,9 @@ func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration,
 		l.room.Release(int64(batchSize - len(batch)))
 		for _, c := range batch {
 			l.count(c.Destination, 1)
-			go l.send(context.WithoutCancel(ctx), c)
+		}
+		for _, sequence := range inOrder(batch) {
+			go l.send(context.WithoutCancel(ctx), sequence)
 		}
 		claimed += rows
 		if err != nil || rows < batchSize {
@@ -136,9 +142,23 @@ func (l *lane) publishDue(ctx context.Context) (claimed int, took time.Duration,
 
 // claimBy returns a claim that is one statement.
 func (r *Relay) claimBy(statement string) claim {
-	return func(ctx context.Context, _ []string) ([]claimedTimer, int, error) {
-		batch, err := collectClaimed(r.pool.Query(ctx, r.timers.sql(statement)))
-		return batch, len(batch), err
+	statement = r.timers.sql(statement)
+	return func(ctx context.Context, _ []string) (batch []claimedTimer, rows int, err error) {
+		conn, err := r.pool.acquire(ctx)
+		if err != nil {
+			return nil, 0, err
+		}
+		defer conn.Release()
+		var together pgx.Batch // one round trip, and one transaction
+		together.Queue(indexOnlySQL)
+		together.Queue(statement).Query(func(rows pgx.Rows) (err error) {
+			batch, err = collectClaimed(rows, nil)
+			return err
+		})
+		if err := conn.SendBatch(ctx, &together).Close(); err != nil {
+			return nil, 0, err // the commit can fail after the rows have come
+		}
+		return batch, len(batch), nil
 	}
 }
 
@@ -151,9 +171,9 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 		var (
 			destination, key, id, contentType string
 			object, body                      []byte
-			late                              int64
+			due, late                         int64
 		)
-		err := row.Scan(&destination, &key, &id, &contentType, &object, &body, &late)
+		err := row.Scan(&destination, &key, &id, &contentType, &object, &body, &due, &late)
 		var headers map[string]string
 		var invalid error
 		if err := json.Unmarshal(object, &headers); err != nil {
@@ -166,17 +186,38 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 		return claimedTimer{ladder.Message{
 			Destination: destination, At: time.Now().Add(-time.Duration(late) * time.Microsecond),
 			Publishing: amqp.Publishing{MessageId: id, ContentType: contentType, Headers: table, Body: body},
-		}, key, invalid}, err
+		}, key, due, invalid}, err
 	})
 }
 
-func (l *lane) send(ctx context.Context, c claimedTimer) {
+// send publishes one of the sequences of inOrder.
+func (l *lane) send(ctx context.Context, sequence []claimedTimer) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
-	err := c.invalid
-	if err == nil {
-		err = l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+	if c := sequence[0]; len(sequence) == 1 {
+		err := c.invalid
+		if err == nil {
+			err = l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+		}
+		l.finish(c, err)
+		return
 	}
+	messages, errs := make([]ladder.Message, len(sequence)), make([]error, len(sequence))
+	for i, c := range sequence {
+		messages[i] = c.Message
+	}
+	if batch, ok := errors.AsType[*ladder.BatchError](l.publisher.PublishBatch(ctx, messages)); ok { // its only error
+		for _, failed := range batch.Failed {
+			errs[failed.Index] = failed.Err
+		}
+	}
+	for i, c := range sequence {
+		l.finish(c, errs[i])
+	}
+}
+
+// finish reports the outcome of an attempt.
+func (l *lane) finish(c claimedTimer, err error) {
 	if err != nil {
 		l.observer.TimerFailed(c.Destination, err)
 	} else {

@@ -19,7 +19,8 @@ const maxBatchBytes = 64 << 20
 
 // ScheduleMany is [Timers.Schedule] for many timers, and several times as fast as a loop. One
 // statement stores all of them or none. The results are in the order of the timers. It locks timers
-// in the order of their keys, so two calls cannot deadlock.
+// in the order of their keys, so two calls cannot deadlock. Timers without a delay are sent in the
+// order of the slice, within the limits that Schedule states.
 //
 // If a timer is invalid, nothing is sent to the database, and the error names its index and key. A
 // key must not occur twice with the same destination; that error wraps [ErrInvalidKey].
@@ -64,6 +65,7 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 
 // scheduleManySQL takes records as JSON. Its parts:
 //
+//   - grouped and placed give the timers without a delay their places; see groupSQL.
 //   - given finds the unsendable timers that IfAbsent keeps.
 //   - stored writes the old values of a waiting timer that IfAbsent keeps. DO NOTHING would neither
 //     return them, nor keep relays from sending the timer before the caller commits.
@@ -71,15 +73,19 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 //     for stored.
 //
 // PostgreSQL expects 100 records. FULL JOIN keeps it from a nested loop, which is quadratic.
-const scheduleManySQL = `
+var scheduleManySQL = `
 WITH parsed AS MATERIALIZED (
-    SELECT *, gen_random_uuid() AS id FROM ROWS FROM (json_to_recordset($1::text::json) AS (
-        destination text, key text, at timestamptz, micros bigint, content_type text, headers text, body text, if_absent boolean
+    SELECT * FROM ROWS FROM (json_to_recordset($1::text::json) AS (
+        destination text, key text, at timestamptz, micros bigint, content_type text, headers text, body text, if_absent boolean, undelayed int
     )) WITH ORDINALITY
+), grouped AS MATERIALIZED (` + groupSQL(`count(undelayed) FROM parsed`) + `
+), placed AS (
+    SELECT *, ` + newIDSQL + ` AS id
+    FROM (SELECT *, (SELECT group_due FROM grouped), (SELECT first_place FROM grouped) + undelayed - 1 AS place FROM parsed) AS p
 ), given AS MATERIALIZED (
     SELECT ordinality, destination COLLATE "C", coalesce(nullif(key, ''), id::text) COLLATE "C" AS key, id, if_absent,
-        coalesce(at, clock_timestamp() + micros * interval '1 microsecond') AS due, content_type, headers, body, kept_id, kept_due
-    FROM parsed AS p LEFT JOIN LATERAL (
+        ` + newDueSQL + ` AS due, content_type, headers, body, kept_id, kept_due
+    FROM placed AS p LEFT JOIN LATERAL (
         SELECT message_id, due FROM ladder.outbox WHERE p.if_absent AND destination = p.destination AND key = p.key AND ` + isRestingSQL + `
         ORDER BY due DESC LIMIT 1
     ) AS kept (kept_id, kept_due) ON true
@@ -114,8 +120,20 @@ FROM results FULL JOIN (SELECT ordinality, max(attempts) AS attempts FROM droppe
 const ifAbsentSQL = `CASE WHEN excluded.message_id IN (SELECT id FROM given WHERE if_absent) THEN`
 
 func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) ([]Scheduled, error) {
+	type numbered struct {
+		*storage.Record
+		Undelayed int `json:"undelayed,omitempty"` // counts the records without a delay, from 1
+	}
+	given, undelayed := make([]numbered, len(records)), 0
+	for i, r := range records {
+		given[i].Record = &records[i]
+		if r.At == nil && r.Micros == 0 {
+			undelayed++
+			given[i].Undelayed = undelayed
+		}
+	}
 	all := make([]Scheduled, 0, len(records))
-	if err := p.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), records, &all); err != nil {
+	if err := p.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), given, &all); err != nil {
 		return nil, err
 	}
 	for i := range all {

@@ -79,13 +79,15 @@ const (
 //
 // An open transaction keeps the index entries of deleted rows. Most claims look back only ten
 // seconds, and so skip them.
-const (
-	claimSQL    = takeSQL + `due <= now() AND due > now() - interval '10 s'` + moveToOutboxSQL
-	claimOldSQL = takeSQL + `due <= now() - interval '10 s'` + moveToOutboxSQL
+var (
+	claimSQL    = takeSQL + pickSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
+	claimOldSQL = takeSQL + pickSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
+)
 
+const (
 	takeSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.timers WHERE `
-	moveToOutboxSQL = ` ORDER BY due LIMIT 500 FOR UPDATE SKIP LOCKED)) RETURNING ` + movedSQL + `)
+WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (`
+	moveToOutboxSQL = `)) RETURNING ` + movedSQL + `)
 INSERT INTO ladder.outbox (` + movedSQL + `, retry_at) SELECT ` + movedSQL + `, clock_timestamp() + interval '30 s' FROM gone` + claimedSQL
 	movedSQL = `destination, key, due, message_id, content_type, headers, body`
 
@@ -97,7 +99,8 @@ WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at > '-infin
 
 	claimedSQL = `
 RETURNING ` + messageSQL
-	messageSQL = `destination, key, message_id::text, content_type, headers, body, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
+	messageSQL = `destination, key, message_id::text, content_type, headers, body,
+    (extract(epoch FROM due) * 1e6)::bigint, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
 
 	// nextSQL returns the microseconds until the next timer is due, by the database's clock.
 	nextSQL = `

@@ -1,0 +1,100 @@
+package timer
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// The messages without a delay that one transaction stores are a group, which keeps its order. The
+// table cannot get another column, so the order is in two that exist: a group has one due time, and
+// each message has its place in its id. A relay claims a whole group, and publishes it in order.
+//
+// Such an id is a random UUID of version 8, with the place in the three digits after the version:
+// xxxxxxxx-xxxx-8002-xxxx-xxxxxxxxxxxx is the third message. A group has up to batchSize messages.
+// Further ones are ordinary timers.
+const (
+	versionIndex = 14
+	groupVersion = '8'
+
+	inGroupSQL = `substr(message_id::text, 15, 1) = '8'`
+	rankSQL    = `(substr(message_id::text, 16, 3) COLLATE "C", message_id)`
+)
+
+// groupSQL returns a query that reserves n places in the transaction's group. Its row has the
+// group's due time and the first of these places. There is no row if n is 0.
+//
+// The settings last until the transaction ends. JSON writes a time in the same way for each
+// DateStyle.
+func groupSQL(n string) string {
+	return `
+    SELECT coalesce(nullif(current_setting('ladder_outbox.due', true), ''),
+            set_config('ladder_outbox.due', to_json(clock_timestamp()) #>> '{}', true))::timestamptz AS group_due,
+        set_config('ladder_outbox.places', (coalesce(nullif(current_setting('ladder_outbox.places', true), ''), '0')::bigint + n)::text, true)::bigint - n AS first_place
+    FROM (SELECT ` + n + `) AS reserved (n) WHERE n > 0`
+}
+
+// Expressions for a new timer. They read the columns at, micros, group_due and place, which is null
+// for a timer with a delay.
+const (
+	newIDSQL = `CASE WHEN place < 500 THEN overlay(gen_random_uuid()::text PLACING to_hex(x'8000'::int + place) FROM 15)::uuid
+        ELSE gen_random_uuid() END`
+	newDueSQL = `CASE WHEN place < 500 THEN group_due ELSE coalesce(at, clock_timestamp() + micros * interval '1 microsecond') END`
+)
+
+// pickSQL returns a query for the ctid of up to 500 timers for which isDue holds. It locks them.
+// Its parts:
+//
+//   - heads are the timers without a group, and the first message of each group. The relay that
+//     locks a head takes its group, so two relays never share one.
+//   - picked adds the other messages of these groups, and reads one row more than fits.
+//   - cut is the head of that row. Its group is left for the next claim, unless the group alone is
+//     larger than a batch. Only moving messages to one instant can cause that.
+func pickSQL(isDue string) string {
+	return `
+WITH picked AS MATERIALIZED (
+    SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS n, head, member FROM (
+        SELECT ctid AS head, due AS head_due, ` + inGroupSQL + ` AS grouped FROM ladder.timers AS t
+        WHERE ` + isDue + ` AND (NOT ` + inGroupSQL + ` OR NOT EXISTS (
+            SELECT FROM ladder.timers WHERE due = t.due AND ` + inGroupSQL + `
+            AND ` + rankSQL + ` < ` + strings.ReplaceAll(rankSQL, "message_id", "t.message_id") + ` OFFSET 0))
+        ORDER BY due LIMIT 500 FOR UPDATE SKIP LOCKED
+    ) AS heads, LATERAL (
+        SELECT head AS member WHERE NOT grouped UNION ALL
+        SELECT * FROM (SELECT ctid FROM ladder.timers WHERE grouped AND due = head_due AND ` + inGroupSQL + ` FOR UPDATE SKIP LOCKED) AS whole
+    ) AS members LIMIT 501
+), cut AS (SELECT head FROM picked WHERE n = 501 EXCEPT SELECT head FROM picked WHERE n = 1)
+SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
+}
+
+// indexOnlySQL precedes a claim in its transaction. With a plan that was made for a small table,
+// pickSQL would read the whole table for each message of a backlog.
+const indexOnlySQL = `
+SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
+
+// inOrder divides a batch into the sequences that can be sent at the same time: the messages of a
+// group for one destination, and each other message alone.
+func inOrder(batch []claimedTimer) (sequences [][]claimedTimer) {
+	type name struct {
+		destination string
+		due         int64
+	}
+	indexes := map[name]int{}
+	for i, c := range batch {
+		if c.Publishing.MessageId[versionIndex] == groupVersion && c.invalid == nil {
+			group := name{c.Destination, c.due}
+			if index, ok := indexes[group]; ok {
+				sequences[index] = append(sequences[index], c)
+				continue
+			}
+			indexes[group] = len(sequences)
+		}
+		sequences = append(sequences, batch[i:i+1:i+1])
+	}
+	for _, index := range indexes {
+		slices.SortFunc(sequences[index], func(a, b claimedTimer) int {
+			return cmp.Compare(a.Publishing.MessageId[versionIndex:], b.Publishing.MessageId[versionIndex:])
+		})
+	}
+	return sequences
+}

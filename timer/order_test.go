@@ -1,0 +1,214 @@
+package timer_test
+
+import (
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// bindQueue binds a quorum queue to the destination "mail", and returns a channel to read it with.
+func bindQueue(tb testing.TB, url string) *amqp.Channel {
+	tb.Helper()
+	require.NoError(tb, newPublisher(tb, url).Ping(tb.Context())) // it declares the ladder
+	conn, err := amqp.Dial(url)
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
+	ch, err := conn.Channel()
+	require.NoError(tb, err)
+	_, err = ch.QueueDeclare("mail", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(tb, err)
+	require.NoError(tb, newLadder(tb).Bind(tb.Context(), ch, "mail", "mail"))
+	return ch
+}
+
+// numbered returns the messages of a transaction. Their bodies count from 0, and their keys have
+// another order.
+func numbered(transaction, n int) []timer.Timer {
+	all := make([]timer.Timer, n)
+	for i := range all {
+		all[i] = timer.Timer{
+			Destination: "mail", Key: fmt.Sprint(transaction, ":", n-i), IfAbsent: i%5 == 4,
+			ContentType: strconv.Itoa(transaction), Body: []byte(strconv.Itoa(i)),
+		}
+	}
+	return all
+}
+
+// commit stores messages in one transaction: the first with Schedule in a savepoint, the last with
+// Schedule, and the others with ScheduleMany.
+func (s *site) commit(all []timer.Timer) {
+	s.Helper()
+	ctx := s.Context()
+	require.NoError(s, pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+		require.NoError(s, pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
+			_, err := s.timers.Schedule(ctx, savepoint, all[0])
+			return err
+		}))
+		_, err := s.timers.ScheduleMany(ctx, tx, all[1:len(all)-1])
+		require.NoError(s, err)
+		_, err = s.timers.Schedule(ctx, tx, all[len(all)-1])
+		return err
+	}))
+}
+
+// Three relays compete for a backlog of several batches, and then for new messages. A part of the
+// backlog is older than ten seconds, or becomes so.
+func TestOutboxKeepsTheOrderOfATransaction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	deliveries, err := bindQueue(t, url).Consume("mail", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	var transactions, total int
+	store := func(sizes ...int) {
+		for _, n := range sizes {
+			s.commit(numbered(transactions, n))
+			transactions, total = transactions+1, total+n
+		}
+	}
+	age := func(by time.Duration) {
+		_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.timers SET due = due - $1::interval`, by)
+		require.NoError(t, err)
+	}
+	store(3, 300, 300, 2, 40)
+	age(time.Minute)
+	store(3, 500, 7, 200)
+	age(9500 * time.Millisecond)
+	store(300, 3, 300)
+	for range 3 {
+		s.relay(newPublisher(t, url), timer.RelayConfig{})
+	}
+	for range 30 {
+		store(3)
+	}
+
+	next := map[string]int{} // by transaction
+	for range total {
+		select {
+		case d := <-deliveries:
+			require.Equal(t, strconv.Itoa(next[d.ContentType]), string(d.Body), "transaction %s", d.ContentType)
+			next[d.ContentType]++
+		case <-time.After(patience.Limit):
+			t.Fatal(brokertest.LostOrEarly + "messages are missing")
+		}
+	}
+}
+
+// Only the messages without a delay share a due time, and only the first 500 of a transaction.
+func TestATransactionsDueTimeIsNotShared(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	conn, err := s.pool.Acquire(t.Context())
+	require.NoError(t, err)
+	defer conn.Release()
+	var all []timer.Scheduled
+	require.NoError(t, pgx.BeginFunc(t.Context(), conn, func(tx pgx.Tx) error {
+		first, err := s.timers.Schedule(t.Context(), tx, timer.Timer{Destination: "mail"})
+		require.NoError(t, err)
+		timers := numbered(0, 501)
+		timers[0].Delay = time.Hour
+		all, err = s.timers.ScheduleMany(t.Context(), tx, timers)
+		require.NoError(t, err)
+		require.Greater(t, all[0].Due.Sub(first.Due), time.Hour, "a delay counts from its own call")
+		require.WithinDuration(t, first.Due, all[499].Due, 0)
+		require.True(t, all[500].Due.After(first.Due))
+		return nil
+	}))
+	next, err := s.timers.Schedule(t.Context(), conn, timer.Timer{Destination: "mail"})
+	require.NoError(t, err)
+	require.True(t, next.Due.After(all[500].Due), "the next transaction of the connection starts anew")
+}
+
+// Open transactions cancel the first message of one transaction, and the second of another.
+func TestALockedMessageHoldsUpOnlyItsTransaction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	held, passing := numbered(0, 500), numbered(1, 3)
+	s.commit(held)
+	s.commit(passing)
+	tx, err := s.pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer tx.Rollback(t.Context()) //nolint:errcheck // if the test fails
+	for _, key := range []string{held[0].Key, passing[1].Key} {
+		_, err := s.timers.Cancel(t.Context(), tx, "mail", key)
+		require.NoError(t, err)
+	}
+	s.relay(newPublisher(t, url), timer.RelayConfig{})
+	for _, a := range inbox.wait(t, 2) {
+		require.Equal(t, "1", a.ContentType)
+	}
+	require.NoError(t, tx.Commit(t.Context()))
+	require.Len(t, inbox.wait(t, 501), 501)
+}
+
+// Moves can give more messages one due time than fit into a batch.
+func TestMessagesThatWereMovedTogetherAreSent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	s.commit(numbered(0, 300))
+	s.commit(numbered(1, 300))
+	_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.timers SET due = now()`)
+	require.NoError(t, err)
+	s.relay(newPublisher(t, url), timer.RelayConfig{})
+	require.Len(t, inbox.wait(t, 600), 600)
+}
+
+type sentCounter struct {
+	timer.NopObserver
+	sent atomic.Int64
+}
+
+func (c *sentCounter) TimerSent(string, time.Duration) { c.sent.Add(1) }
+
+func cpuTime(tb testing.TB) time.Duration {
+	tb.Helper()
+	var usage syscall.Rusage
+	require.NoError(tb, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+// BenchmarkOutbox measures how fast a relay sends a backlog, by the size of the transactions.
+// Compare with the timers that have a delay, and so no order. Use -benchtime 10000x.
+func BenchmarkOutbox(b *testing.B) {
+	for _, c := range []struct {
+		size  int
+		delay time.Duration
+	}{{500, time.Microsecond}, {1, 0}, {3, 0}, {500, 0}} {
+		b.Run(fmt.Sprintf("size=%d/delay=%v", c.size, c.delay), func(b *testing.B) {
+			s := newSite(b)
+			url := brokertest.VHost(b)
+			bindQueue(b, url)
+			publisher := newPublisher(b, url)
+			require.NoError(b, publisher.Ping(b.Context()))
+			for left := b.N; left > 0; left -= c.size {
+				all := make([]timer.Timer, min(left, c.size))
+				for i := range all {
+					all[i] = timer.Timer{Destination: "mail", Delay: c.delay, Body: make([]byte, 100)}
+				}
+				_, err := s.timers.ScheduleMany(b.Context(), s.pool, all)
+				require.NoError(b, err)
+			}
+			counter, before := new(sentCounter), cpuTime(b)
+			b.ResetTimer()
+			s.relay(publisher, timer.RelayConfig{Observer: counter})
+			require.Eventually(b, func() bool { return counter.sent.Load() >= int64(b.N) }, patience.Limit, 5*time.Millisecond)
+			b.StopTimer()
+			b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
+		})
+	}
+}
