@@ -36,7 +36,7 @@ func (f field) valueError(text string) error {
 	case f.name == dayField.name && fromEnd.MatchString(text):
 		return errors.New("the last day of a month is L, and the day before it is L-1; a range that ends with 31 reaches the end of each month")
 	case f.name == weekdayField.name && fromEnd.MatchString(text):
-		return errors.New("L must follow a weekday: FRIL is the last Friday of a month; L alone is SAT in Quartz")
+		return errors.New("must have a weekday before L: FRIL is the last Friday of a month; L alone is SAT in Quartz")
 	case f.name == hourField.name && (first == "24" || last == "24"):
 		return errors.New("must be from 0 to 23; midnight is 0, and belongs to the next day")
 	case f.name == monthField.name && first == "0":

@@ -93,7 +93,7 @@ func (s *days) add(item string) error {
 	case near:
 		n, ok := dayField.value(text)
 		if !ok {
-			return errors.New("W must follow a single day, such as 15W; for Monday to Friday, use MON-FRI as the weekday")
+			return errors.New("must have a single day before W, such as 15W; for Monday to Friday, use MON-FRI as the weekday")
 		}
 		into.plain |= 1 << n
 	default:

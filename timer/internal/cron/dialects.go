@@ -19,7 +19,7 @@ func (s Schedule) checkReadings(words []string) error {
 	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
 	differs := func(f field, theirs, ours string) error {
 		var other weekdays
-		if f.each(weekday, other.adder(f)) != nil || other == s.weekdays {
+		if readable := f.each(weekday, other.adder(f)) == nil; !readable || other == s.weekdays {
 			return nil
 		}
 		return invalid(weekdayField.name, weekday, fmt.Errorf("means %v in %s, but %v in %s; write the names that you mean", other, theirs, s.weekdays, ours))

@@ -72,7 +72,7 @@ func parseLength(word string) (seconds int64, calendar bool, err error) {
 	case withMonths.MatchString(word):
 		return 0, false, errors.New("months and years have no fixed length; use @monthly, @yearly, or 5 fields that name the months")
 	case err == nil && strings.Contains(word, "M"):
-		return 0, false, errors.New("M can mean minutes or months; write m for minutes, and for months use 5 fields that name them")
+		return 0, false, errors.New("the unit M can mean minutes or months; write m for minutes, and for months use 5 fields that name them")
 	case parts != nil:
 		days, ok := number(parts[1], 1, maxWeeks*7)
 		if !ok {

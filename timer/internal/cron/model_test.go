@@ -80,7 +80,7 @@ func (d dial) walk(text string, from, to, step int) term {
 }
 
 // item draws an item that allows the value from, unless it begins with *.
-func (d dial) item(t *rapid.T, from int, forms int) term {
+func (d dial) item(t *rapid.T, from, forms int) term {
 	to, step := rapid.IntRange(d.first, d.last).Draw(t, "to"), rapid.IntRange(1, d.last).Draw(t, "step")
 	switch rapid.IntRange(0, forms-1).Draw(t, "form") {
 	case 0:
