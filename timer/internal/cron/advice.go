@@ -37,7 +37,9 @@ func (f field) valueError(text string) error {
 		return errors.New("the last day of a month is L, and the day before it is L-1; a range that ends with 31 reaches the end of each month")
 	case f.name == weekdayField.name && fromEnd.MatchString(text):
 		return errors.New("must have a weekday before L: FRIL is the last Friday of a month; L alone is SAT in Quartz")
-	case f.name == hourField.name && (first == "24" || last == "24"):
+	case f.name == hourField.name && last == "24":
+		return errors.New("must be from 0 to 23; a range until the end of the day ends with 23")
+	case f.name == hourField.name && first == "24":
 		return errors.New("must be from 0 to 23; midnight is 0, and belongs to the next day")
 	case f.name == monthField.name && first == "0":
 		return errors.New("must be from 1 to 12, because January is 1; if you count from 0, write names such as JAN")

@@ -1,6 +1,7 @@
 package cron
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -15,7 +16,7 @@ var (
 
 // checkReadings refuses the valid fields of s if well-known programs read them in different ways.
 // It refuses nothing that is valid in crontab(5), which decides for those.
-func (s Schedule) checkReadings(words []string) error {
+func (s Schedule) checkReadings(words []string, prefixed bool) error {
 	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
 	differs := func(f field, theirs, ours string) error {
 		var other weekdays
@@ -34,13 +35,34 @@ func (s Schedule) checkReadings(words []string) error {
 			return err
 		}
 	}
-	beyondCrontab := seconds || strings.ContainsAny(day, "LlWw") || strings.ContainsAny(weekday, "#Ll")
-	if beyondCrontab && restricts(day) && restricts(weekday) {
-		return fmt.Errorf("day of month %s with weekday %s: in Spring both must match, but in crontab and robfig/cron either may; "+
-			"the first Monday is the day * with MON#1, and two schedules run on either", quote(day), quote(weekday))
+	if weekOrDay.MatchString(weekday) {
+		return invalid(weekdayField.name, weekday, errors.New("a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU"))
 	}
-	return nil
+	if month := words[len(words)-2]; seconds && day == "*" && weekday == "*" && weekdayNumbers.MatchString(month) {
+		if _, err := parseFields(words[:5]); err == nil {
+			return fmt.Errorf("%s means months if the 6 fields begin with a second, as in Spring, but weekdays if they end in a year, as in AWS; "+
+				"write months as names, such as JAN, or leave out the year and write weekdays as names, such as MON", quote(month))
+		}
+	}
+	if !restricts(day) || !restricts(weekday) {
+		return nil
+	}
+	both := "Spring"
+	switch {
+	case seconds || strings.ContainsAny(day, "LlWw") || strings.ContainsAny(weekday, "#Ll"):
+	case prefixed && !s.eitherDay: // the prefix is robfig/cron's
+		both = "crontab"
+	default:
+		return nil
+	}
+	return fmt.Errorf("day of month %s with weekday %s: in %s both must match, but in robfig/cron either may; "+
+		"to run on both kinds of day, store two schedules; for the first Monday of a month, write * as the day and MON#1", quote(day), quote(weekday), both)
 }
+
+var (
+	weekOrDay      = regexp.MustCompile(`#\d+,\d+(,|$)`)
+	weekdayNumbers = regexp.MustCompile(`^[1-7][1-7,-]*$`)
+)
 
 func restricts(word string) bool { return word != "*" && word != "?" && word != "*/1" }
 
@@ -50,7 +72,7 @@ func misplacedZone(words []string) error {
 		return nil
 	}
 	if last := words[len(words)-1]; namesZone(last) || isZone(last) {
-		return fmt.Errorf("ends in the time zone %s; move it to Zone, or the schedule runs in UTC", quote(last))
+		return fmt.Errorf("ends in the time zone %s; move it to Zone; if you only delete it, the schedule runs in UTC", quote(last))
 	}
 	return nil
 }
@@ -68,6 +90,9 @@ func withOtherReadings(words []string, err error) error {
 	advice := "years are not supported: without that field the schedule runs in every year until EndRepeat, and a single date needs a Timer"
 	if last == "*" {
 		advice = "leave out the last field, because a schedule runs in every year"
+	}
+	if weekday := words[len(words)-2]; strings.ContainsAny(weekday[:1], "1234567") {
+		advice += "; write the weekday as a name, because 1 is Sunday there and Monday here"
 	}
 	switch {
 	case len(words) == 6 && (year.MatchString(last) || last == "*" && (words[2] == "?" || words[4] == "?")):

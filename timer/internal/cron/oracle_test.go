@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -98,7 +99,7 @@ func checkNear(t *rapid.T, near time.Time) {
 		expression, runs = m.text, m.runs(begin, end)
 	}
 	s, err := Parse(expression, near.Location().String())
-	if rapid.Bool().Draw(t, "prefix") {
+	if rapid.Bool().Draw(t, "prefix") && !strings.Contains(expression, "*/") { // robfig/cron differs for a day such as */2
 		s, err = Parse("CRON_TZ="+near.Location().String()+" "+expression, "")
 	}
 	require.NoError(t, err)

@@ -43,13 +43,14 @@ func Parse(expression, zone string) (Schedule, error) {
 		return Schedule{}, invalid("Cron", expression, fmt.Errorf("must be at most %d bytes", maxExpression))
 	}
 	words := strings.Fields(expression)
-	if len(words) > 0 && namesZone(words[0]) {
+	prefixed := len(words) > 0 && namesZone(words[0])
+	if prefixed {
 		if location, err = prefixZone(words[0], zone); err != nil {
 			return Schedule{}, invalid("Cron", expression, err)
 		}
 		words = words[1:]
 	}
-	s, err := parse(words, location)
+	s, err := parse(words, location, prefixed)
 	if err != nil {
 		return Schedule{}, invalid("Cron", expression, cmp.Or(misplacedZone(words), err))
 	}
@@ -74,7 +75,7 @@ func prefixZone(word, given string) (*time.Location, error) {
 	return Zone(name)
 }
 
-func parse(words []string, zone *time.Location) (Schedule, error) {
+func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error) {
 	if len(words) == 0 {
 		return Schedule{}, errFields
 	}
@@ -96,7 +97,7 @@ func parse(words []string, zone *time.Location) (Schedule, error) {
 	if err != nil {
 		return s, withOtherReadings(words, err)
 	}
-	return s, s.checkReadings(words)
+	return s, s.checkReadings(words, prefixed)
 }
 
 // parseFields parses five fields, or six with the second first.

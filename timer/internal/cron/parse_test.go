@@ -46,6 +46,8 @@ var spellings = []struct{ expression, same string }{
 	{"0 0 ? * 0-2", "0 0 * * SUN-TUE"}, // Quartz has no 0
 	{"0 0 ? * 1-7", "0 0 * * *"},
 	{"0 30 8 1 * ?", "30 8 1 * *"},
+	{"0 0 9 1 1 *", "0 9 1 JAN *"},
+	{"TZ=UTC 0 9 13 * FRI", "0 9 13 * 5"},
 	{"0 0 9 * * 1-5", "0 9 * * MON-FRI"},
 	{"0 0 l,l-0w * *", "0 0 L-0,LW * *"},
 	{"0 0 * * fridayl,monday#2,7L", "0 0 * * 5L,1#2,SUNL"},
@@ -67,7 +69,7 @@ const (
 	characters  = "; a field has only digits, letters and the characters * , - / ? #"
 	writeNames  = " in robfig/cron; write the names that you mean"
 	inQuartz    = " in Quartz and AWS, where Sunday is 1, but "
-	bothOrOne   = ": in Spring both must match, but in crontab and robfig/cron either may; the first Monday is the day * with MON#1, and two schedules run on either"
+	bothOrOne   = " both must match, but in robfig/cron either may; to run on both kinds of day, store two schedules; for the first Monday of a month, write * as the day and MON#1"
 	awsYear     = "6 fields begin with a second here, as in Spring, but these end in a year, as in AWS; "
 	quartzYear  = "7 fields begin with a second and end in a year, as in Quartz; "
 	everyYear   = "leave out the last field, because a schedule runs in every year"
@@ -77,7 +79,8 @@ const (
 	lengths     = ": must be whole seconds, from 1s to 1000w"
 	wholeDays   = ": d and w follow the calendar, so they need a whole number and no other unit; write 10d, or for elapsed time 36h"
 	firstRun    = ": must be a date from 1970 to 2999, such as 2027-01-04 or 2027-01-04 09:00; it is a time in Zone, so set Zone in place of an offset"
-	moveTheZone = "; move it to Zone, or the schedule runs in UTC"
+	moveTheZone = "; move it to Zone; if you only delete it, the schedule runs in UTC"
+	sundayIsOne = "; write the weekday as a name, because 1 is Sunday there and Monday here"
 )
 
 var mistakes = []struct{ expression, rule string }{
@@ -105,6 +108,7 @@ var mistakes = []struct{ expression, rule string }{
 	{"H/15 * * * *", `minute "H/15": random and hashed values are not supported; choose a number in their place`},
 	{"? * * * *", `minute "?": ? must stand alone, and only as the day of month or the weekday`},
 	{"0 24 * * *", `hour "24": must be from 0 to 23; midnight is 0, and belongs to the next day`},
+	{"0 0-24/2 * * *", `hour "0-24/2": must be from 0 to 23; a range until the end of the day ends with 23`},
 	{"0 0 1,0 * *", `day of month "0": must be from 1 to 31`},
 	{"0 0 32 * *", `day of month "32": must be from 1 to 31`},
 	{"0 0 * 0 *", `month "0": must be from 1 to 12, because January is 1; if you count from 0, write names such as JAN`},
@@ -141,10 +145,15 @@ var mistakes = []struct{ expression, rule string }{
 	{"0 15 10 ? * 7L", `weekday "7L": means SATL` + inQuartz + "SUNL" + writeNames},
 	{"0 0 9 * * */2", `weekday "*/2": means MON,WED,FRI,SUN in Spring, but TUE,THU,SAT,SUN` + writeNames},
 	{"0 9 * * MON/2", `weekday "MON/2": means MON,WED,FRI,SUN in Spring, but MON,WED,FRI` + writeNames},
-	{"0 0 9 1-7 * MON", `day of month "1-7" with weekday "MON"` + bothOrOne},
-	{"0 9 L * FRI", `day of month "L" with weekday "FRI"` + bothOrOne},
+	{"0 0 9 1-7 * MON", `day of month "1-7" with weekday "MON": in Spring` + bothOrOne},
+	{"0 9 L * FRI", `day of month "L" with weekday "FRI": in Spring` + bothOrOne},
+	{"TZ=UTC 0 9 */2 * MON", `day of month "*/2" with weekday "MON": in crontab` + bothOrOne},
+	{"0 9 * * MON#2,4", `weekday "MON#2,4": a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU`},
+	{"0 9 * * 1-5 *", `"1-5" means months if the 6 fields begin with a second, as in Spring, but weekdays if they end in a year, as in AWS; ` +
+		"write months as names, such as JAN, or leave out the year and write weekdays as names, such as MON"},
+	{"0 0 9 * * 2 *", quartzYear + everyYear + sundayIsOne},
 	{"0 12 * * ? *", awsYear + everyYear},
-	{"0 9 ? * 2-6 *", awsYear + everyYear},
+	{"0 9 ? * 2-6 *", awsYear + everyYear + sundayIsOne},
 	{"0 9 1 1 ? 2027", awsYear + noYears},
 	{"0 0 12 1/1 * ? *", quartzYear + everyYear},
 	{"0 0 12 * * ? 2027-2030", quartzYear + noYears},
