@@ -11,6 +11,7 @@ import (
 // The headers of a run. The times are in RFC 3339, with the offset of the schedule's zone.
 const (
 	headerKey     = "recurring-key"
+	headerDue     = "recurring-due"
 	headerRun     = "recurring-run"
 	headerNextRun = "recurring-next-run"
 	headerZone    = "recurring-zone"
@@ -56,7 +57,7 @@ func (r run) key(schedule string) string { return schedule + "@" + r.due.UTC().F
 func (r run) headers(schedule string) map[string]string {
 	zone := r.next.Location()
 	return map[string]string{
-		headerKey: schedule, headerZone: zone.String(),
+		headerKey: schedule, headerZone: zone.String(), headerDue: r.due.In(zone).Format(time.RFC3339),
 		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.In(zone).Format(time.RFC3339),
 	}
 }
@@ -72,7 +73,7 @@ func (r run) headersJSON(schedule string) string {
 // false if the message is not a run.
 //
 // from is the run's due time, except after a change of Cron or Zone: it can then be earlier or
-// later. For the due time, use [ladder.Delivery.FirstDue].
+// later. For the due time, use [DueTime].
 //
 // The span is empty if [Timers.RunNow] has added the run, or if the runs before a change have
 // covered all its time. Both from and until are then the due time.
@@ -80,21 +81,36 @@ func (r run) headersJSON(schedule string) string {
 // A change can leave a gap or an overlap until [Timers.Migrate] has upgraded the tables, and while
 // programs of earlier releases run.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
-	header := func(name string) string {
-		value, _ := d.Headers[name].(string)
-		return value
-	}
-	from, err := time.Parse(time.RFC3339, header(headerRun))
-	if err != nil {
+	from, hasFrom := headerTime(d, headerRun)
+	until, hasUntil := headerTime(d, headerNextRun)
+	if !hasFrom || !hasUntil {
 		return time.Time{}, time.Time{}, false
-	}
-	if until, err = time.Parse(time.RFC3339, header(headerNextRun)); err != nil {
-		return time.Time{}, time.Time{}, false
-	}
-	if zone, err := cron.Zone(header(headerZone)); err == nil { // otherwise the offsets must do
-		from, until = from.In(zone), until.In(zone)
 	}
 	return from, until, true
+}
+
+// DueTime returns when a run of a schedule was due, in the schedule's zone. After an outage, that is
+// the time of the first run that was missed. Unlike [ladder.Delivery.FirstDue], it is exact, and
+// stays the same when the run is replayed. ok is false if the message is not a run.
+func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
+	if due, ok := headerTime(d, headerDue); ok {
+		return due, true
+	}
+	return headerTime(d, headerRun) // earlier relays begin each span at the due time
+}
+
+// headerTime returns a time of a run, in the schedule's zone.
+func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
+	text, _ := d.Headers[name].(string)
+	at, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return time.Time{}, false
+	}
+	zoneName, _ := d.Headers[headerZone].(string)
+	if zone, err := cron.Zone(zoneName); err == nil { // otherwise the offset must do
+		at = at.In(zone)
+	}
+	return at, true
 }
 
 // Superseded reports whether a message is a run of a schedule, and the next run is already due. A

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 	"pgregory.net/rapid"
@@ -68,8 +69,22 @@ func TestChangedScheduleContinuesItsLastSpan(t *testing.T) {
 	for _, a := range inbox.all() {
 		if string(a.Body) == "punctual" && a.Headers["recurring-run"] == "2021-03-15T00:00:00Z" {
 			require.Less(t, a.Lateness, time.Hour, "the run was due on 1 April")
+			due, _ := timer.DueTime(&a.Delivery)
+			require.Equal(t, "2021-04-01T00:00:00Z", due.Format(time.RFC3339))
 		}
 	}
+}
+
+func TestDueTimeOfRunsFromEarlierRelays(t *testing.T) {
+	t.Parallel()
+	var d ladder.Delivery
+	_, ok := timer.DueTime(&d)
+	require.False(t, ok)
+
+	d.Headers = amqp.Table{"recurring-run": "2021-03-15T00:00:00+01:00", "recurring-zone": "Europe/Berlin"}
+	due, ok := timer.DueTime(&d)
+	require.True(t, ok)
+	require.Equal(t, "2021-03-15 00:00:00 +0100 CET", due.String())
 }
 
 // The relays and the Repeat of a564a91 write next, and no column of version 3.

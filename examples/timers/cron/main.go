@@ -34,7 +34,8 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 	if timer.Superseded(d) {
 		return nil
 	}
-	log.Printf("digest for %s, due %s", d.Body, d.FirstDue.UTC().Format(time.RFC822))
+	due, _ := timer.DueTime(d)
+	log.Printf("digest for %s, due %s", d.Body, due.Format(time.RFC1123))
 	return nil
 }
 
