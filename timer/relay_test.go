@@ -4,18 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/url"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -367,48 +363,4 @@ func TestHandledMessagesAreForgottenAfterAMonth(t *testing.T) {
 	require.NoError(t, err)
 	s.relay(newPublisher(t, brokertest.VHost(t)), timer.RelayConfig{})
 	require.Eventually(t, func() bool { return s.count("handled") == 29 }, patience.Limit, 10*time.Millisecond)
-}
-
-// The grants in docs/timers.md are enough for a program.
-func TestGrantsSuffice(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	document, err := os.ReadFile("../docs/timers.md")
-	require.NoError(t, err)
-	grants := regexp.MustCompile(`(?m)^ {4}GRANT .*;$`).FindAllString(string(document), -1)
-	require.Len(t, grants, 2)
-	role := s.schema + "_user"
-	statements := fmt.Sprintf(`CREATE ROLE %s LOGIN PASSWORD 'secret'; `, role) +
-		strings.NewReplacer("SCHEMA ladder", "SCHEMA "+s.schema, "TO shop", "TO "+role).Replace(strings.Join(grants, ""))
-	_, err = s.pool.Exec(t.Context(), statements)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		_, err := s.pool.Exec(context.Background(), fmt.Sprintf(`DROP OWNED BY %s; DROP ROLE %[1]s`, role))
-		require.NoError(t, err)
-	})
-
-	database, err := url.Parse(postgrestest.URL(t))
-	require.NoError(t, err)
-	database.User = url.UserPassword(role, "secret")
-	pool, err := pgxpool.New(t.Context(), database.String())
-	require.NoError(t, err)
-	t.Cleanup(pool.Close)
-	granted := *s
-	granted.pool = pool
-	require.NoError(t, s.timers.Migrate(t.Context(), pool))
-	broker := brokertest.VHost(t)
-	inbox := newMailbox(t, broker)
-	observer := newWatcher()
-	granted.relay(newPublisher(t, broker), timer.RelayConfig{Observer: observer})
-	id := granted.schedule(timer.Timer{Destination: "mail"}).MessageID
-	require.Equal(t, id, inbox.wait(t, 1)[0].MessageId)
-	granted.schedule(timer.Timer{Destination: "mail", Key: "later", Delay: time.Hour})
-	require.Len(t, granted.list("mail", timer.ListOptions{Prefix: "later"}), 1)
-	require.Equal(t, timer.Cancelled, granted.cancel("mail", "later"))
-	require.NoError(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
-		first, err := s.timers.FirstTime(t.Context(), tx, "mailer", id)
-		require.True(t, first)
-		return err
-	}))
-	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, patience.Limit, 10*time.Millisecond)
 }

@@ -1,0 +1,107 @@
+package timer_test
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// The grants in docs/timers.md are enough for a program.
+func TestGrantsSuffice(t *testing.T) {
+	t.Parallel()
+	grants := grantsIn(t, "../docs/timers.md")
+	require.Len(t, grants, 2)
+	s := newSite(t).asUser(grants...)
+	require.NoError(t, s.timers.Migrate(t.Context(), s.pool))
+	broker := brokertest.VHost(t)
+	inbox := newMailbox(t, broker)
+	observer := newWatcher()
+	s.relay(newPublisher(t, broker), timer.RelayConfig{Observer: observer})
+
+	id := s.schedule(timer.Timer{Destination: "mail"}).MessageID
+	require.Equal(t, id, inbox.wait(t, 1)[0].MessageId)
+	s.schedule(timer.Timer{Destination: "mail", Key: "later", Delay: time.Hour})
+	require.Len(t, s.list("mail", timer.ListOptions{Prefix: "later"}), 1)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "later"))
+	require.NoError(t, pgx.BeginFunc(t.Context(), s.pool, func(tx pgx.Tx) error {
+		first, err := s.timers.FirstTime(t.Context(), tx, "mailer", id)
+		require.True(t, first)
+		return err
+	}))
+
+	_, err := s.timers.Repeat(t.Context(), s.pool, timer.Recurring{Destination: "mail", Key: "job:old", Cron: "@every 1w from 2999-01-01"})
+	require.NoError(t, err)
+	synced, err := s.timers.SyncSchedules(t.Context(), s.pool, "job:", []timer.Recurring{{Destination: "mail", Key: "job:new", Cron: "@every 1s"}})
+	require.NoError(t, err)
+	require.Equal(t, []timer.ScheduleName{{Destination: "mail", Key: "job:old"}}, synced.Ended)
+	require.Equal(t, "job:new", inbox.wait(t, 2)[1].Headers["recurring-key"])
+	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, patience.Limit, 10*time.Millisecond)
+}
+
+// The grant in CHANGELOG.md is enough for a user who had rights only on the table of timers.
+func TestNarrowGrantsSuffice(t *testing.T) {
+	t.Parallel()
+	added := grantsIn(t, "../CHANGELOG.md")
+	require.Len(t, added, 1)
+	s := newSite(t).asUser(`GRANT USAGE ON SCHEMA ladder TO shop`, `GRANT SELECT, INSERT, UPDATE, DELETE ON ladder.timers TO shop`, added[0])
+
+	s.schedule(timer.Timer{Destination: "mail", Key: "ann", Delay: time.Hour})
+	_, err := s.timers.ScheduleMany(t.Context(), s.pool, []timer.Timer{{Destination: "mail", Key: "ben", Delay: time.Hour}})
+	require.NoError(t, err)
+	verdict, err := s.timers.Move(t.Context(), s.pool, "mail", "ben", time.Now().Add(2*time.Hour))
+	require.NoError(t, err)
+	require.Equal(t, timer.Moved, verdict)
+	require.Len(t, s.list("mail", timer.ListOptions{}), 2)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "ann"))
+	require.Equal(t, timer.Absent, s.cancel("mail", "ann"))
+	_, err = s.timers.MoveAll(t.Context(), s.pool, "mail", "b", time.Hour)
+	require.NoError(t, err)
+	_, err = s.timers.CancelAll(t.Context(), s.pool, "mail", "b")
+	require.NoError(t, err)
+	require.Empty(t, s.list("mail", timer.ListOptions{}))
+}
+
+// grantsIn returns the grants that a document gives to the user shop.
+func grantsIn(tb testing.TB, path string) []string {
+	tb.Helper()
+	document, err := os.ReadFile(path)
+	require.NoError(tb, err)
+	return regexp.MustCompile(`GRANT .* TO shop`).FindAllString(string(document), -1)
+}
+
+// asUser returns the site as a new user sees it, who has only the given grants. They name the
+// schema ladder and the user shop.
+func (s *site) asUser(grants ...string) *site {
+	s.Helper()
+	role := s.schema + "_user"
+	names := strings.NewReplacer(" ladder", " "+s.schema, "TO shop", "TO "+role)
+	_, err := s.pool.Exec(s.Context(), fmt.Sprintf(`CREATE ROLE %s LOGIN PASSWORD 'secret'; `, role)+names.Replace(strings.Join(grants, "; ")))
+	require.NoError(s, err)
+	s.Cleanup(func() {
+		_, err := s.pool.Exec(context.Background(), fmt.Sprintf(`DROP OWNED BY %s; DROP ROLE %[1]s`, role))
+		require.NoError(s, err)
+	})
+
+	database, err := url.Parse(postgrestest.URL(s))
+	require.NoError(s, err)
+	database.User = url.UserPassword(role, "secret")
+	granted := *s
+	granted.pool, err = pgxpool.New(s.Context(), database.String())
+	require.NoError(s, err)
+	s.Cleanup(granted.pool.Close)
+	return &granted
+}
