@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -59,14 +60,14 @@ func (f *ladderFlags) database() (*pgx.ConnConfig, error) {
 	if strings.TrimSpace(f.Database) == "" {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)
 	}
-	config, err := pgx.ParseConfig(f.Database)
+	pool, err := pgxpool.ParseConfig(f.Database) // a program's URL can have settings for its pool
 	// An unescaped / in a password makes the rest of the URL look like the name of a database.
 	// pgx takes a URL in quotes or of another scheme for a setting, and would use its default server.
 	isURL := func(setting string) bool { return strings.Contains(setting, "://") }
-	if err != nil || strings.Contains(config.Database, "@") || slices.ContainsFunc(sortedKeys(config.RuntimeParams), isURL) {
+	if err != nil || strings.Contains(pool.ConnConfig.Database, "@") || slices.ContainsFunc(sortedKeys(pool.ConnConfig.RuntimeParams), isURL) {
 		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F", errUsage)
 	}
-	return config, nil
+	return pool.ConnConfig, nil
 }
 
 // timersPlace says where the timers are.

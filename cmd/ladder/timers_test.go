@@ -305,6 +305,19 @@ func TestTimersAreConfigured(t *testing.T) { // no t.Parallel: it sets the envir
 	assert.Contains(t, command(t, "timers", "list", "reminders").out, "\na ")
 }
 
+func TestTimersTakeTheURLOfAPool(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule(s.pool, "a", time.Hour, "")
+	separator := "?"
+	if strings.Contains(s.url, "?") {
+		separator = "&"
+	}
+	s.url += separator + "pool_max_conns=20&pool_max_conn_lifetime=5m"
+	r := s.do("list", "reminders")
+	assert.Contains(t, r.out, "\na ", r.err)
+}
+
 func TestMoreThanOneTimer(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
