@@ -40,7 +40,7 @@ type explainedSchedule struct {
 func (c *timersExplainCommand) Run(flags *ladderFlags, with streams) error {
 	e, err := c.explain()
 	if err != nil {
-		return fmt.Errorf("%w: %w", errUsage, err)
+		return fmt.Errorf("%w: %s", errUsage, strings.TrimPrefix(err.Error(), "ladder: "))
 	}
 	if flags.json() {
 		return writeJSON(with.out, e)

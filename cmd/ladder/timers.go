@@ -53,6 +53,7 @@ var errNoDatabase = errors.New("the database cannot be reached")
 const (
 	undefinedTable        = "42P01"
 	insufficientPrivilege = "42501"
+	duplicateStatement    = "42P05"
 )
 
 // database parses --database. Its errors do not contain the URL, which has a password.
@@ -103,6 +104,8 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	case ok && answer.Code == insufficientPrivilege:
 		return fmt.Errorf("user %q lacks a permission %s: grant it USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on all its tables, also on those that Migrate has added: %w",
 			config.User, f.timersPlace(config), answer)
+	case ok && answer.Code == duplicateStatement:
+		return fmt.Errorf("%w: behind a pooler such as PgBouncer, add default_query_exec_mode=exec to --database", answer)
 	case ok && answer.Code == undefinedTable:
 		if _, err := timers.Destinations(ctx, conn); err == nil { // it works with all versions of the tables
 			return fmt.Errorf("%w: the timer tables %s are too old for schedules: call Migrate of package timer as their owner", errUsage, f.timersPlace(config))

@@ -102,5 +102,5 @@ func parseFirst(text string) (time.Time, error) {
 		}
 	}
 	return time.Time{}, invalid("from", text, errors.New("must be a date from 1970 to 2999, such as 2027-01-04 or 2027-01-04 09:00; "+
-		"it is a time in Zone, so set Zone in place of an offset"))
+		"it has no offset, because it is read in Zone"))
 }

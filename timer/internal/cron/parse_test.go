@@ -78,7 +78,7 @@ const (
 	likeEvery   = `must be written like "@every 1h30m", or like "@every 2w from 2027-01-04 09:00"`
 	lengths     = ": must be whole seconds, from 1s to 1000w"
 	wholeDays   = ": d and w follow the calendar, so they need a whole number and no other unit; write 10d, or for elapsed time 36h"
-	firstRun    = ": must be a date from 1970 to 2999, such as 2027-01-04 or 2027-01-04 09:00; it is a time in Zone, so set Zone in place of an offset"
+	firstRun    = ": must be a date from 1970 to 2999, such as 2027-01-04 or 2027-01-04 09:00; it has no offset, because it is read in Zone"
 	moveTheZone = "; move it to Zone; if you only delete it, the schedule runs in UTC"
 	sundayIsOne = "; write the weekday as a name, because 1 is Sunday there and Monday here"
 )
