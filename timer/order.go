@@ -13,11 +13,14 @@ import (
 // Such an id is a random UUID of version 8, with the place in the three digits after the version:
 // xxxxxxxx-xxxx-8002-xxxx-xxxxxxxxxxxx is the third message. A group has up to batchSize messages.
 // Further ones are ordinary timers.
+//
+// The id ends with the six digits of the due time's microseconds. A moved message no longer matches
+// them, and so leaves its group. Otherwise moves to one instant could build a group of any size.
 const (
 	versionIndex = 14
 	groupVersion = '8'
 
-	inGroupSQL = `substr(message_id::text, 15, 1) = '8'`
+	inGroupSQL = `(substr(message_id::text, 15, 1) = '8' AND substr(message_id::text, 31) = to_char(due, 'US'))`
 	rankSQL    = `(substr(message_id::text, 16, 3) COLLATE "C", message_id)`
 )
 
@@ -37,7 +40,8 @@ func groupSQL(n string) string {
 // Expressions for a new timer. They read the columns at, micros, group_due and place, which is null
 // for a timer with a delay.
 const (
-	newIDSQL = `CASE WHEN place < 500 THEN overlay(gen_random_uuid()::text PLACING to_hex(x'8000'::int + place) FROM 15)::uuid
+	newIDSQL = `CASE WHEN place < 500
+        THEN overlay(left(gen_random_uuid()::text, 30) || to_char(group_due, 'US') PLACING to_hex(x'8000'::int + place) FROM 15)::uuid
         ELSE gen_random_uuid() END`
 	newDueSQL = `CASE WHEN place < 500 THEN group_due ELSE coalesce(at, clock_timestamp() + micros * interval '1 microsecond') END`
 )
@@ -49,7 +53,7 @@ const (
 //     locks a head takes its group, so two relays never share one.
 //   - picked adds the other messages of these groups, and reads one row more than fits.
 //   - cut is the head of that row. Its group is left for the next claim, unless the group alone is
-//     larger than a batch. Only moving messages to one instant can cause that.
+//     larger than a batch. Only transactions with the same due time can cause that.
 func pickSQL(isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (

@@ -84,7 +84,7 @@ func TestOutboxKeepsTheOrderOfATransaction(t *testing.T) {
 	store(3, 300, 300, 2, 40)
 	age(time.Minute)
 	store(3, 500, 7, 200)
-	age(9500 * time.Millisecond)
+	age(9 * time.Second)
 	store(300, 3, 300)
 	for range 3 {
 		s.relay(newPublisher(t, url), timer.RelayConfig{})
@@ -154,15 +154,38 @@ func TestALockedMessageHoldsUpOnlyItsTransaction(t *testing.T) {
 	require.Len(t, inbox.wait(t, 501), 501)
 }
 
-// Moves can give more messages one due time than fit into a batch.
-func TestMessagesThatWereMovedTogetherAreSent(t *testing.T) {
+// Otherwise all messages that are moved to one instant would be one group, and each claim would
+// have to search it.
+func TestMovedMessagesLeaveTheirGroup(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	moved, at := numbered(0, 3), time.Now()
+	s.commit(moved)
+	for _, m := range moved {
+		_, err := s.timers.Move(t.Context(), s.pool, "mail", m.Key, at)
+		require.NoError(t, err)
+	}
+	tx, err := s.pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer tx.Rollback(t.Context()) //nolint:errcheck // it only holds the lock
+	_, err = s.timers.Cancel(t.Context(), tx, "mail", moved[0].Key)
+	require.NoError(t, err)
+	s.relay(newPublisher(t, url), timer.RelayConfig{})
+	require.Len(t, inbox.wait(t, 2), 2)
+}
+
+// Transactions that begin their groups in the same microsecond share one, which can exceed a batch.
+func TestAGroupLargerThanABatchIsSent(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	url := brokertest.VHost(t)
 	inbox := newMailbox(t, url)
 	s.commit(numbered(0, 300))
 	s.commit(numbered(1, 300))
-	_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.timers SET due = now()`)
+	_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.timers
+		SET due = date_trunc('second', now()), message_id = overlay(message_id::text PLACING '000000' FROM 31)::uuid`)
 	require.NoError(t, err)
 	s.relay(newPublisher(t, url), timer.RelayConfig{})
 	require.Len(t, inbox.wait(t, 600), 600)
