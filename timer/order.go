@@ -3,7 +3,6 @@ package timer
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // The messages without a delay that one transaction stores are a group, which keeps its order. The
@@ -21,7 +20,7 @@ const (
 	groupVersion = '8'
 
 	inGroupSQL = `(substr(message_id::text, 15, 1) = '8' AND substr(message_id::text, 31) = to_char(due, 'US'))`
-	rankSQL    = `(substr(message_id::text, 16, 3) COLLATE "C", message_id)`
+	rankSQL    = `substr(message_id::text, 16, 3) COLLATE "C", message_id`
 )
 
 // groupSQL returns a query that reserves n places in the transaction's group. Its row has the
@@ -49,8 +48,11 @@ const (
 // pickSQL returns a query for the ctid of up to 500 timers for which isDue holds. It locks them.
 // Its parts:
 //
+//   - candidates are the due timers in order. Of a group, only the first one that is found counts,
+//     so that its head is searched once.
 //   - heads are the timers without a group, and the first message of each group. The relay that
-//     locks a head takes its group, so two relays never share one.
+//     locks a head takes its group, so two relays never share one. The check of due drops a timer
+//     that has just been moved. With an equality, PostgreSQL could search the index instead.
 //   - picked adds the other messages of these groups, and reads one row more than fits.
 //   - cut is the head of that row. Its group is left for the next claim, unless the group alone is
 //     larger than a batch. Only transactions with the same due time can cause that.
@@ -58,15 +60,17 @@ func pickSQL(isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
     SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS n, head, member FROM (
-        SELECT ctid AS head, due AS head_due, ` + inGroupSQL + ` AS grouped FROM ladder.timers AS t
-        WHERE ` + isDue + ` AND (NOT ` + inGroupSQL + ` OR NOT EXISTS (
-            SELECT FROM ladder.timers WHERE due = t.due AND ` + inGroupSQL + `
-            AND ` + rankSQL + ` < ` + strings.ReplaceAll(rankSQL, "message_id", "t.message_id") + ` OFFSET 0))
-        ORDER BY due LIMIT 500 FOR UPDATE SKIP LOCKED
+        SELECT ctid AS found, due AS head_due, ` + inGroupSQL + ` AS grouped,
+            max(due) FILTER (WHERE ` + inGroupSQL + `) OVER (ORDER BY due ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS last_group
+        FROM ladder.timers WHERE ` + isDue + `
+    ) AS candidates, LATERAL (
+        SELECT ctid AS head FROM ladder.timers WHERE ctid = CASE WHEN grouped
+            THEN (SELECT ctid FROM ladder.timers WHERE due = head_due AND ` + inGroupSQL + ` ORDER BY ` + rankSQL + ` LIMIT 1) ELSE found END
+        AND due IS NOT DISTINCT FROM head_due FOR UPDATE SKIP LOCKED
     ) AS heads, LATERAL (
         SELECT head AS member WHERE NOT grouped UNION ALL
         SELECT * FROM (SELECT ctid FROM ladder.timers WHERE grouped AND due = head_due AND ` + inGroupSQL + ` FOR UPDATE SKIP LOCKED) AS whole
-    ) AS members LIMIT 501
+    ) AS members WHERE NOT grouped OR head_due IS DISTINCT FROM last_group LIMIT 501
 ), cut AS (SELECT head FROM picked WHERE n = 501 EXCEPT SELECT head FROM picked WHERE n = 1)
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }

@@ -206,13 +206,15 @@ func cpuTime(tb testing.TB) time.Duration {
 }
 
 // BenchmarkOutbox measures how fast a relay sends a backlog, by the size of the transactions.
-// Compare with the timers that have a delay, and so no order. Use -benchtime 10000x.
+// Compare with the timers that have a delay, and so no order. Descending keys put a group's first
+// message last in the table. Use -benchtime 10000x.
 func BenchmarkOutbox(b *testing.B) {
 	for _, c := range []struct {
-		size  int
-		delay time.Duration
-	}{{500, time.Microsecond}, {1, 0}, {3, 0}, {500, 0}} {
-		b.Run(fmt.Sprintf("size=%d/delay=%v", c.size, c.delay), func(b *testing.B) {
+		size       int
+		delay      time.Duration
+		descending bool
+	}{{500, time.Microsecond, false}, {1, 0, false}, {3, 0, false}, {500, 0, false}, {500, 0, true}} {
+		b.Run(fmt.Sprintf("size=%d/delay=%v/descending=%t", c.size, c.delay, c.descending), func(b *testing.B) {
 			s := newSite(b)
 			url := brokertest.VHost(b)
 			bindQueue(b, url)
@@ -222,6 +224,9 @@ func BenchmarkOutbox(b *testing.B) {
 				all := make([]timer.Timer, min(left, c.size))
 				for i := range all {
 					all[i] = timer.Timer{Destination: "mail", Delay: c.delay, Body: make([]byte, 100)}
+					if c.descending {
+						all[i].Key = fmt.Sprintf("%09d", left-i)
+					}
 				}
 				_, err := s.timers.ScheduleMany(b.Context(), s.pool, all)
 				require.NoError(b, err)
