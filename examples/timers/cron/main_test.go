@@ -32,7 +32,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	defer pool.Close()
 	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = '2021-01-04T07:30Z' WHERE key = 'customer-42'`) // a long outage
 	require.NoError(t, err)
-	require.Contains(t, logged.WaitFor(t, "digest for"), "customer-42, due 04 Jan 21 07:30 UTC")
+	require.Contains(t, logged.WaitFor(t, "digest for"), "customer-42, due Mon, 04 Jan 2021 08:30:00 CET")
 	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = now() - interval '2 days' WHERE key = 'job:bill'`)
 	require.NoError(t, err)
 	logged.WaitFor(t, "charged for")
