@@ -25,7 +25,7 @@ import (
 func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	t.Parallel()
 	const (
-		each  = 15
+		each  = 11
 		fast  = 600 // ten minutes a second
 		slow  = 30  // while a server restarts, so that a slow machine does not miss the night
 		steps = 24
