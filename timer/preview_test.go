@@ -36,3 +36,12 @@ func TestNextRunsRefuses(t *testing.T) {
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	}
 }
+
+func TestAPrefixSetsTheZoneOfASchedule(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	s.repeat(timer.Recurring{Key: "a", Cron: "CRON_TZ=Asia/Tokyo 0 9 * * *"})
+	stored := s.schedules(timer.ListOptions{})[0]
+	require.Equal(t, "Asia/Tokyo", stored.Zone)
+	require.Equal(t, "2021-06-02T09:00:00+09:00", stored.Next[0].Format(time.RFC3339))
+}

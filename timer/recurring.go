@@ -1,6 +1,7 @@
 package timer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -76,6 +77,10 @@ func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, 
 
 // checkRecurring validates a schedule and returns its record.
 func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
+	if r.Zone == "" {
+		r.Zone = cron.ZoneIn(r.Cron)
+	}
+	r.Zone = cmp.Or(r.Zone, "UTC")
 	if err := checkSchedule(r.Destination, r.Key); err != nil {
 		return storage.Recurring{}, err
 	}
@@ -87,13 +92,10 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 		return storage.Recurring{}, fmt.Errorf("%w: SkipLate %v: must be 0, or from a second to a hundred years", ErrInvalidSchedule, r.SkipLate)
 	}
 	times, err := parseSchedule(r.Cron, r.Zone)
-	if err != nil {
-		return storage.Recurring{}, err
-	}
 	return storage.Recurring{
-		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: times.Zone().String(), Times: times, SkipMicros: r.SkipLate.Microseconds(),
+		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: r.Zone, Times: times, SkipMicros: r.SkipLate.Microseconds(),
 		ContentType: r.ContentType, Headers: headers, Body: r.Body,
-	}, nil
+	}, err
 }
 
 // storedFormat is a part of a statement. It stores the schedules in given, and returns those that

@@ -40,9 +40,6 @@ func (s set) from(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
 
-// Zone returns the zone that Parse was given, or that the expression names.
-func (s Schedule) Zone() *time.Location { return s.zone }
-
 // Next returns the first instant strictly after the given one, in the schedule's zone. Only the
 // zero Schedule returns the zero time.
 func (s Schedule) Next(after time.Time) time.Time {

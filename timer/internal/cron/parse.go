@@ -58,6 +58,14 @@ func Parse(expression, zone string) (Schedule, error) {
 	return s, nil
 }
 
+// ZoneIn returns the name in an expression's prefix, such as CRON_TZ=Europe/Berlin, or "".
+func ZoneIn(expression string) (name string) {
+	if words := strings.Fields(expression); len(words) > 0 && namesZone(words[0]) {
+		_, name, _ = strings.Cut(words[0], "=")
+	}
+	return name
+}
+
 func namesZone(word string) bool {
 	variable, _, assigns := strings.Cut(word, "=")
 	return assigns && (strings.EqualFold(variable, "CRON_TZ") || strings.EqualFold(variable, "TZ"))
@@ -65,7 +73,7 @@ func namesZone(word string) bool {
 
 // prefixZone returns the zone of a word such as CRON_TZ=Europe/Berlin.
 func prefixZone(word, given string) (*time.Location, error) {
-	_, name, _ := strings.Cut(word, "=")
+	name := ZoneIn(word)
 	switch {
 	case name == "":
 		return nil, fmt.Errorf("must have a zone directly after %s", word)
