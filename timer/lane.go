@@ -1,6 +1,7 @@
 package timer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -206,13 +207,15 @@ func (l *lane) send(ctx context.Context, sequence []claimedTimer) {
 	for i, c := range sequence {
 		messages[i] = c.Message
 	}
-	if batch, ok := errors.AsType[*ladder.BatchError](l.publisher.PublishBatch(ctx, messages)); ok { // its only error
+	err := l.publisher.PublishBatch(ctx, messages)
+	if batch, ok := errors.AsType[*ladder.BatchError](err); ok {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
 		}
+		err = nil // any other error counts for all messages
 	}
 	for i, c := range sequence {
-		l.finish(c, errs[i])
+		l.finish(c, cmp.Or(err, errs[i]))
 	}
 }
 
