@@ -81,7 +81,7 @@ func (s *service) listen(address string) error {
 // measure sets the global MeterProvider, and returns a handler that serves its metrics to
 // Prometheus.
 func measure() (http.Handler, error) {
-	// observability: metrics
+	// docs: begin
 	registry := prometheus.NewRegistry()
 	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(registry))
 	if err != nil {
@@ -89,7 +89,7 @@ func measure() (http.Handler, error) {
 	}
 	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter)))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), nil // for /metrics
-	// observability: end
+	// docs: end
 }
 
 // run runs the service until ctx ends.
@@ -117,13 +117,13 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 		return err
 	}
 
-	// observability: observer
+	// docs: begin
 	telemetry, err := ladderotel.New(l, ladderotel.Config{})
 	if err != nil {
 		return err
 	}
 	rabbit := &ladder.Connection{URLs: []string{s.url}, Observer: telemetry}
-	// observability: end
+	// docs: end
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
 		return err
@@ -140,7 +140,7 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 	handler := telemetry.Middleware(s.remind) // the middleware is for traces
 	defer closing(publisher.Close)
 
-	// observability: inspection
+	// docs: begin
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: s.managementURL})
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 	if err != nil {
 		return err
 	}
-	// observability: end
+	// docs: end
 	defer closing(func(context.Context) error { return inspection.Close() })
 
 	ended := make(chan error, 1)
@@ -165,7 +165,7 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 
 // trace sets the global TracerProvider, which writes spans to an io.Writer.
 func trace(to io.Writer) (*sdktrace.TracerProvider, error) {
-	// observability: traces
+	// docs: begin
 	exporter, err := stdouttrace.New(stdouttrace.WithWriter(to)) // or one for where your traces go
 	if err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func trace(to io.Writer) (*sdktrace.TracerProvider, error) {
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
 	otel.SetTracerProvider(provider)
 	otel.SetTextMapPropagator(propagation.TraceContext{}) // without it no attempt is linked to its publish
-	// observability: end
+	// docs: end
 	return provider, nil
 }
 

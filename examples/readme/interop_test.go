@@ -19,7 +19,7 @@ import (
 // The code of docs/interop.md, in the order in which it stands there.
 
 func publishToNServiceBus(ctx context.Context, url string) error {
-	// interop: nservicebus
+	// docs: begin
 	l := ladder.NServiceBusV2()
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
 	if err != nil {
@@ -30,20 +30,20 @@ func publishToNServiceBus(ctx context.Context, url string) error {
 		return err
 	}
 	return publisher.Close(ctx)
-	// interop: end
+	// docs: end
 }
 
 func beAnEndpoint(ch *amqp.Channel) error {
-	// interop: endpoint
+	// docs: begin
 	if err := ch.ExchangeDeclare("shop", "fanout", true, false, false, false, nil); err != nil {
 		return err
 	}
 	return ch.QueueBind("shop", "", "shop", false, nil)
-	// interop: end
+	// docs: end
 }
 
 func consumeFromCelery(ctx context.Context, url string, handler ladder.Handler) error {
-	// interop: celery
+	// docs: begin
 	l, err := ladder.Celery(ladder.CeleryConfig{})
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func consumeFromCelery(ctx context.Context, url string, handler ladder.Handler) 
 		return err
 	}
 	return consumer.Run(ctx, middleware.AwaitDue(handler))
-	// interop: end
+	// docs: end
 }
 
 func TestInteropCode(t *testing.T) {

@@ -49,7 +49,7 @@ func TestOutages(t *testing.T) {
 }
 
 func pay(ctx context.Context, d *ladder.Delivery, charge func(context.Context, *ladder.Delivery) (time.Duration, error)) error {
-	// outages: results
+	// docs: begin
 	switch wait, err := charge(ctx, d); {
 	case errors.Is(err, errTooManyRequests):
 		return ladder.UnavailableFor(err, wait) // the provider's Retry-After
@@ -58,16 +58,16 @@ func pay(ctx context.Context, d *ladder.Delivery, charge func(context.Context, *
 	default:
 		return err
 	}
-	// outages: end
+	// docs: end
 }
 
 func payments() ladder.ConsumerConfig {
 	config := ladder.ConsumerConfig{Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, Queue: "payments"}
-	// outages: rate
+	// docs: begin
 	config.RateLimit = ladder.Rate{Messages: 100, Per: time.Minute}
-	// outages: end
-	// outages: age
+	// docs: end
+	// docs: begin
 	config.MaxAge = 10 * time.Minute
-	// outages: end
+	// docs: end
 	return config
 }

@@ -5,9 +5,12 @@ package readme
 import (
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,41 +33,47 @@ func read(t *testing.T, name string) string {
 	return string(content)
 }
 
-// TestCodeIsCompiled compares the Go code in documents with code that is compiled: in an example, or
-// in a test here. A comment such as "// retries: results" begins it there, and "// retries: end"
-// ends it.
+// files returns the contents of the repository's files that have a suffix, by their paths from the
+// root.
+func files(t *testing.T, suffix string) map[string]string {
+	t.Helper()
+	contents := map[string]string{}
+	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && name != "." && strings.HasPrefix(entry.Name(), "."):
+			return fs.SkipDir
+		case strings.HasSuffix(name, suffix):
+			contents[name] = read(t, name)
+		}
+		return nil
+	}))
+	require.NotEmpty(t, contents)
+	return contents
+}
+
+// TestCodeIsCompiled checks that all Go code in the documents is a copy of code that is compiled, in
+// an example or a test. There, the comments "docs: begin" and "docs: end" stand around it.
 func TestCodeIsCompiled(t *testing.T) {
 	t.Parallel()
-	for document, source := range map[string]string{
-		"README.md": "readme/start_test.go", "docs/retries.md": "readme/retries_test.go", "docs/testing.md": "readme/retries_test.go",
-		"docs/production.md": "service/main.go readme/retries_test.go", "docs/interop.md": "readme/interop_test.go",
-		"docs/timers.md":        "timers/readme_test.go timers/main.go",
-		"docs/schedules.md":     "timers/cron/main.go timers/cron/billing.go",
-		"docs/journal.md":       "timers/journal_test.go",
-		"docs/outages.md":       "readme/outages_test.go",
-		"docs/observability.md": "observability/main.go", "docs/watermill.md": "watermill/main.go",
-	} {
-		name := strings.TrimSuffix(filepath.Base(document), ".md")
-		var compiled []string
-		var sources strings.Builder
-		for file := range strings.FieldsSeq(source) {
-			sources.WriteString(read(t, "examples/"+file))
+	sources := map[string]string{}
+	for name, source := range files(t, ".go") {
+		for _, found := range regexp.MustCompile(`(?ms)^(\t*)// docs: begin\n+(.*?)\n+\t*// docs: end\n`).FindAllStringSubmatch(source, -1) {
+			sources[regexp.MustCompile(`(?m)^`+found[1]).ReplaceAllString(found[2], "")+"\n"] = name
 		}
-		for _, found := range regexp.MustCompile(`(?s)// `+name+`: \w+\n+(.*?)\n+\t?// `+name+`: end\n`).FindAllStringSubmatch(sources.String(), -1) {
-			code := found[1] + "\n"
-			if strings.HasPrefix(code, "\t") {
-				code = regexp.MustCompile(`(?m)^\t`).ReplaceAllString(code, "")
-			}
-			compiled = append(compiled, code)
-		}
-		var shown []string
-		for _, found := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, document), -1) {
-			if !strings.HasPrefix(found[1], "package ") { // a whole program: see TestFirstProgram
-				shown = append(shown, found[1])
+	}
+	unused := maps.Clone(sources)
+	for name, document := range files(t, ".md") {
+		for _, found := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(document, -1) {
+			if code := found[1]; name != "README.md" || !strings.HasPrefix(code, "package ") { // see TestFirstProgram
+				assert.NotEmpty(t, sources[code], "%s shows code that is not compiled:\n%s", name, code)
+				delete(unused, code)
 			}
 		}
-		assert.NotEmpty(t, shown, document)
-		assert.Equal(t, compiled, shown, document)
+	}
+	for code, name := range unused {
+		t.Errorf("%s marks code that no document shows:\n%s", name, code)
 	}
 }
 
@@ -128,47 +137,30 @@ func TestMeanHops(t *testing.T) {
 func TestDocumentsNameWhatExists(t *testing.T) {
 	t.Parallel()
 	tests := map[string]bool{}
-	require.NoError(t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
-		if err == nil && strings.HasSuffix(path, "_test.go") {
-			source, err := os.ReadFile(path)
-			if err != nil {
-				return err
-			}
-			for _, found := range regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark|Example)\w*)\(`).FindAllStringSubmatch(string(source), -1) {
-				tests[found[1]] = true
-			}
+	for _, source := range files(t, "_test.go") {
+		for _, found := range regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark|Example)\w*)\(`).FindAllStringSubmatch(source, -1) {
+			tests[found[1]] = true
 		}
-		return err
-	}))
-	var documents []string
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
-		found, err := filepath.Glob(filepath.Join(root, pattern))
-		require.NoError(t, err)
-		documents = append(documents, found...)
 	}
-	sections := map[string][]string{}
-	for _, document := range documents {
-		content, err := os.ReadFile(document)
-		require.NoError(t, err)
-		for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(string(content), -1) {
+	documents, sections := files(t, ".md"), map[string][]string{}
+	for name, document := range documents {
+		for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(document, -1) {
 			anchor := regexp.MustCompile(`[^\w -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
-			sections[document] = append(sections[document], strings.ReplaceAll(anchor, " ", "-"))
+			sections[name] = append(sections[name], strings.ReplaceAll(anchor, " ", "-"))
 		}
 	}
-	for _, document := range documents {
-		content, err := os.ReadFile(document)
-		require.NoError(t, err)
-		for _, found := range regexp.MustCompile("`((?:Test|Fuzz|Benchmark)[A-Z]\\w*)[`/]").FindAllStringSubmatch(string(content), -1) {
-			assert.True(t, tests[found[1]], "%s names %s, which is not there", document, found[1])
+	for name, document := range documents {
+		for _, found := range regexp.MustCompile("`((?:Test|Fuzz|Benchmark)[A-Z]\\w*)[`/]").FindAllStringSubmatch(document, -1) {
+			assert.True(t, tests[found[1]], "%s names %s, which is not there", name, found[1])
 		}
-		for _, link := range regexp.MustCompile(`\]\(([^)#:]*)#?([^):]*)\)`).FindAllStringSubmatch(string(content), -1) {
-			target := document
+		for _, link := range regexp.MustCompile(`\]\(([^)#:]*)#?([^):]*)\)`).FindAllStringSubmatch(document, -1) {
+			target := name
 			if link[1] != "" {
-				target = filepath.Join(filepath.Dir(document), link[1])
-				assert.FileExists(t, target, document)
+				target = path.Join(path.Dir(name), link[1])
+				assert.FileExists(t, filepath.Join(root, target), name)
 			}
-			if link[2] != "" {
-				assert.Contains(t, sections[target], link[2], "%s links to %s#%s", document, target, link[2])
+			if link[2] != "" && !slices.Contains(sections[target], link[2]) {
+				t.Errorf("%s links to %s#%s, which is not there", name, target, link[2])
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func bill(_ context.Context, o order) error {
 	return nil
 }
 
-// retries: results
+// docs: begin
 func handle(ctx context.Context, d *ladder.Delivery) error {
 	var o order
 	if err := json.Unmarshal(d.Body, &o); err != nil {
@@ -51,7 +51,7 @@ func handle(ctx context.Context, d *ladder.Delivery) error {
 	return err // nil acknowledges; an error or a panic is retried
 }
 
-// retries: end
+// docs: end
 
 func TestQueueOnATopicExchange(t *testing.T) {
 	t.Parallel()
@@ -64,10 +64,10 @@ func TestQueueOnATopicExchange(t *testing.T) {
 		return map[int]error{1: errBusy}[d.Attempt]
 	}
 	connection := &ladder.Connection{}
-	// retries: topic
+	// docs: begin
 	config := ladder.ConsumerConfig{Connection: connection, Queue: "billing"} // bound to "shop" with "order.#"
 	mux := ladder.Mux{"order.cancelled": refund, "order.*": charge}
-	// retries: end
+	// docs: end
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
 		b.Consume(config, mux.Handle)
@@ -79,7 +79,7 @@ func TestQueueOnATopicExchange(t *testing.T) {
 }
 
 func replay(ctx context.Context, l *ladder.Ladder, url string) error {
-	// retries: replay
+	// docs: begin
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func replay(ctx context.Context, l *ladder.Ladder, url string) error {
 	result, err := operator.ReplayFailed(ctx, "mailer", recent)
 	log.Printf("replayed: %d, could not go back: %v", result.Done, result.Errors)
 	return err
-	// retries: end
+	// docs: end
 }
 
 func ready(mux *http.ServeMux, consumer *ladder.Consumer) {
@@ -103,7 +103,7 @@ func ready(mux *http.ServeMux, consumer *ladder.Consumer) {
 }
 
 func limited(url string) ladder.ConsumerConfig {
-	// retries: limited
+	// docs: begin
 	config := ladder.ConsumerConfig{
 		Connection:   &ladder.Connection{URLs: []string{url}},
 		Queue:        "mailer",
@@ -116,13 +116,13 @@ func limited(url string) ladder.ConsumerConfig {
 			"x-overflow":                "reject-publish",
 		},
 	}
-	// retries: end
+	// docs: end
 	return config
 }
 
 // consume is a consumer without a Consumer.
 func consume(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
-	// production: consume
+	// docs: begin
 	if err := l.Bind(ctx, ch, "billing", "invoice"); err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func consume(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
 			return err
 		}
 	}
-	// production: end
+	// docs: end
 	return nil
 }
 
@@ -153,7 +153,7 @@ func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connectio
 //nolint:thelper // the document shows a test, not a helper
 func testHandler(t *testing.T, l *ladder.Ladder, handler ladder.Handler) {
 	t.Helper()
-	// testing: laddertest
+	// docs: begin
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
 		b.Consume(ladder.ConsumerConfig{Queue: "mailer", Destinations: []string{"welcome"}}, handler)
 		b.Enqueue("mailer", amqp.Publishing{Body: []byte("from PHP")}) // a bare message
@@ -166,7 +166,7 @@ func testHandler(t *testing.T, l *ladder.Ladder, handler ladder.Handler) {
 			t.Errorf("failed after %d attempts: %s", d.Attempt, d.Failure.Reason)
 		}
 	})
-	// testing: end
+	// docs: end
 }
 
 func TestHandlerWithoutBroker(t *testing.T) {

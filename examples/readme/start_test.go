@@ -17,7 +17,7 @@ import (
 )
 
 func delay(ctx context.Context, l *ladder.Ladder, rabbit *ladder.Connection, consumer *ladder.Consumer, handle ladder.Handler) error {
-	// README: delay
+	// docs: begin
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
 		return err
@@ -26,7 +26,7 @@ func delay(ctx context.Context, l *ladder.Ladder, rabbit *ladder.Connection, con
 		return publisher.PublishDelayed(ctx, "order.reminder", 5*time.Second, amqp.Publishing{Body: []byte("17")})
 	}
 	return ladder.Run(ctx, publisher, consumer.With(handle), ladder.Task(remind))
-	// README: end
+	// docs: end
 }
 
 func TestDelay(t *testing.T) {

@@ -72,7 +72,7 @@ func run(ctx context.Context, url, address string) error {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /orders", s.place)
-	// production: run
+	// docs: begin
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
 		if err := errors.Join(publisher.Healthy(), orders.Healthy(), mailer.Healthy()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -80,5 +80,5 @@ func run(ctx context.Context, url, address string) error {
 	})
 	web := &http.Server{Addr: address, Handler: mux, ReadHeaderTimeout: time.Minute}
 	return ladder.Run(ctx, publisher, orders.With(handlers.Handle), mailer.With(ladder.JSON(mail)), ladder.Server(web))
-	// production: end
+	// docs: end
 }

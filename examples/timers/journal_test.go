@@ -23,7 +23,7 @@ type webhooks struct {
 	post   func(context.Context, []byte) error
 }
 
-// journal: timer
+// docs: begin
 
 // send handles a webhook. Its header "key" has a text such as "shop-7/order-17".
 func (s *webhooks) send(ctx context.Context, d *ladder.Delivery) error {
@@ -38,7 +38,7 @@ func (s *webhooks) send(ctx context.Context, d *ladder.Delivery) error {
 	return err
 }
 
-// journal: end
+// docs: end
 
 func TestARetryThroughATimerCanBeHurriedAndCancelled(t *testing.T) {
 	t.Parallel()

@@ -37,7 +37,7 @@ func (s *service) setEnd(ctx context.Context, customer string, end time.Time) er
 	})
 }
 
-// timers: buy
+// docs: begin
 
 // buy ends a trial and cancels its reminder.
 func (s *service) buy(ctx context.Context, customer string) error {
@@ -50,8 +50,8 @@ func (s *service) buy(ctx context.Context, customer string) error {
 	})
 }
 
-// timers: end
-// timers: remind
+// docs: end
+// docs: begin
 
 // remind counts a mail if the trial still ends soon. It counts each message once.
 func (s *service) remind(ctx context.Context, d *ladder.Delivery) error {
@@ -68,7 +68,7 @@ func (s *service) remind(ctx context.Context, d *ladder.Delivery) error {
 	})
 }
 
-// timers: end
+// docs: end
 
 func main() {
 	rabbit := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")

@@ -16,7 +16,7 @@ import (
 )
 
 func setUp(ctx context.Context, pool *pgxpool.Pool, publisher *ladder.Publisher, consumer *ladder.Consumer, handle ladder.Handler) error {
-	// timers: setup
+	// docs: begin
 	timers, err := timer.New(timer.Config{})
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func setUp(ctx context.Context, pool *pgxpool.Pool, publisher *ladder.Publisher,
 		return err
 	}
 	return ladder.Run(ctx, publisher, consumer.With(handle), ladder.Task(relay.Run))
-	// timers: end
+	// docs: end
 }
 
 // TestSetUp runs the first code of docs/timers.md, and moves its timer to the present.

@@ -42,7 +42,7 @@ func run(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
-	// watermill: setup
+	// docs: begin
 	rabbit := &ladder.Connection{URLs: []string{url}}
 	publisher, err := ladderwatermill.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
@@ -59,7 +59,7 @@ func run(ctx context.Context, url string) error {
 	}
 	router.AddMiddleware(ladderwatermill.PassErrors)
 	router.AddConsumerHandler("greet", "welcome", subscriber, greet)
-	// watermill: end
+	// docs: end
 	go func() {
 		<-router.Running()
 		if err := sendLater(publisher); err != nil {
@@ -70,9 +70,9 @@ func run(ctx context.Context, url string) error {
 }
 
 func sendLater(publisher message.Publisher) error {
-	// watermill: delay
+	// docs: begin
 	m := message.NewMessage(watermill.NewUUID(), []byte("Hello!"))
 	delay.Message(m, delay.For(5*time.Second))
 	return publisher.Publish("welcome", m)
-	// watermill: end
+	// docs: end
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// schedules: billing
+// docs: begin
 
 // bill charges in advance for each day that begins in a run's span. The days are those of UTC, so
 // that they stay the same if Zone changes. charge must ignore a day that it has charged before.
@@ -33,7 +33,7 @@ func bill(charge func(ctx context.Context, day time.Time) error) ladder.Handler 
 	}
 }
 
-// schedules: end
+// docs: end
 
 // A ledger has a unique row for each day that was charged.
 type ledger struct{ pool *pgxpool.Pool }

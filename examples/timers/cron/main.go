@@ -18,7 +18,7 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// schedules: cron
+// docs: begin
 
 // subscribe schedules a customer's digest. db can be the transaction that stores the customer.
 func subscribe(ctx context.Context, timers *timer.Timers, db timer.DB, customer string) error {
@@ -39,9 +39,9 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 	return nil
 }
 
-// schedules: end
+// docs: end
 
-// schedules: sync
+// docs: begin
 
 // declare stores the program's own schedules, and ends those that were deleted from this list.
 func declare(ctx context.Context, timers *timer.Timers, db timer.DB) error {
@@ -55,7 +55,7 @@ func declare(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 	return err
 }
 
-// schedules: end
+// docs: end
 
 func main() {
 	rabbit := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")
