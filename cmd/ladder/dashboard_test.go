@@ -215,7 +215,7 @@ func TestDashboardTellsAttemptsApart(t *testing.T) {
 // timers.
 func TestDashboardHasTheDocumentedMetricsOfTimers(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile("../../docs/observability.md")
+	document, err := os.ReadFile("../../docs/reference/metrics.md")
 	require.NoError(t, err)
 	names := regexp.MustCompile("(?m)^- `(ladder_timers_\\w+)`").FindAllStringSubmatch(string(document), -1)
 	assert.Len(t, names, 8)

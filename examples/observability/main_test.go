@@ -54,7 +54,7 @@ func metricsOf(t *testing.T, url string) (sums, outcomes map[string]float64) {
 }
 
 // TestEndpointGivesWhatIsDocumented runs the example at a higher speed, and compares its metrics
-// with docs/observability.md.
+// with docs/reference/metrics.md.
 func TestEndpointGivesWhatIsDocumented(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
@@ -89,7 +89,7 @@ func TestEndpointGivesWhatIsDocumented(t *testing.T) {
 		}
 	}
 
-	document, err := os.ReadFile("../../docs/observability.md")
+	document, err := os.ReadFile("../../docs/reference/metrics.md")
 	require.NoError(t, err)
 	var documented []string
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|").FindAllSubmatch(document, -1) {
