@@ -20,10 +20,10 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// The grants in docs/timers.md are enough for a program.
+// The grants in docs/reference/timers.md are enough for a program.
 func TestGrantsSuffice(t *testing.T) {
 	t.Parallel()
-	grants := grantsIn(t, "../docs/timers.md")
+	grants := grantsIn(t, "../docs/reference/timers.md")
 	require.Len(t, grants, 2)
 	s := newSite(t).asUser(grants...)
 	require.NoError(t, s.timers.Migrate(t.Context(), s.pool))
@@ -52,10 +52,10 @@ func TestGrantsSuffice(t *testing.T) {
 	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, patience.Limit, 10*time.Millisecond)
 }
 
-// The grants in CHANGELOG.md are enough for a user who had rights only on the table of timers.
+// The grants in docs/upgrade.md are enough for a user who had rights only on the table of timers.
 func TestNarrowGrantsSuffice(t *testing.T) {
 	t.Parallel()
-	added := grantsIn(t, "../CHANGELOG.md")
+	added := grantsIn(t, "../docs/upgrade.md")
 	require.Len(t, added, 2)
 	const usage, onTimers = `GRANT USAGE ON SCHEMA ladder TO shop`, `GRANT SELECT, INSERT, UPDATE, DELETE ON ladder.timers TO shop`
 

@@ -34,7 +34,7 @@ type Recurring struct {
 	//
 	// Cron can also be an interval of a second or more, such as "@every 45m" or
 	// "@every 2w from 2027-01-04 09:00". Its runs do not depend on when Repeat is called.
-	// [Recurring.NextRuns] shows them, and docs/schedules.md has the whole syntax.
+	// [Recurring.NextRuns] shows them, and docs/reference/schedules.md has the whole syntax.
 	//
 	// If clocks skip 02:30, that run comes at 03:30. If they show 02:30 twice, it comes the first
 	// time. Only schedules for every hour also run in the repeated hour.

@@ -115,7 +115,7 @@ func TestChoosingTable(t *testing.T) {
 		levels := l.Config().Levels
 		rows = append(rows, fmt.Sprintf("| %s | %d | %s | %g | %d |", c.name, levels, strings.TrimSuffix(longest, "0s"), float64(levels)/2, l.MaxDestination()))
 	}
-	assert.Contains(t, read(t, "docs/delays.md"), strings.Join(rows, "\n")+"\n", "the table should be\n%s", strings.Join(rows, "\n"))
+	assert.Contains(t, read(t, "docs/reference/ladders.md"), strings.Join(rows, "\n")+"\n", "the table should be\n%s", strings.Join(rows, "\n"))
 }
 
 // Half of the levels is the mean number of hops when all delays are equally likely.

@@ -43,7 +43,7 @@ func TestSlackTable(t *testing.T) {
 	}
 	rows = append(rows, mean)
 	table := strings.Join(rows, "\n") + "\n"
-	assert.Contains(t, read(t, "docs/delays.md"), table, "the table should be\n%s", table)
+	assert.Contains(t, read(t, "docs/reference/ladders.md"), table, "the table should be\n%s", table)
 }
 
 // cell has the hops of a delay and what it becomes longer.
