@@ -215,13 +215,15 @@ func TestRemoveNeedsTheManagementAPI(t *testing.T) {
 }
 
 // The command in docs/production.md declares everything that passive programs need, and their users
-// can work with the permissions that it writes. The document's table has the same patterns.
+// can work with the permissions that it writes. The table in docs/reference/permissions.md has the
+// same patterns.
 func TestPermissionsOfTheDocuments(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../docs/production.md")
 	require.NoError(t, err)
-	document := string(text)
-	shown := regexp.MustCompile(`(?m)^    \$ ladder (declare --consumer .*)\n((?:    .*\n|\n)+)`).FindStringSubmatch(document)
+	roles, err := os.ReadFile("../../docs/reference/permissions.md")
+	require.NoError(t, err)
+	shown := regexp.MustCompile(`(?m)^    \$ ladder (declare --consumer .*)\n((?:    .*\n|\n)+)`).FindStringSubmatch(string(text))
 	require.NotNil(t, shown)
 	broker := brokertest.For(t).Broker
 	address := broker.VHost(t)
@@ -235,7 +237,7 @@ func TestPermissionsOfTheDocuments(t *testing.T) {
 	urls := map[string]string{}
 	for _, p := range regexp.MustCompile(`(?m)^rabbitmqctl set_permissions -p '/' '(.*?)' '(.*?)' '(.*?)' '(.*?)'$`).FindAllStringSubmatch(want, -1) {
 		for _, pattern := range p[2:] {
-			assert.Contains(t, document, "`"+strings.ReplaceAll(pattern, "|", `\|`)+"`")
+			assert.Contains(t, string(roles), "`"+strings.ReplaceAll(pattern, "|", `\|`)+"`")
 		}
 		user := p[1] + "-" + uri.Vhost
 		require.NoError(t, broker.AddUser(t.Context(), user, "secret", uri.Vhost, p[2], p[3], p[4]))
