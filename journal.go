@@ -76,10 +76,10 @@ func (l *Ladder) newScribe(config ConsumerConfig) *scribe {
 		Transport: sender, Program: c.name(), Slack: l.config.Slack, Patience: time.Second, Greet: true,
 		Changed: func(err error) {
 			if err == nil {
-				logger.Info("ladder: the journal takes notes again", "stream", name)
+				logger.Info("ladder: writing to the journal works again", "stream", name)
 				return
 			}
-			logger.Warn("ladder: the journal takes no notes, messages are not affected", program.Attributes(err, "stream", name, "error", err)...)
+			logger.Warn("ladder: cannot write to the journal, messages are not affected", program.Attributes(err, "stream", name, "error", err)...)
 		},
 		Dropped: func(notes int, cause error) {
 			logger.Warn("ladder: notes for the journal were dropped", "stream", name, "notes", notes, "error", cause, suggest.Key, l.inspectCommand())

@@ -67,7 +67,7 @@ func TestScheduleStates(t *testing.T) {
 	s.repeat(destination, "digest")
 	require.NotRegexp(t, "Paused|Overdue|Unreadable|skips", s.get("schedules"))
 	s.exec(`UPDATE ladder.recurring SET next = now() - interval '2 h'`)
-	contains(t, s.get("schedules"), "Overdue. A run was due 2h", "Check that a relay of this version runs, and see its log.")
+	contains(t, s.get("schedules"), "Overdue. A run was due 2h", "Check that a relay is running, and read its log.")
 	page := s.form("schedules", "pause")()
 	contains(t, page, "Paused. It has missed a run", "one run comes at once for all that it has missed.")
 	require.NotContains(t, page, "Overdue")

@@ -44,7 +44,7 @@ func timerFindings(status timer.Status, err error) (all []finding) {
 	stopped := link{"schedules?stopped=1", "Show paused and overdue schedules"}
 	if status.Overdue > time.Minute {
 		add(ops.Error, "timers-overdue", "A timer or schedule is overdue by "+commandline.InWords(status.Overdue.Round(time.Second))+".",
-			"Check that a relay of this version runs, and see its log.", stopped)
+			"Check that a relay is running, and read its log.", stopped)
 	}
 	if status.Unsendable > 0 {
 		add(ops.Error, "timers-unsendable", "Relays have given up on "+count(int(status.Unsendable), "unsendable timer")+".",

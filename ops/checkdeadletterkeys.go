@@ -38,7 +38,7 @@ func (d *diagnosis) checkDeadLetterKeys() {
 			}
 		}
 		d.add(Error, DeadLetterKeyLost, "queue "+name,
-			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding there matches the ladder's. "+
+			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding of that exchange matches the keys that the ladder gives to messages. "+
 				"A retry that has no other key is lost if it expires or overflows in this queue. %s", q.Exchange, why),
 			d.giveDeadLetterKey(name, q, exchange))
 	}

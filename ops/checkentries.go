@@ -33,7 +33,7 @@ func (d *diagnosis) checkEntries() {
 	for names, running := range s.Entries.Switching {
 		if queue := s.Behind(names); !running && queue != "" {
 			d.add(Warning, IsolationInterrupted, "queue "+queue,
-				"The switch of its destinations was interrupted. Messages still arrive, but its consumers cannot bind destinations.",
+				"An operator began to isolate it or to undo its isolation, and that switch was interrupted. Messages still arrive, but its consumers cannot bind destinations.",
 				"Run "+commandline.For("isolate", queue)+" again, with or without --undo.")
 		}
 	}
@@ -80,7 +80,7 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []survey.
 		}
 	}
 	if len(doubled) > 0 {
-		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+site.Some(doubled)+" come twice: directly and through its entry queue. An earlier version, Ladder.Bind or a consumer that stalled during a switch has bound it.",
-			"If that program stays, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+site.Some(doubled)+" come twice: directly and through its entry queue. The second binding comes from an earlier version of ladder, from a call of Ladder.Bind, or from a consumer that stalled while an operator isolated the queue or undid that.",
+			"If that program will keep binding the queue, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
 	}
 }

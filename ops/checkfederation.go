@@ -68,8 +68,8 @@ func (f *federated) describe() (Severity, string) {
 		}
 	}
 	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")
-	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes the upstream's, which then can be late or early.")
-	say(f.failed, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes the upstream's.")
+	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes messages from the upstream broker, which can then be late or early.")
+	say(f.failed, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes messages from the upstream broker.")
 	if len(f.exchanges)+len(f.queues) > 0 {
 		return Error, strings.Join(sentences, " ")
 	}
@@ -112,5 +112,5 @@ func (d *diagnosis) unfederate(title string, failed []string) string {
 		}
 	}
 	slices.Sort(except)
-	return advice + " to " + policy.Except(all[i].Pattern, slices.Compact(except)) + " here, and at each site that has it. Copies that wait already are still delivered."
+	return advice + " to " + policy.Except(all[i].Pattern, slices.Compact(except)) + " here, and at each site that has it. Copies that are already waiting will still be delivered."
 }

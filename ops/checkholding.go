@@ -16,7 +16,7 @@ func (d *diagnosis) checkHolding() {
 		if slices.Contains(d.snapshot.Holding.Blocked, name) {
 			d.add(Error, HoldingBlocked, object,
 				messages(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
-				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A publish that stalled on its way has the same effect.")
+				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A message that took long to reach the broker has the same effect as a wrong clock.")
 		}
 		if d.snapshot.Holding.Consumed[name] {
 			d.add(Error, HoldingConsumed, object, "It has a consumer, which takes messages when they are due. They do not reach their destinations.",

@@ -67,7 +67,7 @@ func pausedState(q management.Queue) string {
 	if q.Ready != nil {
 		waiting = messages(*q.Ready + survey.OrZero(q.Unacknowledged))
 	}
-	const why = " A consumer needs up to 20 seconds and the time to finish its messages. Earlier versions and other libraries ignore a pause."
+	const why = " A consumer needs up to 20 seconds to notice a pause, and then finishes its messages. Consumers that use another library ignore a pause."
 	switch {
 	case q.Consumers == nil:
 		return waiting + "."

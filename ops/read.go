@@ -136,7 +136,7 @@ func (o *Operator) requireReadable(ctx context.Context, with *session.Session, q
 	case err == nil || errors.Is(err, management.ErrNotFound):
 		return ctx.Err()
 	case site.CanContinueWithoutAPI(ctx, err):
-		o.site.Logger.WarnContext(ctx, "ladder: reading a queue without knowing whether a policy hides returned messages", "queue", queue, "error", err)
+		o.site.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides messages that are put back, reading the queue anyway", "queue", queue, "error", err)
 		return nil
 	}
 	return err

@@ -56,7 +56,7 @@ func (m *monitor) measure(ctx context.Context) error {
 		m.refused = time.Time{}
 	case m.refused.IsZero():
 		m.refused = m.at
-		m.logger.ErrorContext(ctx, "timer relay: runs no schedules: grant its user SELECT, INSERT, UPDATE and DELETE on the table",
+		m.logger.ErrorContext(ctx, "timer relay: cannot run schedules: grant its user SELECT, INSERT, UPDATE and DELETE on the table",
 			"table", m.timers.sql("ladder.recurring"))
 	}
 	return nil

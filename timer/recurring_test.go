@@ -369,7 +369,7 @@ func TestSchedulesBeginAfterMigrateAndGrant(t *testing.T) {
 	require.True(t, status.SchedulesUnseen)
 	logged := make(brokertest.Log, 100)
 	user.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
-	logged.WaitFor(t, "runs no schedules: grant")
+	logged.WaitFor(t, "cannot run schedules: grant")
 	owner.run(`GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA ladder TO ladder`)
 	require.Equal(t, "a", string(inbox.wait(t, 3)[2].Body))
 }

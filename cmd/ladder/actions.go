@@ -29,8 +29,10 @@ type actionsCommand struct {
 
 // Help is what kong adds to the command's help.
 func (actionsCommand) Help() string {
-	return `Lists replays, corrections, drops, pauses, isolations, moves and changes to timers, the oldest first. --most keeps the latest.
-An unfinished action is still running, or its program was killed. The journal does not check the names of operators.
+	return `Lists replays, corrections, drops, pauses, isolations, moves and changes to timers, the oldest first. If there are more than
+--most, it lists the latest.
+An unfinished action is still running, or its program was killed. Operators choose the names under which they appear,
+and nothing verifies them.
 
 ` + needsJournal + `
 

@@ -16,8 +16,8 @@ import (
 type alertsCommand struct {
 	prometheusFlags
 
-	Allowance duration          `help:"How much longer than expected a message may stay in a level. Less than 5m counts as 5m." default:"5m"`
-	Late      duration          `help:"How late messages may be handled, below 1h. An alert fires if more than one in a hundred is later. It is exact for 1s, 5s, 10s, 30s, 1m, 5m and 15m." default:"1m"`
+	Allowance duration          `help:"How much longer than expected a message may stay in a level before an alert fires. Less than 5m counts as 5m." default:"5m"`
+	Late      duration          `help:"How late a message may be handled, which must be less than 1h. An alert fires if more than one message in a hundred is later than that. The threshold is exact only for 1s, 5s, 10s, 30s, 1m, 5m and 15m." default:"1m"`
 	Label     map[string]string `help:"A label for all alerts, as NAME=VALUE." placeholder:"NAME=VALUE"`
 }
 
@@ -30,8 +30,9 @@ minutes:
   /metrics
   /metrics/detailed?vhost=%2F&family=queue_coarse_metrics&family=queue_exchange_metrics&family=channel_queue_exchange_metrics&family=queue_metrics
 
-RabbitMQ 4 does not need the third family. RabbitMQ 3.10 has it instead of the second, because it counts published messages only by
-channel. The last family is for the holding queues of RabbitMQ 4.4. With --endpoint per-object, /metrics/per-object is enough.
+RabbitMQ 4 does not need channel_queue_exchange_metrics. RabbitMQ 3.10 has that family instead of queue_exchange_metrics, because
+it counts published messages only by channel. The family queue_metrics is for the holding queues of RabbitMQ 4.4.
+With --endpoint per-object, /metrics/per-object is enough.
 
 Some rules use the metrics of package ladderotel from your programs. They do nothing without these metrics.
 

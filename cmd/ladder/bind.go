@@ -7,7 +7,7 @@ import (
 
 // bindArguments are a queue and its destinations, to bind or unbind.
 type bindArguments struct {
-	Queue        string   `arg:"" help:"The queue. To be bound, it must exist."`
+	Queue        string   `arg:"" help:"The queue. It must exist before you bind it."`
 	Destinations []string `arg:"" help:"The destinations whose messages it gets."`
 }
 
@@ -16,8 +16,9 @@ type bindCommand struct{ bindArguments }
 // Help is what kong adds to the command's help.
 func (bindCommand) Help() string {
 	return `Consumers of this library bind their queues themselves. Use this command for other consumers, and for repairs.
-With the management API, it isolates a queue that is not bound yet, if that has a length limit and reject-publish.
-After "ladder isolate --all", it also isolates any other such queue that has no consumers.
+A queue with a length limit and reject-publish can delay other queues while it is full. If you set --management-url, the command
+therefore isolates such a queue when it binds it for the first time. After "ladder isolate --all", it also isolates any other
+queue that is not bound yet and has no consumers.
 
 Examples:
   ladder bind mailer email.delivery email.digest`

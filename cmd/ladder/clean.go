@@ -10,10 +10,12 @@ type cleanCommand struct{}
 
 // Help is what kong adds to the command's help.
 func (cleanCommand) Help() string {
-	return `Deletes the entry queues, marks and empty failed queues of queues that do not exist, such as the temporary queues of
-earlier pods. Queues that hold messages stay. Retries that still wait are parked when they fall due.
+	return `Deletes what is left of queues that no longer exist, such as the temporary queues of stopped pods: their entry queues, their
+failed queues, and the exchanges in which ladder records their state. The command never deletes a queue that holds messages.
+If retries for a deleted queue are still waiting, they are parked when they are due.
 
-It also deletes the exchanges of interrupted replays. A replay that is running then keeps its remaining messages.
+It also deletes the exchanges that interrupted replays have left behind. If a replay is running at that moment, its remaining
+messages stay where they are.
 
 It needs the management API and takes 15 seconds. Failed queues that you name in --failed-queues stay.`
 }

@@ -21,8 +21,8 @@ type explainCommand struct {
 
 // Help is what kong adds to the command's help.
 func (explainCommand) Help() string {
-	return `Shows the way through the levels. On RabbitMQ 4.4 and later, a publisher can use a holding queue instead: one hop, without
-rounding or slack.
+	return `Shows the levels in which a message with this delay waits, one after another. On RabbitMQ 4.4 and later, a publisher can use
+a holding queue instead. The message then waits in that one queue, and neither rounding nor slack applies.
 
 Examples:
   ladder explain 42s

@@ -115,15 +115,16 @@ type failedReplayCommand struct {
 	chosenFailed
 	replayFlags
 	To   *string `help:"Send them to this queue instead of the one that they failed in, for example after it was renamed." placeholder:"QUEUE"`
-	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. It is compressed if the message says so. The old body is lost." placeholder:"FILE"`
+	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. The command compresses the new body if the message's content encoding requires that. The old body is lost." placeholder:"FILE"`
 
 	Incomplete bool `help:"Also replay messages with unreadable headers. Their handlers get them without those headers."`
 }
 
 // Help is what kong adds to the command's help.
 func (failedReplayCommand) Help() string {
-	return `If the queue has a length limit, the command fills half of it and then keeps pace with the consumers. If it has a message TTL, the
-command lets only a few messages wait. Only --management-url shows a limit or a TTL that a policy sets.
+	return `If the queue has a length limit, the command fills the queue to half of that limit, and then sends only as fast as the consumers
+take messages. If the queue has a message TTL, the command lets only a few messages wait in it, so that they do not expire.
+The command needs --management-url to see a limit or a TTL that a policy sets.
 
 Examples:
   ladder failed replay mailer --since 2h --except "no such mailbox" --dry-run

@@ -37,7 +37,7 @@ type ladderFlags struct {
 	QueueType *string   `help:"The type of the ladder's queues: ${enum}." enum:"quorum,classic" placeholder:"\"quorum\"" env:"LADDER_QUEUE_TYPE" group:"The ladder"`
 	Journal   bool      `help:"The ladder has a journal: declare, definitions and permissions include it, and inspect reports if it is missing. Other commands find it by themselves." env:"LADDER_JOURNAL" group:"The ladder"`
 
-	FailedQueues []string `help:"Failed queues that do not have the default name, which is that of the queue and .failed. Queues with the default name are found automatically." placeholder:"QUEUE" env:"LADDER_FAILED_QUEUES" group:"The ladder"`
+	FailedQueues []string `help:"Failed queues that you have named yourself. Those with the default name, QUEUE.failed, are found automatically." placeholder:"QUEUE" env:"LADDER_FAILED_QUEUES" group:"The ladder"`
 
 	// Operator is not called By, because "timers move" has that flag.
 	Operator string `help:"Your name or that of a job, for the journal. Default: the user who ran sudo, or else your user name." placeholder:"NAME" env:"LADDER_OPERATOR" group:"The ladder"`

@@ -24,7 +24,8 @@ type historyCommand struct {
 // Help is what kong adds to the command's help.
 func (historyCommand) Help() string {
 	return `Lists failed and late attempts, the success after a retry, and what operators have done to a message, the oldest first.
-Ordinary successes are not noted. --most keeps the latest notes.
+The journal has no note about a message that succeeds on time at its first attempt. If there are more notes than --most,
+the command lists the latest.
 
 ` + needsJournal + `
 

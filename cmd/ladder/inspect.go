@@ -27,7 +27,7 @@ func (inspectCommand) Help() string {
 	return `Exits with 1 if there are findings. Each names the problem and its remedy.
 
 With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code. If messages
-are parked, it names up to ten schedules whose runs find no queue.
+are parked, it names up to ten schedules whose destination has no queue.
 
 Examples:
   ladder inspect
@@ -308,8 +308,8 @@ type verifyCommand struct {
 
 // Help is what kong adds to the command's help.
 func (verifyCommand) Help() string {
-	return `Exits with 0 if there are no findings, else prints them and exits with 1. It also prints the checks that it skipped, for example
-without the management API. That does not change the exit code.
+	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints the checks that it skipped, for
+example because it has no management API. Skipped checks do not change the exit code.
 
 Examples:
   ladder verify --destinations billing

@@ -52,7 +52,7 @@ func (c *timersCheck) problems() (all []string) {
 	}
 	if c.Overdue > time.Minute {
 		all = append(all, "TIMERS: A timer or schedule is overdue by "+inWords(c.Overdue.Round(time.Second))+".\n"+
-			"  Check that a relay of this version runs, and see its log. `ladder timers schedules --stopped` shows overdue schedules.")
+			"  Check that a relay is running, and read its log. `ladder timers schedules --stopped` shows overdue schedules.")
 	}
 	if c.Unsendable > 0 {
 		all = append(all, "TIMERS: Relays have given up on "+countOf(int(c.Unsendable), "unsendable timer")+".\n"+

@@ -10,19 +10,20 @@ import (
 
 type isolateCommand struct {
 	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
-	All    bool     `help:"All bound queues except temporary ones, and later those that consumers create or ladder bind adds."`
-	Force  bool     `xor:"how" help:"Accept any consumers. They must never bind the queue to the ladder."`
-	Undo   bool     `xor:"how" help:"Bind the destinations to the queues themselves, as earlier versions do."`
+	All    bool     `help:"Isolate all bound queues except temporary ones. Queues that consumers create or ladder bind adds later are then isolated, too."`
+	Force  bool     `xor:"how" help:"Isolate the queue even if it has consumers that do not use this library. They must never bind the queue to the ladder."`
+	Undo   bool     `xor:"how" help:"End the isolation: bind the destinations directly to the queues again."`
 	noteFlag
 }
 
 // Help is what kong adds to the command's help.
 func (isolateCommand) Help() string {
-	return `Routes the destinations of a queue through its entry queue. While the queue is full or down, its messages
-wait there and delay no others. Programs can keep running. It needs the management API.
+	return `Sends all messages from the ladder to a queue through its entry queue, which stands in front of it. While the queue is full
+or down, its messages wait there, and do not delay those of other queues. Programs can keep running. The command needs
+the management API.
 
-Earlier versions bind the queue itself, and each message would then come twice. The command refuses while
-they consume the queue. Undo it before you roll back to one.
+If a program binds an isolated queue directly to the ladder, each message arrives twice. The command therefore refuses a queue
+with consumers that might do so, such as those of another library, unless you pass --force.
 
 Examples:
   ladder isolate --all

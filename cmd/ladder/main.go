@@ -74,7 +74,7 @@ type commandLine struct {
 	Resume      resumeCommand      `cmd:"" help:"End the pause of a queue."`
 	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`
 	Failed      failedCommands     `cmd:"" help:"List, replay or drop messages that a consumer gave up on."`
-	Retries     retriesCommands    `cmd:"" help:"Show the retries that are under way, from the journal."`
+	Retries     retriesCommands    `cmd:"" help:"Show waiting retries and their causes, from the journal."`
 	History     historyCommand     `cmd:"" help:"Show what happened to messages, attempt by attempt, from the journal."`
 	Actions     actionsCommand     `cmd:"" help:"Show who did what, from the journal."`
 	Timers      timersCommands     `cmd:"" help:"List and change timers and schedules in PostgreSQL."`

@@ -59,7 +59,7 @@ func newBodyInJSON(contentType, encoding string, body []byte) bodyInJSON {
 
 // replayFlags are the flags of commands that replay messages.
 type replayFlags struct {
-	Rate   *float64 `help:"The most messages to send in a second, such as 50 or 0.5. By default, only the room in their queue limits that." placeholder:"N"`
+	Rate   *float64 `help:"The most messages to send in a second, such as 50 or 0.5. By default, the command sends as fast as their queue has room." placeholder:"N"`
 	DryRun bool     `help:"Only count the messages, and check their queue. They stay where they are."`
 	noteFlag
 }

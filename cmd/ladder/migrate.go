@@ -25,9 +25,12 @@ func (migrateCommand) Help() string {
 	return `Replaces an old ladder with the one that the general flags describe. The first call declares and tests
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
 waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
-Messages in holding queues cannot be moved. The old ladder stays to deliver them: call it again then.
-The same holds for messages in entry queues. Isolated queues are isolated in the new ladder, too.
-The first call also pauses the paused queues there. If the old ladder has a journal, the first call
+
+Messages in holding queues and entry queues cannot be moved, so the old ladder stays until it has delivered
+them. Run the command again after that.
+
+Queues that are isolated or paused in the old ladder are isolated or paused in the new one, too.
+If the old ladder has a journal, the first call
 declares one for the new ladder, and --switched copies the notes into it.
 
 Examples:

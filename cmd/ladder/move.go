@@ -85,7 +85,8 @@ func (realignCommand) Help() string {
 of the outage, even if it is due much later. This command publishes each waiting message again, with the rest of its delay. Publishers
 and consumers can keep running. If you interrupt the command, no message is lost: run it again.
 
-It also sends messages that block a holding queue through the levels. It names and keeps those that this would make much later.
+If a message blocks a holding queue, the command sends it through the levels instead. If that would make the message much later,
+the command leaves it where it is, and names it.
 
 Example:
   ladder realign`

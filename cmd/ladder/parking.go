@@ -107,7 +107,8 @@ func (parkingReplayCommand) Help() string {
 	return `The broker confirms each message before it leaves the parking queue. If you interrupt the command, no message is lost, but some
 can be duplicated. With --management-url, it respects the length limits of queues as "ladder failed replay" does.
 
-A message that an entry queue parked returns to its queue alone. To send it to another queue, use --to ladder-retry.QUEUE.
+A message that was parked from an entry queue returns only to the queue behind that entry queue.
+To send it to another queue, use --to ladder-retry.QUEUE.
 
 Examples:
   ladder parking replay

@@ -30,7 +30,7 @@ sets the new end, or removes the end if there is no --for. "ladder inspect" show
 the note.
 
 The command waits until the queue has no consumers. If some remain, the exit code is 1, and the queue stays
-paused. Earlier versions and other libraries ignore a pause.
+paused. Consumers that use another library ignore a pause.
 
 Examples:
   ladder pause mailer
@@ -81,7 +81,7 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams
 		fmt.Fprintln(with.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.")
 	default:
 		fmt.Fprintf(with.out, "Still at work: %s. A consumer may be finishing its messages, or be on a node that is down: run the command again to see.\n"+
-			"It ignores the pause if it is of an earlier version, another library or another ladder, or lacks permission.\n",
+			"A consumer ignores the pause if it uses another library or another ladder, or lacks the permission to see the pause.\n",
 			countOf(consumers, "consumer"))
 	}
 	if err == nil && consumers > 0 {

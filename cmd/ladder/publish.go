@@ -20,7 +20,7 @@ type publishCommand struct {
 	Body        *string           `help:"The body, up to 16 MiB. Default: the standard input." xor:"body"`
 	BodyFile    string            `help:"Read the body from this file." type:"existingfile" xor:"body"`
 	ContentType string            `help:"The content type." default:"text/plain"`
-	Header      map[string]string `help:"A header, as NAME=VALUE. A semicolon begins another one, unless a backslash is before it." placeholder:"NAME=VALUE"`
+	Header      map[string]string `help:"A header, as NAME=VALUE. Separate several headers with semicolons. For a semicolon in a value, put a backslash before it." placeholder:"NAME=VALUE"`
 	MessageID   string            `help:"The message's identifier. Default: a random one."`
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
 	Declare     bool              `help:"Declare the ladder first. Adds only missing objects."`
@@ -29,8 +29,8 @@ type publishCommand struct {
 // Help is what kong adds to the command's help.
 func (publishCommand) Help() string {
 	return `Exits with 0 once the broker has confirmed the message. The ladder must exist, unless you pass --declare. Take care with --declare:
-with a wrong --levels it declares another ladder, in which no queue is bound. The command does not wait for the test that
-holding queues need, so the message normally takes the levels.
+with a wrong --levels it declares another ladder, in which no queue is bound. The message normally waits in the levels, even
+on RabbitMQ 4.4: a publisher must test the holding queues before it uses them, and the command does not wait for that test.
 
 Examples:
   ladder publish email.delivery 42s --body hello

@@ -17,10 +17,11 @@ type removeCommand struct {
 
 // Help is what kong adds to the command's help.
 func (removeCommand) Help() string {
-	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url and takes 15 seconds, or 30
-with entry queues: AMQP does not show messages in holding queues, or those that are due but stuck.
+	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url, because AMQP does not
+show messages in holding queues, or messages that are due but stuck. The check takes 15 seconds, or 30 with entry queues.
 
-Without --management-url, --force leaves the entry queues. A journal is deleted with all its notes, even without --journal.`
+--force works without --management-url, but then does not delete the entry queues. If the ladder has a journal, the command
+deletes it with all its notes, even without --journal.`
 }
 
 // Run runs the command.

@@ -115,8 +115,9 @@ type retriesCountCommand struct {
 
 // Help is what kong adds to the command's help.
 func (retriesCountCommand) Help() string {
-	return `A cause is a reason with "…" for what differs between messages, such as numbers. After an attempt, a message was retried, or
-postponed without counting the attempt, or it failed and went to the failed queue. With --per, --most keeps the latest periods.
+	return `Errors that differ only in details, such as numbers, count as one cause, in which "…" stands for these details. The columns show
+what happened after the attempt: the message was retried, was postponed without counting the attempt, or went to the failed
+queue. With --per, the command lists the latest periods if there are more rows than --most.
 
 ` + needsJournal + `
 
@@ -173,13 +174,14 @@ type retriesHoldsCommand struct {
 	Search []string `sep:"none" help:"Only queues with this text in their name or their reason. Letter case does not matter." placeholder:"TEXT"`
 	Except []string `sep:"none" help:"Only queues without this text. Can be repeated." placeholder:"TEXT"`
 	Since  []string `sep:"none" help:"Only queues that began to hold back at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
-	Until  []string `sep:"none" help:"Only queues that began before this time. A date alone includes that day." placeholder:"TIME"`
+	Until  []string `sep:"none" help:"Only queues that began to hold back before this time. A date alone includes that day." placeholder:"TIME"`
 	rowsFlag
 }
 
 // Help is what kong adds to the command's help.
 func (retriesHoldsCommand) Help() string {
-	return `A consumer holds back after its handler has returned ladder.Unavailable. One that was killed is listed for up to three more minutes.
+	return `A consumer holds back after its handler has returned ladder.Unavailable. If its program is killed during that time,
+the queue stays in this list for up to three more minutes.
 
 ` + needsJournal
 }

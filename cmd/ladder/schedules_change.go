@@ -49,7 +49,8 @@ type timersRunCommand struct {
 func (timersRunCommand) Help() string {
 	return `Sends one extra message, also for a paused schedule. The regular runs stay as they are. Exits with 1 if there is no such schedule.
 
-The added run has an empty span, so a handler that works through the span does nothing.
+The added run has an empty span, which is the period that a run stands for. A handler that processes the data of that period
+therefore finds nothing to do.
 
 Examples:
   ladder timers run reports digest:42`

@@ -29,8 +29,9 @@ type timersSchedulesCommand struct {
 
 // Help is what kong adds to the command's help.
 func (timersSchedulesCommand) Help() string {
-	return `Programs create schedules with Repeat. The column "zone" belongs to the cron expression. The next runs are in this machine's
-zone. A schedule is active, paused, overdue (a run has been due for over a minute) or unreadable for this version of the command.
+	return `Programs create schedules with Repeat. The column "zone" shows the time zone of the cron expression, but the next runs
+are shown in this machine's zone. A schedule is active, paused, overdue (a run has been due for over a minute) or unreadable
+(this command does not understand it).
 
 Examples:
   ladder timers schedules
@@ -84,7 +85,7 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 		return err
 	}
 	if overdue {
-		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay of this version runs, and see its log.")
+		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay is running, and read its log.")
 	}
 	if unreadable {
 		fmt.Fprintln(with.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")

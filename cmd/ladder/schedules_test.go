@@ -51,7 +51,7 @@ func TestSchedulesAreListed(t *testing.T) {
 	assert.Regexp(t, `unreadable .*invalid schedule`, r.out)
 	assert.Equal(t, 5, strings.Count(r.out, "\n"))
 	assert.NotRegexp(t, "[\x00-\x08\x0b-\x1f\x7f-\u009f\u202e]", r.out)
-	assert.Contains(t, r.err, "Check that a relay of this version runs, and see its log.\n")
+	assert.Contains(t, r.err, "Check that a relay is running, and read its log.\n")
 	assert.Contains(t, r.err, "cannot read a schedule")
 	assert.Contains(t, s.do("schedules", "-o", "csv").out, "\nbilling,active,30 8 1 1 *,Asia/Kathmandu,3600,active,,"+next.Format(time.DateTime)+",UTC")
 

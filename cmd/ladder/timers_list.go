@@ -30,7 +30,7 @@ type timersListCommand struct {
 
 // Help is what kong adds to the command's help.
 func (timersListCommand) Help() string {
-	return `Timers are sorted by key. With --since or --until they are sorted by due time, and their total follows. CSV is always sorted by
+	return `Timers are sorted by key. With --since or --until they are sorted by due time, and the command also prints their total. CSV is always sorted by
 due time. Unlike in other commands, a duration counts from now into the future: write "2h ago" for the past.
 
 Examples:

@@ -37,8 +37,8 @@ A time without an offset is in this machine's zone, and must not be in the past.
 100000 timers and 64 MiB of input, 64 KiB for a body and 366 days for a delay.
 
 A timer replaces a waiting or unsendable one with the same key, so this is also how you correct an unsendable timer. The new message
-has a new identifier. If an earlier attempt has delivered the old one, consumers get both. The key of a timer that is being sent, or
-was sent, is free: running the command again sends it again, even with --if-absent.
+has a new identifier. If an earlier attempt has delivered the old one, consumers get both. Once a timer is being sent or has been sent,
+its key is free again. If you then repeat the command, the message is sent a second time, even with --if-absent.
 
 Examples:
   ladder timers schedule reminders timers.jsonl

@@ -106,7 +106,7 @@ func (s *Session) run(setup Setup, r *setupRun, since time.Time, missing error) 
 	case r.err != nil:
 		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
 	case missing != nil && setup.Needs() == nil:
-		s.logger.Warn("ladder: declared again", WithHelp(setup, "connection", s.config.Name, "missing", missing)...)
+		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missing)...)
 	}
 }
 

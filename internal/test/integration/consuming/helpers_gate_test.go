@@ -172,7 +172,7 @@ func (s *service) assertUndisturbed() {
 		}
 		assert.Zero(s.t, s.losses)
 	})
-	for _, text := range []string{"not consuming", "settling failed", "level=ERROR"} {
+	for _, text := range []string{"not consuming", "acknowledging or requeueing failed", "level=ERROR"} {
 		assert.NotContains(s.t, s.log.String(), text)
 	}
 }

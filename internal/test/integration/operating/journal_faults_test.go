@@ -165,7 +165,7 @@ func TestJournalThatIsRefusedHarmsNoMessage(t *testing.T) {
 	without.Journal = false
 	p := ops.ConsumerPermissions(rig.MustLadder(t, without), []string{"hooks"}, true)
 	w := newSufferer(t, s, rig.AsUser(t, s.url, p.Configure, p.Write, p.Read), true)
-	w.awaitLog("the journal takes no notes")
+	w.awaitLog("cannot write to the journal")
 	assert.Contains(t, w.log.String(), "--journal")
 	w.retriesOnTime("unnoted")
 	require.NoError(t, w.stop())
@@ -211,13 +211,13 @@ func TestFaultJournalWithoutAMajorityHarmsNoMessage(t *testing.T) {
 
 	require.NoError(t, member.Stop(patience.Context(t)))
 	w.retriesOnTime("unconfirmed")
-	w.awaitLog("the journal takes no notes")
+	w.awaitLog("cannot write to the journal")
 	w.retriesOnTime("buffered")
 	second := newSufferer(t, s, s.url, false)
 	require.NoError(t, second.stop())
 
 	require.NoError(t, member.Start(t.Context()))
-	w.awaitLog("the journal takes notes again")
+	w.awaitLog("writing to the journal works again")
 	w.awaitStory("unconfirmed")
 	w.awaitStory("buffered")
 }
