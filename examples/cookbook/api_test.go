@@ -1,0 +1,155 @@
+package cookbook
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+// docs: begin
+
+func postTo(url string) ladder.Handler {
+	// Don't follow redirects: after a 301 or 302, the client would send a GET without the body.
+	client := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return func(ctx context.Context, d *ladder.Delivery) error {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(d.Body))
+		if err != nil {
+			return ladder.Permanent(err)
+		}
+		request.Header.Set("Content-Type", "application/json")
+		response, err := client.Do(request)
+		if err != nil {
+			return ladder.Unavailable(err) // no connection, or no answer in time
+		}
+		defer func() { _ = response.Body.Close() }()
+		if response.StatusCode/100 == 2 {
+			return nil
+		}
+		err = fmt.Errorf("the API answered %s", response.Status)
+		switch response.StatusCode {
+		case http.StatusTooManyRequests:
+			seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 acts like Unavailable
+			return ladder.UnavailableFor(err, time.Duration(seconds)*time.Second)
+		case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+			return ladder.Unavailable(err)
+		}
+		if response.StatusCode >= 500 {
+			return err // this message may be the cause, so retry it and go on with the others
+		}
+		return ladder.Permanent(err) // the API would refuse the same request again
+	}
+}
+
+// docs: end
+
+func invoices(rabbit *ladder.Connection) ladder.ConsumerConfig {
+	// docs: begin
+	config := ladder.ConsumerConfig{
+		Connection:     rabbit,
+		Queue:          "invoices",
+		RateLimit:      ladder.Rate{Messages: 5, Per: time.Second}, // for all replicas together
+		HandlerTimeout: 10 * time.Second,                           // cancels a request that hangs
+	}
+	// docs: end
+	return config
+}
+
+func TestResultOfEachStatus(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		status      int
+		retryAfter  string
+		unavailable bool
+		wait        time.Duration
+		attempts    int // until the message fails; 0 if it succeeds or the API is unavailable
+	}{
+		{status: http.StatusNoContent},
+		{status: http.StatusFound, attempts: 1},
+		{status: http.StatusBadRequest, attempts: 1},
+		{status: http.StatusInternalServerError, attempts: 10},
+		{status: http.StatusServiceUnavailable, unavailable: true},
+		{status: http.StatusTooManyRequests, unavailable: true},
+		{status: http.StatusTooManyRequests, retryAfter: "7", unavailable: true, wait: 7 * time.Second},
+	} {
+		t.Run(fmt.Sprint(c.status, " ", c.retryAfter), func(t *testing.T) {
+			t.Parallel()
+			api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Retry-After", c.retryAfter)
+				w.Header().Set("Location", "/elsewhere")
+				w.Header().Set("Connection", "close") // closing another test's server closes idle connections
+				w.WriteHeader(c.status)
+			}))
+			defer api.Close()
+			result := postTo(api.URL)(t.Context(), &ladder.Delivery{})
+			wait, unavailable := ladder.AsUnavailable(result)
+			require.Equal(t, c.unavailable, unavailable)
+			assert.Equal(t, c.wait, wait)
+			if unavailable {
+				return
+			}
+			l, err := ladder.New(ladder.Config{})
+			require.NoError(t, err)
+			laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
+				b.Consume(invoices(nil), func(context.Context, *ladder.Delivery) error { return result })
+				b.Enqueue("invoices", amqp.Publishing{})
+				b.Drain()
+				attempts := 0
+				for _, d := range b.Failed("invoices") {
+					attempts += d.Attempt
+				}
+				assert.Equal(t, c.attempts, attempts)
+			})
+		})
+	}
+}
+
+func TestAPIThatHangsIsUnavailable(t *testing.T) {
+	t.Parallel()
+	release := make(chan struct{})
+	api := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
+	defer api.Close()
+	defer close(release)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, unavailable := ladder.AsUnavailable(postTo(api.URL)(ctx, &ladder.Delivery{}))
+	assert.True(t, unavailable)
+}
+
+func TestMessageOutlastsOutageAndRateLimit(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	accepted := make(chan string, 10)
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch requests.Add(1) {
+		case 1:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case 2:
+			w.Header().Set("Retry-After", "1")
+			w.WriteHeader(http.StatusTooManyRequests)
+		default:
+			body, err := io.ReadAll(r.Body)
+			assert.NoError(t, err)
+			accepted <- string(body)
+		}
+	}))
+	t.Cleanup(api.Close)
+	s := newSite(t)
+	s.consume(t, invoices(s.rabbit), postTo(api.URL))
+	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "invoices", false, false, amqp.Publishing{Body: []byte("17")}))
+	assert.Equal(t, "17", next(t, accepted))
+}
