@@ -35,7 +35,7 @@ func (e *unavailableError) Unwrap() error { return e.err }
 // consumer suspects those, and their probes count too.
 //
 // Set ConsumerConfig.HandlerTimeout, because the consumer waits for a probe that hangs.
-// docs/outages.md says where the messages wait, and what that means for queues that expire.
+// docs/reference/outages.md says where the messages wait, and what happens to queues that expire.
 func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP

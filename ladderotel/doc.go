@@ -17,8 +17,9 @@
 // [RegisterInspection] exports the state of the ladder on the broker: how many messages wait in
 // each level, and the findings of package ops.
 //
-// See docs/observability.md in the repository for the names of these metrics in Prometheus, alerts
-// and a dashboard, and examples/observability for a complete program.
+// docs/reference/metrics.md in the repository has the names of these metrics in Prometheus. See
+// docs/observability.md for alerts and a dashboard, and examples/observability for a complete
+// program.
 //
 // # Metrics
 //

@@ -4,7 +4,7 @@
 // back.
 //
 // It runs until it is interrupted. The ladder, the queues and their messages stay on the broker.
-// docs/observability.md explains the metrics.
+// docs/reference/metrics.md explains the metrics.
 package main
 
 import (

@@ -50,9 +50,10 @@ func TestOutages(t *testing.T) {
 
 func pay(ctx context.Context, d *ladder.Delivery, charge func(context.Context, *ladder.Delivery) (time.Duration, error)) error {
 	// docs: begin
-	switch wait, err := charge(ctx, d); {
+	wait, err := charge(ctx, d)
+	switch {
 	case errors.Is(err, errTooManyRequests):
-		return ladder.UnavailableFor(err, wait) // the provider's Retry-After
+		return ladder.UnavailableFor(err, wait) // wait is the provider's Retry-After
 	case errors.Is(err, errNoConnection):
 		return ladder.Unavailable(err)
 	default:

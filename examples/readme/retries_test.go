@@ -22,7 +22,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The code of docs/retries.md, docs/testing.md and docs/production.md.
+// The code of docs/retries.md and docs/reference/consumers.md.
 
 type order struct{ Number int }
 
@@ -42,40 +42,55 @@ func bill(_ context.Context, o order) error {
 func handle(ctx context.Context, d *ladder.Delivery) error {
 	var o order
 	if err := json.Unmarshal(d.Body, &o); err != nil {
-		return ladder.Permanent(err) // to the failed queue at once
+		return ladder.Permanent(err) // another attempt would fail too
 	}
 	err := bill(ctx, o)
 	if errors.Is(err, errBusy) {
-		return ladder.RetryAfter(time.Minute) // counts no attempt, and has no limit
+		return ladder.RetryAfter(time.Minute) // this is not a failure
 	}
-	return err // nil acknowledges; an error or a panic is retried
+	return err // nil acknowledges the message, and an error retries it
 }
 
 // docs: end
 
-func TestQueueOnATopicExchange(t *testing.T) {
-	t.Parallel()
+// docs: begin
+func consumeOrders(ctx context.Context, url string) error {
 	l, err := ladder.New(ladder.Config{})
-	require.NoError(t, err)
-	var calls []string
-	refund := func(context.Context, *ladder.Delivery) error { calls = append(calls, "refund"); return nil }
-	charge := func(_ context.Context, d *ladder.Delivery) error {
-		calls = append(calls, d.RoutingKey)
-		return map[int]error{1: errBusy}[d.Attempt]
+	if err != nil {
+		return err
 	}
-	connection := &ladder.Connection{}
-	// docs: begin
-	config := ladder.ConsumerConfig{Connection: connection, Queue: "billing"} // bound to "shop" with "order.#"
-	mux := ladder.Mux{"order.cancelled": refund, "order.*": charge}
-	// docs: end
-	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
-		t.Helper()
-		b.Consume(config, mux.Handle)
-		b.EnqueueFrom("billing", "shop", "order.created", amqp.Publishing{})
-		b.EnqueueFrom("billing", "shop", "order.cancelled", amqp.Publishing{})
-		b.Drain()
-		assert.Equal(t, []string{"order.created", "refund", "order.created"}, calls)
+	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection:     &ladder.Connection{URLs: []string{url}},
+		Queue:          "orders",
+		HandlerTimeout: time.Minute,
 	})
+	if err != nil {
+		return err
+	}
+	return ladder.Run(ctx, consumer.With(handle))
+}
+
+// docs: end
+
+func TestConsumeOrders(t *testing.T) {
+	t.Parallel()
+	url := brokertest.VHost(t)
+	conn, err := amqp.Dial(url)
+	require.NoError(t, err)
+	defer conn.Close()
+	ctx, stop := context.WithTimeout(t.Context(), 3*patience.Limit)
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- consumeOrders(ctx, url) }()
+	waitForConsumer(t, conn, "orders")
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	failed, err := ch.ConsumeWithContext(ctx, "orders.failed", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, ch.PublishWithContext(ctx, "", "orders", false, false, amqp.Publishing{Body: []byte("not JSON")}))
+	assert.Equal(t, "not JSON", string((<-failed).Body))
+	stop()
+	require.NoError(t, <-ended)
 }
 
 func replay(ctx context.Context, l *ladder.Ladder, url string) error {
@@ -148,40 +163,6 @@ func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connectio
 	}
 	defer operator.Close()
 	return operator.Declare(ctx, ops.ConsumerObjects{Queue: "mailer", Destinations: []string{"email.delivery"}})
-}
-
-//nolint:thelper // the document shows a test, not a helper
-func testHandler(t *testing.T, l *ladder.Ladder, handler ladder.Handler) {
-	t.Helper()
-	// docs: begin
-	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
-		b.Consume(ladder.ConsumerConfig{Queue: "mailer", Destinations: []string{"welcome"}}, handler)
-		b.Enqueue("mailer", amqp.Publishing{Body: []byte("from PHP")}) // a bare message
-		if err := b.Publisher().PublishDelayed(t.Context(), "welcome", time.Hour, amqp.Publishing{}); err != nil {
-			t.Fatal(err)
-		}
-		b.Advance(time.Hour) // delivers the messages of the first hour
-		b.Drain()            // and all others
-		for _, d := range b.Failed("mailer") {
-			t.Errorf("failed after %d attempts: %s", d.Attempt, d.Failure.Reason)
-		}
-	})
-	// docs: end
-}
-
-func TestHandlerWithoutBroker(t *testing.T) {
-	t.Parallel()
-	l, err := ladder.New(ladder.Config{})
-	require.NoError(t, err)
-	attempts := 0
-	testHandler(t, l, func(_ context.Context, d *ladder.Delivery) error {
-		attempts++
-		if d.Attempt < 3 {
-			return errors.New("not yet")
-		}
-		return nil
-	})
-	assert.Equal(t, 6, attempts, "three for each message")
 }
 
 //nolint:thelper // laddertest.Run is given a test

@@ -64,8 +64,11 @@ func run(ctx context.Context, url, address string) error {
 		return err
 	}
 	s := shop{publisher}
+	// docs: begin
 	handlers := ladder.Mux{"order.placed": ladder.JSON(s.ship), "order.cancelled": ladder.JSON(refund)}
-	orders, ordersErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "orders", Destinations: handlers.Destinations()})
+	config := ladder.ConsumerConfig{Connection: rabbit, Queue: "orders", Destinations: handlers.Destinations()}
+	// docs: end
+	orders, ordersErr := ladder.NewConsumer(l, config)
 	mailer, mailerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Destinations: []string{"order.review"}})
 	if err := errors.Join(ordersErr, mailerErr); err != nil {
 		return err

@@ -16,27 +16,29 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-const notice = 20 * time.Second // time between the reminder and the end
+// docs: begin
+const notice = 20 * time.Second // the time between the reminder and the end of the trial
 
 type service struct {
 	pool   *pgxpool.Pool
 	timers *timer.Timers
 }
 
-// setEnd starts a trial, or moves its end and the reminder: a new timer replaces the old one with
-// the same key.
+// setEnd stores when a trial ends, and schedules a reminder for some time before that.
 func (s *service) setEnd(ctx context.Context, customer string, end time.Time) error {
 	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
 		const store = `INSERT INTO trials VALUES ($1, $2) ON CONFLICT (customer) DO UPDATE SET ends = $2`
 		if _, err := tx.Exec(ctx, store, customer, end); err != nil {
 			return err
 		}
-		t := timer.Timer{Destination: "trial.reminder", Key: customer, At: end.Add(-notice), Body: []byte(customer)}
-		_, err := s.timers.Schedule(ctx, tx, t)
+		_, err := s.timers.Schedule(ctx, tx, timer.Timer{
+			Destination: "trial.reminder", Key: customer, At: end.Add(-notice), Body: []byte(customer),
+		})
 		return err
 	})
 }
 
+// docs: end
 // docs: begin
 
 // buy ends a trial and cancels its reminder.

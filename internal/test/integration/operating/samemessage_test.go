@@ -94,7 +94,7 @@ func (s *site) replayBilling(n int) {
 	require.Equal(s, n, result.Done, "%v", result.Errors)
 }
 
-// unchanging returns what the table in docs/retries.md promises to be the same at every attempt.
+// unchanging returns what docs/reference/consumers.md promises to be the same at every attempt.
 func unchanging(d *ladder.Delivery) ladder.Delivery {
 	same := ladder.Delivery{Delivery: d.Delivery, Destination: d.Destination, Deaths: d.Deaths}
 	same.Acknowledger, same.ConsumerTag, same.DeliveryTag, same.MessageCount, same.Redelivered = nil, "", 0, 0, false
