@@ -46,6 +46,18 @@ func TestFaultInstall(t *testing.T) {
 	assert.NoDirExists(t, filepath.Join(shell(t, clone, "go env GOMODCACHE"), modulePath+"@"+version))
 }
 
+// TestFaultInstallFromAClone follows the README and docs/install.md in a module beside a clone.
+func TestFaultInstallFromAClone(t *testing.T) {
+	for document, example := range map[string]string{"README.md": "retry", "docs/install.md": "timers"} {
+		parent := t.TempDir()
+		shell(t, root, `ln -s "$PWD" "$1/ladder"; mkdir "$1/shop"; cp "examples/$2/main.go" "$1/shop"`, parent, example)
+		shell(t, filepath.Join(parent, "shop"), `
+			export GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"
+			go mod init shop
+		`+printed(t, read(t, document), "go mod edit")+"\ngo mod tidy; go build .")
+	}
+}
+
 func TestFaultReleaseIsRefused(t *testing.T) {
 	clone, _ := releasable(t)
 	refused(t, clone, "is no version", "1.0")
@@ -54,7 +66,7 @@ func TestFaultReleaseIsRefused(t *testing.T) {
 	shell(t, clone, "git tag timer/"+version)
 	refused(t, clone, "exists already", version)
 	refused(t, clone, "exists already", version, t.TempDir())
-	shell(t, clone, "git tag --delete timer/"+version+"; echo 'not published yet' >>README.md")
+	shell(t, clone, "git tag --delete timer/"+version+"; echo 'not published yet' >>CHANGELOG.md")
 	refused(t, clone, "commit or remove your changes", version)
 	shell(t, clone, "git commit --all --message Change")
 	refused(t, clone, "there is no release", version)
@@ -80,7 +92,7 @@ func releasable(t *testing.T) (clone, origin string) {
 		git remote add origin "$1"
 		git --work-tree "$2" add --all
 		git checkout -- .
-		for document in README.md CHANGELOG.md; do git show ":$document" | grep -v 'not published yet' >"$document"; done
+		git show :CHANGELOG.md | grep -v 'not published yet' >CHANGELOG.md
 		echo "## [${3#v}]" >>CHANGELOG.md
 		git commit --all --message Prepare`, origin, shell(t, root, "pwd"), version)
 	return clone, origin

@@ -1,0 +1,70 @@
+package readme
+
+import (
+	"fmt"
+	"go/scanner"
+	"go/token"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func TestReadmeIsShort(t *testing.T) {
+	t.Parallel()
+	assert.Less(t, len(strings.Fields(read(t, "README.md"))), 1000)
+}
+
+// The README's figures are those of the default ladder, and of the page that has their methods.
+func TestFiguresOfTheReadme(t *testing.T) {
+	t.Parallel()
+	prose := func(name string) string { return strings.Join(strings.Fields(read(t, name)), " ") }
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	assert.Contains(t, prose("README.md"), fmt.Sprintf("%d quorum queues", len(l.Topology().Queues)))
+	assert.Contains(t, prose("README.md"), fmt.Sprintf("to %d days", int(l.Horizon().Hours()/24)))
+	for _, figure := range []string{"0.6 GB of memory", "less than 13 ms"} {
+		assert.Contains(t, prose("README.md"), figure)
+		assert.Contains(t, prose("docs/performance/README.md"), figure)
+	}
+}
+
+// A reader who wants only retries needs no word for the inside of a ladder.
+func TestFirstPagesHideTheInside(t *testing.T) {
+	t.Parallel()
+	inside := regexp.MustCompile(`(?i)\b(levels?|hops?|echo(es)?|entry|entries|marks?)\b`)
+	for _, name := range []string{"README.md", "docs/install.md", "docs/retries.md", "docs/outages.md"} {
+		assert.Empty(t, inside.FindAllString(read(t, name), -1), name)
+	}
+}
+
+// Each exported Go name in the text of a document occurs in the code. The page on upgrades is left
+// out, because it lists names that are gone.
+func TestDocumentsUseNamesOfTheCode(t *testing.T) {
+	t.Parallel()
+	known := map[string]bool{}
+	for name, source := range files(t, ".go") {
+		var s scanner.Scanner
+		s.Init(token.NewFileSet().AddFile(name, -1, len(source)), []byte(source), nil, 0)
+		for _, kind, text := s.Scan(); kind != token.EOF; _, kind, text = s.Scan() {
+			if kind == token.IDENT || kind == token.STRING {
+				known[strings.Trim(text, `"`)] = true
+			}
+		}
+	}
+	goName := regexp.MustCompile("`(?:[a-z]+\\.)?([A-Z][a-z]\\w*(?:\\.[A-Z]\\w*)*)[`({]")
+	foreign := map[string]bool{ // of PostgreSQL, NServiceBus and watermill-amqp
+		"DateStyle": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
+	}
+	for name, document := range files(t, ".md") {
+		for _, found := range goName.FindAllStringSubmatch(document, -1) {
+			for part := range strings.SplitSeq(found[1], ".") {
+				assert.True(t, known[part] || foreign[found[1]] || name == "docs/upgrade.md", "%s names %s, which is not in the code", name, found[1])
+			}
+		}
+	}
+}
