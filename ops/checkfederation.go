@@ -68,7 +68,7 @@ func (f *federated) describe() (Severity, string) {
 		}
 	}
 	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")
-	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes messages from the upstream broker, which can then be late or early.")
+	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes messages from the upstream broker. Those messages can then be late or early.")
 	say(f.failed, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes messages from the upstream broker.")
 	if len(f.exchanges)+len(f.queues) > 0 {
 		return Error, strings.Join(sentences, " ")

@@ -11,7 +11,8 @@ type cleanCommand struct{}
 // Help is what kong adds to the command's help.
 func (cleanCommand) Help() string {
 	return `Deletes what is left of queues that no longer exist, such as the temporary queues of stopped pods: their entry queues, their
-failed queues, and the exchanges in which ladder records their state. The command never deletes a queue that holds messages.
+failed queues, and the exchanges in which ladder records their state, except for pauses.
+The command never deletes a queue that holds messages.
 If retries for a deleted queue are still waiting, they are parked when they are due.
 
 It also deletes the exchanges that interrupted replays have left behind. If a replay is running at that moment, its remaining

@@ -11,7 +11,7 @@ import (
 type isolateCommand struct {
 	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
 	All    bool     `help:"Isolate all bound queues except temporary ones. Queues that consumers create or ladder bind adds later are then isolated, too."`
-	Force  bool     `xor:"how" help:"Isolate the queue even if it has consumers that do not use this library. They must never bind the queue to the ladder."`
+	Force  bool     `xor:"how" help:"Isolate the queue whatever consumers it has. They must never bind the queue to the ladder."`
 	Undo   bool     `xor:"how" help:"End the isolation: bind the destinations directly to the queues again."`
 	noteFlag
 }

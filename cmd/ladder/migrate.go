@@ -29,9 +29,9 @@ waiting and parked messages, and removes the old ladder. Failed messages stay in
 Messages in holding queues and entry queues cannot be moved, so the old ladder stays until it has delivered
 them. Run the command again after that.
 
-Queues that are isolated or paused in the old ladder are isolated or paused in the new one, too.
-If the old ladder has a journal, the first call
-declares one for the new ladder, and --switched copies the notes into it.
+Queues that are isolated in the old ladder are isolated in the new one, too. The first call also copies
+the pauses. If the old ladder has a journal, the first call declares one for the new ladder, and
+--switched copies the notes into it.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
