@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -15,6 +16,29 @@ import (
 )
 
 var errBusy = errors.New("busy")
+
+// docs: begin
+func declareBilling(url string) error {
+	conn, err := amqp.Dial(url)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	ch, err := conn.Channel()
+	if err != nil {
+		return err
+	}
+	if err := ch.ExchangeDeclare("shop", amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
+		return err
+	}
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": math.MaxInt32}
+	if _, err := ch.QueueDeclare("billing", true, false, false, false, arguments); err != nil {
+		return err
+	}
+	return ch.QueueBind("billing", "order.#", "shop", false, nil)
+}
+
+// docs: end
 
 func billing(rabbit *ladder.Connection, charge, refund ladder.Handler) (ladder.ConsumerConfig, ladder.Handler) {
 	// docs: begin
@@ -51,7 +75,7 @@ func TestQueueOnATopicExchange(t *testing.T) {
 func TestRetryReachesNoOtherQueueOfTheExchange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.bind(t, "billing", "order.#")
+	require.NoError(t, declareBilling(s.url))
 	s.bind(t, "audit", "#")
 	calls := make(chan string, 10)
 	config, handler := billing(s.rabbit, func(_ context.Context, d *ladder.Delivery) error {
