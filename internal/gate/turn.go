@@ -28,7 +28,7 @@ func (t Turn) Available() {
 	}
 	g.update(func(time.Time) {
 		if t.isProbe() {
-			g.hold = hold{ended: "a probe had another result"}
+			g.hold = hold{ended: "a probe found the dependency available"}
 		}
 	})
 }
