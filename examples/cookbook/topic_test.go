@@ -53,7 +53,7 @@ func TestQueueOnATopicExchange(t *testing.T) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	var calls []string
-	refund := func(context.Context, *ladder.Delivery) error { calls = append(calls, "refund"); return nil }
+	var refund ladder.Handler = func(context.Context, *ladder.Delivery) error { calls = append(calls, "refund"); return nil }
 	charge := func(_ context.Context, d *ladder.Delivery) error {
 		calls = append(calls, d.RoutingKey)
 		return map[int]error{1: errBusy}[d.Attempt]

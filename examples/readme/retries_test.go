@@ -77,7 +77,7 @@ func TestConsumeOrders(t *testing.T) {
 	url := brokertest.VHost(t)
 	conn, err := amqp.Dial(url)
 	require.NoError(t, err)
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	ctx, stop := context.WithTimeout(t.Context(), 3*patience.Limit)
 	defer stop()
 	ended := make(chan error, 1)
