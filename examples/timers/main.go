@@ -55,7 +55,7 @@ func (s *service) buy(ctx context.Context, customer string) error {
 // docs: end
 // docs: begin
 
-// remind counts a mail if the trial still ends soon. It counts each message once.
+// remind adds one to the mails of a trial that is about to end. It ignores a duplicate message.
 func (s *service) remind(ctx context.Context, d *ladder.Delivery) error {
 	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
 		if first, err := s.timers.FirstTime(ctx, tx, d.Queue, d.MessageId); err != nil || !first {

@@ -34,7 +34,7 @@ func orderPaid(ctx context.Context, timers *timer.Timers, db timer.DB, order str
 
 // docs: begin
 
-// edited has a document indexed once nobody has edited it for 30 seconds.
+// edited asks to index a document 30 seconds after its last edit.
 func edited(ctx context.Context, timers *timer.Timers, db timer.DB, document string) error {
 	_, err := timers.Schedule(ctx, db, timer.Timer{
 		Destination: "document.index", Key: document, Delay: 30 * time.Second, Body: []byte(document),
