@@ -42,7 +42,7 @@ func postTo(url string) ladder.Handler {
 		err = fmt.Errorf("the API answered %s", response.Status)
 		switch response.StatusCode {
 		case http.StatusTooManyRequests:
-			seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 acts like Unavailable
+			seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 if the header is missing
 			return ladder.UnavailableFor(err, time.Duration(seconds)*time.Second)
 		case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			return ladder.Unavailable(err)
