@@ -16,7 +16,7 @@ func (d *diagnosis) checkFailedMessages() {
 		if !d.looked[q.Queue] {
 			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
 		}
-		problem, repair := " that ran out of attempts or failed for good.", "Repair the cause"
+		problem, repair := " that consumers have given up on.", "Repair the cause"
 		if d.snapshot.Failed.Abandoned[q.Queue] {
 			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
 			repair = "If it was renamed, add --to and the new name to the replay. Otherwise start a consumer of that queue"
@@ -28,7 +28,8 @@ func (d *diagnosis) checkFailedMessages() {
 		if n := q.Ready + q.Unacknowledged; n > 0 {
 			d.add(Warning, FailedNotEmpty, object, messages(n)+problem,
 				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
-					". To delete them, run "+commandline.For("failed drop --note WHY", name)+".")
+					". That also sends messages that were too old, unless you add --except 'message is too old'. To delete messages, run "+
+					commandline.For("failed drop --note WHY", name)+".")
 		}
 	}
 }

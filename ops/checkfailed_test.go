@@ -37,5 +37,7 @@ func TestAdviceQuotesTheFailedQueue(t *testing.T) {
 		for _, verb := range []string{"list", "replay", "drop --note WHY"} {
 			require.Contains(t, d.findings[0].Remedy, "`ladder failed "+verb+" "+want+"`")
 		}
+		require.Contains(t, d.findings[0].Remedy, "--except 'message is too old'", "a replay would send expired passwords")
+		require.Contains(t, ladder.ErrTooOld.Error(), "message is too old")
 	}
 }

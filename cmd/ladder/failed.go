@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -44,32 +45,41 @@ func (failedListCommand) Help() string {
 
 // Run runs the command.
 func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
-	return queueList[*ladder.Delivery]{
+	cut := false
+	err := queueList[*ladder.Delivery]{
 		listFlags: c.listFlags, matches: filter.failed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
 			return o.ScanFailed(ctx, c.Queue, f)
 		},
-		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) error { return c.print(out, flags, list) },
+		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) (err error) {
+			cut, err = c.print(out, flags, list)
+			return err
+		},
 	}.run(flags, parsed, with)
+	if err == nil && cut {
+		fmt.Fprintln(with.err, "Long reasons are cut: add -o json to see them whole.")
+	}
+	return err
 }
 
-func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) error {
+// print prints a list, and reports whether it has cut a reason.
+func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (cut bool, err error) {
 	none := "There are no failed messages."
 	switch {
 	case flags.json():
-		return writeJSONList(out, list, newFailedInJSON)
+		return false, writeJSONList(out, list, newFailedInJSON)
 	case flags.csv():
-		return sheet.WriteAll(sheet.Failed(raw(out), time.Local), list)
+		return false, sheet.WriteAll(sheet.Failed(raw(out), time.Local), list)
 	case c.isSet():
 		none = "No failed message matches."
 	}
 	heading := []any{"message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body"}
-	return writeTable(newTable(out, ""), list, none, heading, func(d *ladder.Delivery) []any {
+	err = writeTable(newTable(out, ""), list, none, heading, func(d *ladder.Delivery) []any {
 		queue, last, reason := "?", "?", "?"
 		if f := d.Failure; f != nil {
 			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
 			if utf8.RuneCountInString(f.Reason) > 80 {
-				reason += "..."
+				reason, cut = reason+"...", true
 			}
 		}
 		destination, origin := d.Destination, sheet.OriginOf(d)
@@ -81,6 +91,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		}
 		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentType, d.ContentEncoding, d.Body)}
 	})
+	return cut, err
 }
 
 type failedInJSON struct {
@@ -150,7 +161,15 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 	}
 	defer o.Close()
 	o, verb := c.replaying(o, flags, with, filter)
-	result, err := o.ReplayFailed(ctx, c.Queue, filter.failed)
+	tooOld := false
+	result, err := o.ReplayFailed(ctx, c.Queue, func(d *ladder.Delivery) bool {
+		selected := filter.failed(d)
+		tooOld = tooOld || selected && d.Failure != nil && strings.HasPrefix(d.Failure.Reason, ladder.ErrTooOld.Error())
+		return selected
+	})
+	if tooOld {
+		fmt.Fprintln(with.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
+	}
 	return finished(with, flags, verb, filter.explain(result), err)
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,6 +69,29 @@ func TestNoMessageBreaksJSON(t *testing.T) {
 		return len(report.Parking.Sample) == 3
 	})
 	assert.Contains(t, do("parking", "replay", "--to", "mail", "--management-url=").out, "replayed 2, kept 1", "one is not due for ages")
+}
+
+func TestACutReasonSaysSo(t *testing.T) {
+	t.Parallel()
+	reason := strings.Repeat("long ", 20) + "end"
+	do := withListed(t, amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: reason}})
+	r := do("failed", "list", "mailer")
+	assert.NotContains(t, r.out, reason)
+	assert.Equal(t, "Long reasons are cut: add -o json to see them whole.\n", r.err)
+	r = do("failed", "list", "mailer", "-o", "json")
+	assert.Contains(t, r.out, reason)
+	assert.Empty(t, r.err)
+}
+
+func TestAReplayPointsOutOldMessages(t *testing.T) {
+	t.Parallel()
+	failed := func(reason string) amqp.Publishing {
+		return amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: reason}}
+	}
+	do := withListed(t, failed(ladder.ErrTooOld.Error()+": it was first due yesterday"), failed("no such mailbox"))
+	const note = "includes messages that were too old"
+	assert.Contains(t, do("failed", "replay", "mailer", "--dry-run").err, note)
+	assert.NotContains(t, do("failed", "replay", "mailer", "--dry-run", "--except", "message is too old").err, note)
 }
 
 func TestACutListSaysSo(t *testing.T) {
