@@ -80,6 +80,8 @@ func happened(n ops.Note) string {
 		return "late by " + between(n.Due, n.Time)
 	case !n.Next.IsZero():
 		return fmt.Sprintf("%s, next after %s", n.Kind, between(n.Time, n.Next))
+	case n.Kind == ops.NoteCorrected && n.By != "":
+		return "corrected and replayed by " + n.By
 	case n.By != "":
 		return fmt.Sprintf("%s by %s", n.Kind, n.By)
 	}

@@ -86,7 +86,11 @@ func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report inspection
 	for _, s := range report.ParkedSchedules {
 		problems = append(problems, s.problem())
 	}
-	return printReport(out, report.Report, problems...)
+	err := printReport(out, report.Report, problems...)
+	if err == nil && report.Timers != nil && len(problems) == 0 {
+		_, err = fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")
+	}
+	return err
 }
 
 // once returns the text of a report or of an error. Watching continues after an error, because the

@@ -26,7 +26,8 @@ func TestInspectChecksTimers(t *testing.T) {
 	}
 	do("declare")
 	assert.NotContains(t, do("inspect", "-o", "json"), `"timers"`)
-	assert.Contains(t, do("inspect", "--database", s.url), "All is well.")
+	assert.NotContains(t, do("inspect"), "Timers and schedules were checked")
+	assert.Regexp(t, `All is well\.\s+Timers and schedules were checked`, do("inspect", "--database", s.url))
 
 	s.leaving("reminders", "a", never, 1)
 	s.repeat("reminders", "overdue")

@@ -47,7 +47,7 @@ type timersRunCommand struct {
 
 // Help is what kong adds to the command's help.
 func (timersRunCommand) Help() string {
-	return `Sends one extra message, also for a paused schedule. The regular runs stay as they are. Exits with 1 if there is no such schedule.
+	return `Sends one extra run, also for a paused schedule. The regular runs stay as they are. Exits with 1 if there is no such schedule.
 
 The added run has an empty span, which is the period that a run stands for. A handler that processes the data of that period
 therefore finds nothing to do.
@@ -58,7 +58,7 @@ Examples:
 
 // Run runs the command.
 func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	running := question{what: fmt.Sprintf("Send an extra message of the %s now", c.name()), word: "run", yes: c.Yes}
+	running := question{what: fmt.Sprintf("Send an extra run of the %s now", c.name()), word: "run", yes: c.Yes}
 	if err := running.askAboutTimers(ctx, flags, with); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone"}
 		return sheet.WriteAll(sheet.New(raw(out), heading, listedSchedule.record), list)
 	}
-	heading := []any{"destination", "key", "cron", "zone", "skip late", "state", "next run (local time)", "", "then", "error"}
+	heading := []any{"destination", "key", "cron", "zone", "skip late", "state", "next run (this machine's zone)", "", "then", "error"}
 	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.cells)
 }
 

@@ -118,7 +118,7 @@ func (s *timerSite) withoutSchedules(code int, says string) {
 		assert.Contains(s, r.err, says, line)
 	}
 	assert.Equal(s, 0, s.feed(`{"key": "a", "delay": "1h"}`).code)
-	for _, line := range []string{"list", "list other", "list --unsendable", "move reminders a --delay 2h", "move reminders --prefix a --by 1h --yes", "cancel reminders a --yes"} {
+	for _, line := range []string{"list -o json", "list other", "list --unsendable", "move reminders a --delay 2h", "move reminders --prefix a --by 1h --yes", "cancel reminders a --yes"} {
 		r := s.do(strings.Fields(line)...)
 		assert.Equal(s, ran{0, r.out, ""}, r, line)
 	}

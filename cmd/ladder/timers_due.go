@@ -65,7 +65,7 @@ func printTotal(ctx context.Context, flags *ladderFlags, with streams, filter ti
 		if !filter.Until.IsZero() {
 			text += " until " + filter.Until.Format(commandline.WithOffset)
 		}
-		fmt.Fprintln(with.err, text+".")
+		fmt.Fprintln(with.err, text+", not counting the coming runs of schedules. `ladder timers schedules` lists those.")
 		return nil
 	})
 }

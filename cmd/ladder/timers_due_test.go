@@ -30,7 +30,7 @@ func TestTimersByDueTime(t *testing.T) {
 	r := s.do("list", "--until", time.Now().AddDate(0, 0, 2).Format(time.DateOnly), "--most", "2")
 	require.Zero(t, r.code, r.err)
 	assert.Regexp(t, `^destination +key .*\nbilling +stuck .*\nreminders +c .*\n$`, r.out)
-	assert.Regexp(t, `more than these 2 timers.*\nIn all, 3 timers are due until \d{4}-\d\d-\d\d 0[01]:00:00`, r.err)
+	assert.Regexp(t, `more than these 2 timers.*\nIn all, 3 timers are due until \d{4}-\d\d-\d\d 0[01]:00:00.*, not counting the coming runs`, r.err)
 
 	for want, arguments := range map[string][]string{
 		`--since "soon" is not a time`:             {"--since", "soon"},

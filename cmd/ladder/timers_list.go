@@ -125,7 +125,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	if c.Destination == "" {
 		none, first = "There are no such timers.", 0
 	}
-	heading := []any{"destination", "key", "due", "", "message", "attempts", "error"}
+	heading := []any{"destination", "key", "due", "", "message id", "attempts", "error"}
 	return writeTable(newTable(out, ""), list, none, heading[first:], func(e listedTimer) []any {
 		failure := errorCell(e.Error)
 		if e.Unsendable {
@@ -149,5 +149,6 @@ func listDestinations(ctx context.Context, flags *ladderFlags, with streams) err
 		return err
 	}
 	_, err = fmt.Fprintln(with.out, strings.Join(destinations, "\n"))
+	fmt.Fprintln(with.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
 	return err
 }

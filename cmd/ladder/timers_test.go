@@ -127,11 +127,13 @@ func TestTimersList(t *testing.T) {
 	r = s.do("list", "reminders")
 	least := time.Until(due.Due)
 	require.Equal(t, 0, r.code, r.err)
-	row := regexp.MustCompile(fmt.Sprintf(`^key +due +message +attempts +error\ntrial-ending:42 +%s +(in \d+h\d+m) +%s +0 +-\n$`,
+	row := regexp.MustCompile(fmt.Sprintf(`^key +due +message id +attempts +error\ntrial-ending:42 +%s +(in \d+h\d+m) +%s +0 +-\n$`,
 		due.Due.Local().Format(time.DateTime), due.MessageID)).FindStringSubmatch(r.out)
 	require.NotNil(t, row, r.out)
 	assert.Contains(t, []string{commandline.FromNow(most), commandline.FromNow(least)}, row[1])
-	assert.Equal(t, "reminders\n", s.do("list").out)
+	r = s.do("list")
+	assert.Equal(t, "reminders\n", r.out)
+	assert.Contains(t, r.err, "These destinations have timers or schedules")
 	require.Len(t, s.listed(), 1)
 	assert.Equal(t, due.MessageID, s.listed()[0].MessageID)
 
