@@ -152,7 +152,7 @@ func TestSearchParked(t *testing.T) {
 	assert.Equal(t, "b", rows[0]["message_id"])
 	assert.Equal(t, "No parked message matches.\n", do("parking", "list", "--since", "7d").out)
 	assert.Contains(t, do("parking", "drop", "--note=spam", "--search=spam", "--until=2026-01-14T00:00Z").err,
-		` with the text "spam" before 2026-01-14 00:00:00 +00:00: pass --yes`)
+		` with the text "spam" before 2026-01-14 00:00:00 +00:00`+"\nTo confirm this, pass --yes")
 	assert.Contains(t, do("parking", "replay", "--to=mail", "--search=receipt").out, "replayed 0, kept 2\n")
 	assert.Equal(t, "dropped 1, kept 1\n", do("parking", "drop", "--note=spam", "--search=spam", "--yes").out)
 }

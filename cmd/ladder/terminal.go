@@ -110,7 +110,7 @@ func (q question) ask(ctx context.Context, flags *ladderFlags, with streams) err
 		return nil
 	}
 	if !isTerminal(with.in) {
-		return fmt.Errorf("%w: nothing was changed, because there is no terminal to ask on: %s: pass --yes to confirm", errUsage, q.what)
+		return fmt.Errorf("%w: nothing was changed, because there is no terminal on which to ask you.\n  %s\nTo confirm this, pass --yes", errUsage, q.what)
 	}
 	text := q.what + "\n  " + cmp.Or(q.where, flags.place())
 	if q.count != nil {
