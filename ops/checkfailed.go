@@ -28,7 +28,8 @@ func (d *diagnosis) checkFailedMessages() {
 		if n := q.Ready + q.Unacknowledged; n > 0 {
 			d.add(Warning, FailedNotEmpty, object, messages(n)+problem,
 				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
-					". That also sends messages that were too old, unless you add --except 'message is too old'. To delete messages, run "+
+					". If the consumer has a MaxAge, add --except 'message is too old' to leave out expired messages. "+
+					"To delete messages, run "+
 					commandline.For("failed drop --note WHY", name)+".")
 		}
 	}
