@@ -76,7 +76,7 @@ func TestRemoveLosesNothingThatIsDue(t *testing.T) {
 }
 
 // A declaration reports 0 messages for a quorum queue without a leader, and its statistics are from
-// before the messages came.
+// before the messages came. A read of it closes the connection, and so fails the reads of other queues.
 func TestFaultRemoveKeepsAQueueWithoutALeader(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), rig.Slow())
@@ -84,9 +84,11 @@ func TestFaultRemoveKeepsAQueueWithoutALeader(t *testing.T) {
 	s.until("the level has statistics", func() bool { return s.inspect().Levels[3].DeadLettering != nil })
 	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
 	s.tellMember(level, "stop")
-	err := s.operator.Remove(patience.Context(t))
-	require.Error(t, err, brokertest.LostOrEarly)
-	assert.ErrorContains(t, err, level+" does not answer")
+	for range 10 { // chance decides which read fails first
+		err := s.operator.Remove(patience.Context(t))
+		require.Error(t, err, brokertest.LostOrEarly)
+		assert.ErrorContains(t, err, level+" does not answer")
+	}
 	s.tellMember(level, "restart")
 	rig.WaitForCount(t, s.url, level, 3)
 }
