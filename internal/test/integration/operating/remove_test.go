@@ -93,6 +93,19 @@ func TestFaultRemoveKeepsAQueueWithoutALeader(t *testing.T) {
 	rig.WaitForCount(t, s.url, level, 3)
 }
 
+// A lost connection may still hold a message that it has read, and no other connection can count that.
+func TestFaultRemoveDeletesNothingAfterALostConnection(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	proxy, through := brokertest.Proxied(t, s.url)
+	proxy.Traffic()
+	proxy.SpoilAt(s.ladder.Level(3))
+	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(through) })
+	require.ErrorIs(t, o.Remove(patience.Context(t)), ladder.ErrNotConnected)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(patience.Context(t), ch) })
+	require.NoError(t, o.Remove(patience.Context(t)), "only the first connection was lost")
+}
+
 func TestFaultRemoveWithoutReadPermission(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
