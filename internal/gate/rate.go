@@ -49,7 +49,9 @@ func (r *rate) settle(now time.Time) {
 		r.lastOwed = now
 	}
 	if until.After(from) {
-		r.owed -= min(until.Sub(from)/r.consumers, max(r.owed+r.slack/r.consumers, 0))
+		// Round up, or a caller that waits for the last nanoseconds would make no progress.
+		paid := (until.Sub(from)-1)/r.consumers + 1
+		r.owed -= min(paid, max(r.owed+r.slack/r.consumers, 0))
 	}
 	r.settled = now
 }
