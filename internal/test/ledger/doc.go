@@ -1,0 +1,14 @@
+// Package ledger tests combinations of features and faults on a real broker. From a seed it draws a
+// queue, a consumer's configuration, messages and events. It runs them in a virtual host, ends all
+// faults, and then accounts for each message. A seed fixes the scenario but not the timing, so a
+// failure can need several runs to appear again.
+//
+// Without flags, TestFaultLedger runs a few fixed seeds. The flags are:
+//
+//	-seed N       the first seed; defaults to 1 with -seeds
+//	-seeds N      the number of seeds; defaults to 1 with -seed
+//	-with a,b     adds features to each scenario
+//	-without a,b  removes features, to find those that a failure needs
+//	-history      logs the whole history of each seed
+//	-timing       adds the checks that only hold on an idle machine, such as that of RateLimit
+package ledger
