@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,13 +31,17 @@ func (tr tree) packages(t *testing.T) map[string]*packages.Package {
 		for _, file := range tr.files(t, func(file string) bool { return path.Ext(file) == ".go" && !notForImport.MatchString(file) }) {
 			dirs.addf("./%s", path.Dir(file))
 		}
+		compiling.Lock()
+		defer compiling.Unlock()
 		loaded, err := packages.Load(&packages.Config{
 			Context: t.Context(), Mode: packages.LoadSyntax, Dir: tr.dir, Env: append(os.Environ(), tr.goEnv()...),
-			BuildFlags: tr.goFlags(t), ParseFile: tr.parse, // Overlay would parse all dependencies too
+			BuildFlags: tr.withGrammar(t).goFlags(t), ParseFile: tr.parse, // Overlay would parse all dependencies too
 		}, dirs.sorted()...)
 		require.NoError(t, err)
 		byPath := map[string]*packages.Package{}
 		for _, p := range loaded {
+			// Load cannot open the grammar's file, which is there only so that the command is compiled once.
+			p.Errors = slices.DeleteFunc(p.Errors, func(e packages.Error) bool { return strings.HasSuffix(e.Pos, "compat_grammar.go:1") })
 			require.Empty(t, p.Errors, "%s of %s", p.PkgPath, tr.name)
 			byPath[p.PkgPath] = p
 		}
@@ -124,5 +129,6 @@ func checkExamples(t *testing.T, released, next tree) error {
 		dirs.addf("./%s", path.Dir(place))
 	}
 	require.NotEmpty(t, dirs)
-	return next.runGo(t, "list", append([]string{"-export"}, dirs.sorted()...)...) // compiles without linking
+	_, err := next.runGo(t, "list", append([]string{"-export"}, dirs.sorted()...)...) // compiles without linking
+	return err
 }

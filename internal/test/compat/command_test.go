@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 )
 
 // grammar returns the commands, flags, defaults and variables: see testdata/grammar.
@@ -81,16 +82,19 @@ var script = []struct {
 // wrong exit code.
 func answers(t *testing.T, tr tree) facts {
 	t.Helper()
-	s := newSite(t)
+	brokertest.For(t) // without servers, each caller must skip
+	postgrestest.URL(t)
 	return once(t, "the script of "+tr.name, func() facts {
-		_, err := s.run(t, tr.program(t, "stored"), "-leave", "script", "classic", "timers")
+		stored, command := tr.program(t, "stored"), tr.command(t)
+		s := newSite(t)
+		_, err := s.run(t, stored, "-leave", "script", "classic", "timers")
 		require.NoError(t, err)
 		s.configure(t, map[string]any{"name": "classic", "levels": 12, "queue-type": "classic", "output": "json", "timeout": "1m"})
 		proxy, refusing := brokertest.Proxied(t, s.url)
 		proxy.Refuse()
 		found := facts{}
 		for _, step := range script {
-			out, err := s.run(t, tr.command(t), strings.Fields(strings.ReplaceAll(step.line, "REFUSING", refusing))...)
+			out, err := s.run(t, command, strings.Fields(strings.ReplaceAll(step.line, "REFUSING", refusing))...)
 			require.Equal(t, step.code, exitCode(t, err), "exit code of `ladder %s` in %s: %v\n%s", step.line, tr.name, err, out)
 			if out != "" {
 				var value any

@@ -64,11 +64,11 @@ func checkData(parts ...string) check {
 // handOver runs testdata/stored of each tree on one site. Each opens the data of the one before.
 func handOver(t *testing.T, parts []string, trees ...tree) error {
 	t.Helper()
-	s := newSite(t).withoutHolding(t)
 	var programs []string // built first, so that delays do not pass during a build
 	for _, tr := range trees {
 		programs = append(programs, tr.program(t, "stored"))
 	}
+	s := newSite(t).withoutHolding(t)
 	for i, tr := range trees {
 		var args, want []string
 		if i > 0 {

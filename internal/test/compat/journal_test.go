@@ -28,8 +28,7 @@ const beforeJournal = "a564a91"
 func checkJournalFormat(t *testing.T, _, next tree) error {
 	t.Helper()
 	return once(t, "the journal's format in "+next.name, func() error {
-		args := slices.Concat([]string{"test", "-vet=off"}, next.goFlags(t), []string{"-v", "-run", "^TestGoldenBatches", "./internal/journal"})
-		out, err := execute(t.Context(), next.dir, next.goEnv(), "go", args...)
+		out, err := next.runGo(t, "test", "-vet=off", "-v", "-run", "^TestGoldenBatches", "./internal/journal")
 		if err != nil || !strings.Contains(out, "--- PASS: TestGoldenBatchesAreReadAndWritten") {
 			return errors.Join(fmt.Errorf("the stored batches do not pass their test: %s", out), err)
 		}

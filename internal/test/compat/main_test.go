@@ -34,10 +34,21 @@ func once[T any](t *testing.T, key string, compute func() T) T {
 	return *r.value
 }
 
-// lastingDir is like t.TempDir, but the directory stays until all tests have ended.
+// cacheDir returns the directory for the files that later runs use again.
+func cacheDir(t *testing.T) string {
+	t.Helper()
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	dir := filepath.Join(cache, "ladder-compat")
+	require.NoError(t, os.MkdirAll(dir, 0o755))
+	return dir
+}
+
+// lastingDir is like t.TempDir, but the directory stays until all tests have ended. It is in
+// cacheDir, because a hard link needs one file system.
 func lastingDir(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "ladder-compat") //nolint:usetesting // it outlives the test
+	dir, err := os.MkdirTemp(cacheDir(t), "run") //nolint:usetesting // it outlives the test
 	require.NoError(t, err)
 	brokertest.AfterTests(t, func() error { return os.RemoveAll(dir) })
 	return dir

@@ -16,6 +16,9 @@ type mutation struct {
 	files, pattern, replacement string
 	check                       check
 	cause                       string // in the error of the check
+	// alone gives the mutation a tree of its own, because its check could fail for another one. The
+	// others share a tree, which is compiled once.
+	alone bool
 }
 
 var mutations = []mutation{
@@ -47,7 +50,7 @@ var mutations = []mutation{
 	{
 		name:  "a renamed column",
 		files: `^timer/.*\.(go|sql)$`, pattern: `\bcontent_type\b`, replacement: `media_type`,
-		check: checkData("timers"), cause: `(?s)^step 2.*column \S*media_type.* does not exist`,
+		check: checkData("timers"), cause: `(?s)^step 2.*column \S*media_type.* does not exist`, alone: true,
 	},
 	{
 		name:  "a renamed metric",
@@ -62,12 +65,12 @@ var mutations = []mutation{
 	{
 		name:  "a renamed field of notes",
 		files: `^internal/journal/format\.go$`, pattern: `json:"next,`, replacement: `json:"until,`,
-		check: programChecks["journal"], cause: `until\\":1800000002000`,
+		check: programChecks["journal"], cause: `until\\":1800000002000`, alone: true,
 	},
 	{
 		name:  "a renamed kind of notes",
 		files: `^internal/journal/format\.go$`, pattern: `"postponed"`, replacement: `"delayed"`,
-		check: programChecks["journal"], cause: `"delayed"`,
+		check: programChecks["journal"], cause: `"delayed"`, alone: true,
 	},
 	{
 		name:  "a rewritten golden file",
@@ -81,27 +84,45 @@ func TestChecksNameEachBreak(t *testing.T) {
 	for _, m := range mutations {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
-			err := m.check(t, releases(t)[0], m.apply(t))
+			err := m.check(t, releases(t)[0], m.tree(t))
 			require.Error(t, err)
 			require.Regexp(t, m.cause, err.Error())
 		})
 	}
 }
 
-// apply returns the working tree with the mutation. Its files stay as they are.
-func (m mutation) apply(t *testing.T) tree {
+// tree returns the working tree with the mutation.
+func (m mutation) tree(t *testing.T) tree {
 	t.Helper()
-	tr, pattern := workingTree(t), regexp.MustCompile(m.pattern)
-	tr.name += " with " + m.name
+	tr := workingTree(t)
+	if m.alone {
+		tr.name += " with " + m.name
+		return m.apply(t, tr)
+	}
+	tr.name, tr.unoptimized = tr.name+" with mutations", true
+	return once(t, tr.name, func() tree {
+		for _, shared := range mutations {
+			if !shared.alone {
+				tr = shared.apply(t, tr)
+			}
+		}
+		return tr
+	})
+}
+
+// apply returns a tree that also has the mutation. Its files stay as they are.
+func (m mutation) apply(t *testing.T, tr tree) tree {
+	t.Helper()
+	pattern, matched := regexp.MustCompile(m.pattern), false
 	for _, file := range tr.files(t, regexp.MustCompile(m.files).MatchString) {
 		text, err := tr.read(tr.path(file))
 		require.NoError(t, err)
 		if pattern.Match(text) && !strings.HasSuffix(file, "_test.go") {
-			mutated := filepath.Join(t.TempDir(), filepath.Base(file))
+			mutated := filepath.Join(lastingDir(t), filepath.Base(file))
 			require.NoError(t, os.WriteFile(mutated, pattern.ReplaceAll(text, []byte(m.replacement)), 0o600))
-			tr = tr.with(file, mutated)
+			tr, matched = tr.with(file, mutated), true
 		}
 	}
-	require.NotEmpty(t, tr.overlay, "%s matches nothing in %s: adapt the mutation", m.pattern, m.files)
+	require.True(t, matched, "%s matches nothing in %s: adapt the mutation", m.pattern, m.files)
 	return tr
 }

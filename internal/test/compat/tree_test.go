@@ -2,11 +2,11 @@ package compat
 
 import (
 	"cmp"
-	"encoding/json"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +19,9 @@ type tree struct {
 	dir  string
 	// overlay maps absolute paths in dir to the files that take their place, as for go build.
 	overlay map[string]string
+	// unoptimized saves the compiler a third of its time, in a tree that shares few compiled packages
+	// with other builds.
+	unoptimized bool
 }
 
 func workingTree(t *testing.T) tree {
@@ -57,22 +60,27 @@ func mainBefore(t *testing.T) []tree {
 	if _, err := execute(t.Context(), "", nil, "git", "diff", "--quiet", base); err == nil {
 		return nil // nothing has changed
 	}
-	return []tree{treeOf(t, base)}
+	before := treeOf(t, base)
+	if slices.ContainsFunc(releases(t), func(tr tree) bool { return tr.dir == before.dir }) {
+		return nil
+	}
+	before.name = "main" // its binaries replace those of the last such tree
+	return []tree{before}
 }
 
 // treeOf returns the tree of a commit or tag. Its directory is the same in each run, because Go's
 // build cache depends on the path.
 func treeOf(t *testing.T, commit string) tree {
 	t.Helper()
-	hash, err := execute(t.Context(), "", nil, "git", "rev-parse", "--verify", commit+"^{commit}")
-	require.NoError(t, err, "%s is not in this clone. A shallow clone needs `git fetch --unshallow --tags`.", commit)
-	cache, err := os.UserCacheDir()
-	require.NoError(t, err)
-	dir := filepath.Join(cache, "ladder-compat", strings.TrimSpace(hash))
-	if _, err := os.Stat(dir); err != nil {
-		extract(t, commit, dir)
-	}
-	return tree{name: commit, dir: dir}
+	return once(t, "extracting "+commit, func() tree {
+		hash, err := execute(t.Context(), "", nil, "git", "rev-parse", "--verify", commit+"^{commit}")
+		require.NoError(t, err, "%s is not in this clone. A shallow clone needs `git fetch --unshallow --tags`.", commit)
+		dir := filepath.Join(cacheDir(t), strings.TrimSpace(hash))
+		if _, err := os.Stat(dir); err != nil {
+			extract(t, commit, dir)
+		}
+		return tree{name: commit, dir: dir, unoptimized: true}
+	})
 }
 
 // extract creates dir with all files of a commit in one step.
@@ -81,14 +89,13 @@ func extract(t *testing.T, commit, dir string) {
 	archive := filepath.Join(t.TempDir(), "tree.tar")
 	_, err := execute(t.Context(), workingTree(t).dir, nil, "git", "archive", "--output", archive, commit)
 	require.NoError(t, err)
-	require.NoError(t, os.MkdirAll(filepath.Dir(dir), 0o755))
 	partial, err := os.MkdirTemp(filepath.Dir(dir), "partial") //nolint:usetesting // Rename needs one file system
 	require.NoError(t, err)
 	defer func() { require.NoError(t, os.RemoveAll(partial)) }()
 	_, err = execute(t.Context(), partial, nil, "tar", "-xf", archive)
 	require.NoError(t, err)
 	if err := os.Rename(partial, dir); err != nil {
-		require.DirExists(t, dir, err) // another test can be faster
+		require.DirExists(t, dir, err) // another run can be faster
 	}
 }
 
@@ -132,44 +139,4 @@ func (tr tree) withTestdata(t *testing.T, dir, name string) tree {
 		tr = tr.with(filepath.Join(dir, filepath.Base(source)), source)
 	}
 	return tr
-}
-
-// goFlags returns the flags that make the go command see this tree.
-func (tr tree) goFlags(t *testing.T) []string {
-	t.Helper()
-	text, err := json.Marshal(map[string]any{"Replace": tr.overlay})
-	require.NoError(t, err)
-	file := filepath.Join(t.TempDir(), "overlay.json")
-	require.NoError(t, os.WriteFile(file, text, 0o600))
-	return []string{"-buildvcs=false", "-overlay=" + file}
-}
-
-func (tr tree) goEnv() []string { return []string{"GOWORK=" + tr.path("go.work")} }
-
-// runGo runs a subcommand of go in the tree.
-func (tr tree) runGo(t *testing.T, verb string, args ...string) error {
-	t.Helper()
-	_, err := execute(t.Context(), tr.dir, tr.goEnv(), "go", append(append([]string{verb}, tr.goFlags(t)...), args...)...)
-	return err
-}
-
-// command builds the tree's ladder command and returns its path.
-func (tr tree) command(t *testing.T) string {
-	t.Helper()
-	return tr.withTestdata(t, "cmd/ladder", "grammar").build(t, "cmd/ladder")
-}
-
-// program builds testdata/name against the tree and returns its path.
-func (tr tree) program(t *testing.T, name string) string {
-	t.Helper()
-	return tr.withTestdata(t, "compat/"+name, name).build(t, "compat/"+name)
-}
-
-func (tr tree) build(t *testing.T, dir string) string {
-	t.Helper()
-	return once(t, "building "+dir+" of "+tr.name, func() string {
-		binary := filepath.Join(lastingDir(t), filepath.Base(dir))
-		require.NoError(t, tr.runGo(t, "build", "-ldflags=-s", "-o", binary, "./"+dir), tr.name)
-		return binary
-	})
 }
