@@ -84,9 +84,7 @@ func TestDataAgeWithAnEarlierRelease(t *testing.T) {
 	assert.WithinDuration(t, published, ours.FirstDue, 0)
 	assert.WithinDuration(t, published.Add(24*time.Hour), ours.Expires, 0)
 
-	stopSending := s.keepSending(t)
-	old := s.deploy(t, oldService)
-	stopSending()
+	old := s.start(t, oldService)
 	theirs := nextRetry()
 	assert.Contains(t, old.lines(), `mailer: received "retried" for mailer, attempt 2`)
 	assert.Equal(t, 3, theirs.Attempt)

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +52,7 @@ func TestDataDuringDeploymentAndRollback(t *testing.T) {
 		want = append(want, fmt.Sprintf(`mailer: received "%d" for welcome, attempt %d`, i/3, i%3+1))
 	}
 	got := func() []string { return slices.Concat(before.lines(), deployed.lines(), after.lines()) }
-	assert.Eventually(t, func() bool { return !lostOrEarly(want, got()) }, 2*patience.Limit, 200*time.Millisecond)
+	awaitLines(want, got)
 	after.stop()
 	require.NoError(t, difference(want, got()))
 	t.Log("attempts:", len(want))
@@ -89,7 +90,7 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 		want = append(want, fmt.Sprintf(`mailer: received "%d" for welcome, attempt %d`, i/3, i%3+1))
 	}
 	got := func() []string { return slices.Concat(services[0].lines(), services[1].lines()) }
-	assert.Eventually(t, func() bool { return !lostOrEarly(want, got()) }, 2*patience.Limit, 200*time.Millisecond)
+	awaitLines(want, got)
 	for _, running := range services {
 		running.stop()
 		assert.Contains(t, strings.Join(running.lines(), "\n"), "order.created, attempt 2")
@@ -122,9 +123,7 @@ func TestDataOriginSurvivesTheLastRelease(t *testing.T) {
 		ladder.HeaderDestination: "order.created",
 		"ladder.origin":          amqp.Table{"destination": "order.created", "exchange": "shop", "routing-key": "order.created"},
 	}}))
-	stopSending := s.keepSending(t)
-	s.deploy(t, old)
-	stopSending()
+	s.start(t, old)
 
 	for deadline := time.After(patience.Limit); ; {
 		select {
@@ -140,6 +139,14 @@ func TestDataOriginSurvivesTheLastRelease(t *testing.T) {
 	}
 }
 
+// awaitLines waits until got has enough lines for each wanted message, or until patience ends.
+func awaitLines(want []string, got func() []string) {
+	patience.Poll(2*patience.Limit, func() bool {
+		all := got()
+		return len(all) >= len(want) && !lostOrEarly(want, all)
+	})
+}
+
 // A service is a running testdata/service or testdata/timing.
 type service struct {
 	lines func() []string
@@ -148,6 +155,14 @@ type service struct {
 
 // deploy starts a service, and waits until it has handled some messages.
 func (s site) deploy(t *testing.T, program string) service {
+	t.Helper()
+	running := s.start(t, program)
+	require.Eventually(t, func() bool { return len(running.lines()) > 200 }, 2*patience.Limit, 50*time.Millisecond)
+	return running
+}
+
+// start starts a service, which ends with the test at the latest.
+func (s site) start(t *testing.T, program string) service {
 	t.Helper()
 	out, err := os.Create(filepath.Join(t.TempDir(), "out"))
 	require.NoError(t, err)
@@ -161,11 +176,10 @@ func (s site) deploy(t *testing.T, program string) service {
 		lines: func() []string {
 			text, err := os.ReadFile(out.Name())
 			assert.NoError(t, err)
-			return lines(string(text))
+			return lines(string(text[:bytes.LastIndexByte(text, '\n')+1])) // the last line can be incomplete
 		},
 	}
 	t.Cleanup(running.stop)
-	require.Eventually(t, func() bool { return len(running.lines()) > 200 }, 2*patience.Limit, 50*time.Millisecond)
 	return running
 }
 

@@ -76,8 +76,9 @@ func TestAnOlderRelayReportsSchedulesThatItCannotRead(t *testing.T) {
 	t.Parallel()
 	all := releases(t)
 	release := all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == crontabOnly })]
+	program, command := release.program(t, "timing"), release.command(t)
 	s, ctx := newSite(t), t.Context()
-	old := s.deploy(t, release.program(t, "timing"))
+	old := s.deploy(t, program)
 	timers, pool := s.timers(t)
 	require.NoError(t, timers.Migrate(ctx, pool))
 	newer := []string{
@@ -107,7 +108,7 @@ func TestAnOlderRelayReportsSchedulesThatItCannotRead(t *testing.T) {
 	}, patience.Limit, 100*time.Millisecond)
 	require.Equal(t, []string{fmt.Sprint("run", len(newer))}, runs())
 	// The old relay's metric comes from the same query as this report.
-	out, _ := s.run(t, release.command(t), "inspect", "--levels", "4")
+	out, _ := s.run(t, command, "inspect", "--levels", "4")
 	require.Contains(t, out, "A timer or schedule is overdue by")
 
 	s.relay(t)
