@@ -55,9 +55,13 @@ func (tr tree) command(t *testing.T) string {
 	return tr.withGrammar(t).build(t, "cmd/ladder")
 }
 
-// program builds testdata/name against the tree and returns its path.
+// program builds testdata/name against the tree and returns its path. A subdirectory, such as
+// stored/later, adds its files to those of its parent.
 func (tr tree) program(t *testing.T, name string) string {
 	t.Helper()
+	if parent := path.Dir(name); parent != "." {
+		tr = tr.withTestdata(t, "compat/"+name, parent)
+	}
 	return tr.withTestdata(t, "compat/"+name, name).build(t, "compat/"+name)
 }
 

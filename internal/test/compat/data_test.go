@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 )
 
 // allParts are the configurations in testdata/stored.
@@ -62,13 +63,23 @@ func checkData(parts ...string) check {
 }
 
 // handOver runs testdata/stored of each tree on one site. Each opens the data of the one before.
+// Either all parts are in storedLater, or none.
 func handOver(t *testing.T, parts []string, trees ...tree) error {
 	t.Helper()
+	name, later := "stored", storedLater[parts[0]] != nil
+	if later {
+		name = "stored/later"
+	}
 	var programs []string // built first, so that delays do not pass during a build
 	for _, tr := range trees {
-		programs = append(programs, tr.program(t, "stored"))
+		programs = append(programs, tr.program(t, name))
 	}
-	s := newSite(t).withoutHolding(t)
+	s := newSite(t)
+	if later { // a pause needs names that withoutHolding forbids
+		s.secondUserURL = rig.AsUser(t, s.url, ".*", ".*", ".*")
+	} else {
+		s = s.withoutHolding(t)
+	}
 	for i, tr := range trees {
 		var args, want []string
 		if i > 0 {
@@ -147,6 +158,9 @@ func expected(parts []string) (all []string) {
 			want = storedMessages
 		case "timers":
 			want = storedTimers
+		}
+		if later, ok := storedLater[part]; ok {
+			want = later
 		}
 		for _, line := range want {
 			all = append(all, part+": "+line)

@@ -58,12 +58,19 @@ func TestDataDuringDeploymentAndRollback(t *testing.T) {
 	t.Log("attempts:", len(want))
 }
 
-// TestDataSharedWithTheLastRelease lets both versions consume one queue on a topic exchange.
-func TestDataSharedWithTheLastRelease(t *testing.T) {
+// beforeOrigin is the last release without the header ladder.origin.
+const beforeOrigin = "a564a91"
+
+func TestDataSharedWithAnEarlierRelease(t *testing.T) {
 	t.Parallel()
+	shareQueue(t, treeOf(t, beforeOrigin).program(t, "service"), workingTree(t).program(t, "service"), func(site, int) {})
+}
+
+// shareQueue lets two services consume one queue on a topic exchange. It calls handled after the
+// last attempt, while both still run.
+func shareQueue(t *testing.T, old, current string, handled func(s site, attempts int)) {
+	t.Helper()
 	const n = 1500
-	all := releases(t)
-	old, current := all[len(all)-1].program(t, "service"), workingTree(t).program(t, "service")
 	s := newSite(t)
 	s.configure(t, map[string]any{"levels": 4})
 	s.succeed(t, workingTree(t).command(t), "declare", "--consumer", "mailer=welcome")
@@ -91,6 +98,8 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 	}
 	got := func() []string { return slices.Concat(services[0].lines(), services[1].lines()) }
 	awaitLines(want, got)
+	require.NoError(t, difference(want, got()))
+	handled(s, len(want))
 	for _, running := range services {
 		running.stop()
 		assert.Contains(t, strings.Join(running.lines(), "\n"), "order.created, attempt 2")
@@ -98,12 +107,11 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 	require.NoError(t, difference(want, got()))
 }
 
-// TestDataOriginSurvivesTheLastRelease lets that release retry a message whose origin this one has
-// recorded. A second queue gets a copy of the retry.
-func TestDataOriginSurvivesTheLastRelease(t *testing.T) {
+// TestDataOriginSurvivesAnEarlierRelease lets a release that does not know origins retry a message
+// with one. A second queue gets a copy of the retry.
+func TestDataOriginSurvivesAnEarlierRelease(t *testing.T) {
 	t.Parallel()
-	all := releases(t)
-	old := all[len(all)-1].program(t, "service")
+	old := treeOf(t, beforeOrigin).program(t, "service")
 	s := newSite(t)
 	s.configure(t, map[string]any{"levels": 4})
 	s.succeed(t, workingTree(t).command(t), "declare", "--consumer", "mailer=welcome")

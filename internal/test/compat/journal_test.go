@@ -36,6 +36,16 @@ func checkJournalFormat(t *testing.T, _, next tree) error {
 	})
 }
 
+// attemptsIn counts the notes about the results of attempts. A slow machine adds notes of lateness.
+func attemptsIn(j *ops.Journal) (count int) {
+	for n := range j.History(ops.Query{}) {
+		if n.Kind != ops.NoteLate {
+			count++
+		}
+	}
+	return count
+}
+
 // TestDataJournalWithAnEarlierRelease runs both versions on one queue, and only this one writes notes.
 func TestDataJournalWithAnEarlierRelease(t *testing.T) {
 	t.Parallel()
@@ -84,7 +94,7 @@ func TestDataJournalWithAnEarlierRelease(t *testing.T) {
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		j, err := r.Read(t.Context())
 		require.NoError(c, err)
-		assert.Len(c, slices.Collect(j.History(ops.Query{})), len(ours))
+		assert.Equal(c, len(ours), attemptsIn(j))
 	}, patience.Limit, 200*time.Millisecond)
 	require.NoError(t, stop())
 

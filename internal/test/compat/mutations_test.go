@@ -73,10 +73,33 @@ var mutations = []mutation{
 		check: programChecks["journal"], cause: `"delayed"`, alone: true,
 	},
 	{
+		name:  "a renamed field of origins",
+		files: `^internal/wire/origin\.go$`, pattern: `"proof"`, replacement: `"signature"`,
+		check: checkLaterData("origin"), cause: `(?s)^step 2.*unexpected: origin: received "retried" [^\n]*user: false`,
+	},
+	{
+		name:  "a renamed argument of pauses",
+		files: `^internal/entry/.*\.go$`, pattern: `"since"`, replacement: `"began"`,
+		check: checkLaterData("pause"), cause: `(?s)^step 2.*pause: DAMAGED times`,
+	},
+	{
+		name:  "a renamed header of spans",
+		files: `^timer/run\.go$`, pattern: `"recurring-next-run"`, replacement: `"recurring-until"`,
+		check: checkLaterData("schedules"), cause: `(?s)^step 2.*missing: schedules: received "sent"`,
+	},
+	{
 		name:  "a rewritten golden file",
 		files: `^testdata/routes`, pattern: `level-00`, replacement: `level-0`,
 		check: programChecks["golden files"], cause: `testdata/routes\.golden\.tsv`,
 	},
+}
+
+// checkLaterData is like checkData, but begins with the first release that has the part.
+func checkLaterData(part string) check {
+	return func(t *testing.T, _, next tree) error {
+		t.Helper()
+		return checkData(part)(t, treeOf(t, withLaterFeatures), next)
+	}
 }
 
 func TestChecksNameEachBreak(t *testing.T) {

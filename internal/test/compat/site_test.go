@@ -22,6 +22,7 @@ type site struct {
 	url, managementURL string
 	database, schema   string
 	dir                string
+	secondUserURL      string // can be empty
 }
 
 // newSite returns an empty site, which is deleted after the test.
@@ -54,7 +55,7 @@ func (s site) run(t *testing.T, program string, args ...string) (string, error) 
 func (s site) environment() []string {
 	return []string{
 		"LADDER_AMQP_URL=" + s.url, "LADDER_MANAGEMENT_URL=" + s.managementURL,
-		"LADDER_DATABASE=" + s.database, "LADDER_SCHEMA=" + s.schema,
+		"LADDER_DATABASE=" + s.database, "LADDER_SCHEMA=" + s.schema, "SECOND_USER_URL=" + s.secondUserURL,
 	}
 }
 

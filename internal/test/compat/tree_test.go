@@ -47,6 +47,12 @@ func releases(t *testing.T) []tree {
 	return all
 }
 
+func lastRelease(t *testing.T) tree {
+	t.Helper()
+	all := releases(t)
+	return all[len(all)-1]
+}
+
 // mainBefore returns the tree of main that the present work began with, if the clone knows it.
 // Programs can be written against any commit of main, not only against releases.
 func mainBefore(t *testing.T) []tree {

@@ -14,13 +14,19 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
+// The directory later changes these.
+var (
+	config = ladder.Config{Levels: 4}
+	damage = func(*ladder.Delivery) string { return "" }
+)
+
 func main() {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
 		defer stop()
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	}()
-	l, err := ladder.New(ladder.Config{Levels: 4})
+	l, err := ladder.New(config)
 	check(err)
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 		Connection: &ladder.Connection{URLs: []string{os.Getenv("LADDER_AMQP_URL")}},
@@ -28,9 +34,9 @@ func main() {
 	})
 	check(err)
 	check(consumer.Run(ctx, func(_ context.Context, d *ladder.Delivery) error {
-		remark := ""
+		remark := damage(d)
 		if d.Lateness < 0 {
-			remark = ", EARLY"
+			remark += ", EARLY"
 		}
 		fmt.Printf("mailer: received %q for %s, attempt %d%s\n", d.Body, d.Destination, d.Attempt, remark)
 		if d.Attempt < 3 {

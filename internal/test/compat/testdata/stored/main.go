@@ -34,6 +34,16 @@ var configs = map[string]ladder.Config{
 	"timers":  {Name: "timers", Levels: 1},
 }
 
+// A store is a part with other data than the messages of leaveMessages.
+type store interface {
+	open(context.Context)
+	leave(context.Context)
+}
+
+var stores = map[string]func(context.Context, *part) store{
+	"timers": func(ctx context.Context, p *part) store { return newTimers(ctx, p) },
+}
+
 var (
 	opened = flag.String("open", "", "the round to open")
 	left   = flag.String("leave", "", "the round to leave")
@@ -63,9 +73,9 @@ func run(ctx context.Context, name string) {
 	p.publisher = must(ladder.NewPublisher(p.ladder, ladder.PublisherConfig{Connection: p.connection, Timeout: 3 * patience}))
 	check(p.publisher.Ping(ctx))
 	open, leave := p.openMessages, p.leaveMessages
-	if name == "timers" {
-		t := newTimers(ctx, p)
-		open, leave = t.open, t.leave
+	if create := stores[name]; create != nil {
+		s := create(ctx, p)
+		open, leave = s.open, s.leave
 	}
 	if *opened != "" {
 		open(ctx)
