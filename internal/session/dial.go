@@ -16,7 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Config configures a session. All fields except TLS, SASL, Quota and Holds are required.
+// Config configures a session. All fields except TLS, SASL, Quota, Holds and Dial are required.
 type Config struct {
 	// URLs are AMQP URLs of one broker or of the nodes of a cluster.
 	URLs []string
@@ -39,7 +39,12 @@ type Config struct {
 	// Holds takes the place of the broker's version in [Session.MayHold]. Only tests and benchmarks
 	// set it.
 	Holds Holds
+	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
+	Dial DialFunc
 }
+
+// A DialFunc opens a socket, as [net.Dialer.DialContext] does.
+type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // CheckURL returns an error if amqp091-go cannot parse the URL, or if the URL means plain text
 // although certificates are configured, in its parameters or elsewhere. The error does not quote
@@ -135,6 +140,10 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	if err != nil {
 		return nil, nil, err
 	}
+	open := config.Dial
+	if open == nil {
+		open = new(net.Dialer).DialContext
+	}
 	var (
 		socket       *transport
 		frames       *guard
@@ -147,7 +156,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 		Heartbeat:  config.Heartbeat,
 		Properties: properties,
 		Dial: func(network, _ string) (net.Conn, error) {
-			conn, err := (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)))
+			conn, err := open(ctx, network, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)))
 			if err != nil {
 				return nil, err
 			}
