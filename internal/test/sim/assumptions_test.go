@@ -1,0 +1,65 @@
+package sim_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// assumptions lists the behaviours of RabbitMQ that the fake broker imitates, each with a test on a
+// real broker. Add a line when you teach the fake something new.
+//
+// Where RabbitMQ promises nothing, the fake does the worst: it drops unconfirmed messages with their
+// channel, and the transient messages of classic queues at a restart.
+//
+// The fake has no holding queues, streams, clusters, alarms, permissions, priorities or heartbeats.
+// It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death
+// and x-delivery-count. Its deliveries never cross a cancel, as those of a quorum queue can. It has
+// none of RabbitMQ's bugs.
+var assumptions = []struct{ behaviour, test string }{
+	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
+	{"a missing object closes the channel with NOT_FOUND", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
+	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
+	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
+
+	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
+	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},
+	{"a message that matches no binding goes to the alternate exchange", "TestReplayParked"},
+	{"the messages of one channel are stored in their order", "TestBatchKeepsItsOrder"},
+	{"an unroutable mandatory message is returned before its confirm", "TestPublishReturned"},
+	{"the default exchange returns a message for a deleted queue", "TestFailedQueueIsDeclaredAgain"},
+	{"a full queue nacks a message, and does not store it", "TestPublishNacked"},
+	{"confirmed persistent messages survive a restart", "TestFaultBrokerKilled"},
+
+	{"a consumer gets messages in their order, up to its prefetch", "TestBrokerDeliversInOrderWithinThePrefetch"},
+	{"consumers with room get messages round robin", "TestBrokerDeliversRoundRobinAndCountsConsumers"},
+	{"a passive declaration returns the number of consumers", "TestBrokerDeliversRoundRobinAndCountsConsumers"},
+	{"a cancelled consumer keeps its messages, and can settle them", "TestBrokerLeavesMessagesWithACancelledConsumer"},
+	{"the oldest consumer is the single active one until it cancels", "TestBrokerActivatesTheNextConsumerAtACancel"},
+	{"a nack and a closed channel requeue to the front", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
+	{"a quorum queue counts a closed channel, and before 4.3 a nack", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
+	{"a lost connection requeues its messages", "TestConsumerLosesItsConnection"},
+	{"channel.flow is answered after earlier acknowledgements", "TestConsumerStopsAfterItsAcknowledgements"},
+}
+
+func TestEachAssumptionHasATestOnARealBroker(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("../integration/*/*_test.go")
+	require.NoError(t, err)
+	declaration := regexp.MustCompile(`\nfunc (Test\w+)\(`)
+	exists := map[string]bool{}
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		for _, match := range declaration.FindAllSubmatch(source, -1) {
+			exists[string(match[1])] = true
+		}
+	}
+	for _, a := range assumptions {
+		assert.True(t, exists[a.test], "%s is missing; it showed that %s", a.test, a.behaviour)
+	}
+}

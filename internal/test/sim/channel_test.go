@@ -1,0 +1,277 @@
+package sim_test
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// This file answers the AMQP methods.
+
+// A channel has at most one consumer, as the library's channels do.
+type channel struct {
+	broker     *broker
+	connection *connection
+	id         uint16
+	closed     bool
+	current    method // the one that is being answered
+
+	queue       *queue // nil unless it consumes
+	consumerTag string
+	subscribed  time.Time
+	noAck       bool
+	prefetch    int // 0 means no limit
+	unacked     []*delivery
+
+	confirming bool
+	published  uint64  // the number of publishes so far
+	incoming   publish // waits for its header or body
+}
+
+func (ch *channel) String() string {
+	return fmt.Sprintf("%s, channel %d", ch.connection.client.name, ch.id)
+}
+
+func (ch *channel) receive(f frame) {
+	d := decoder(f.payload)
+	switch {
+	case f.kind == frameMethod:
+		ch.current = method(d.long())
+		if !ch.closed || ch.current == channelOpen || ch.current == channelClose {
+			ch.answer(&d)
+		}
+	case ch.closed:
+	case f.kind == frameHeader:
+		ch.incoming.header = d.contentHeader()
+	case f.kind == frameBody: // each body fits into one frame
+		ch.incoming.body = string(d)
+		ch.broker.accept(ch.incoming)
+	}
+}
+
+func (ch *channel) answer(d *decoder) {
+	switch ch.current {
+	case connectionStartOK:
+		ch.send(connectionTune, channelMax, frameMax, noHeartbeat)
+	case connectionTuneOK, channelCloseOK:
+	case connectionOpen:
+		ch.send(connectionOpenOK, "")
+	case connectionClose:
+		ch.send(connectionCloseOK)
+	case channelOpen:
+		delete(ch.connection.channels, ch.id) // a closed channel may have had this number
+		ch.connection.channel(ch.id).send(channelOpenOK, longString(""))
+	case channelFlow:
+		ch.send(channelFlowOK, true)
+	case channelClose:
+		ch.close()
+		ch.send(channelCloseOK)
+	case confirmSelect:
+		ch.confirming = true
+		ch.send(confirmSelectOK)
+	case exchangeDeclare:
+		ch.declareExchange(d)
+	case exchangeDelete:
+		ch.deleteExchange(d)
+	case exchangeBind:
+		ch.bind(d, exchangeBindOK)
+	case queueDeclare:
+		ch.declareQueue(d)
+	case queueBind:
+		ch.bind(d, queueBindOK)
+	case basicQos:
+		d.long() // the limit in bytes
+		ch.prefetch = int(d.short())
+		ch.send(basicQosOK)
+	case basicConsume:
+		ch.consume(d)
+	case basicCancel:
+		ch.cancel()
+		ch.send(basicCancelOK, ch.consumerTag)
+	case basicPublish:
+		ch.beginPublish(d)
+	case basicAck, basicNack:
+		ch.settle(d)
+	default:
+		ch.broker.history.failf("the fake broker does not implement method %v", ch.current)
+		ch.refusef(amqp.NotImplemented, "NOT_IMPLEMENTED")
+	}
+}
+
+func (ch *channel) send(m method, fields ...any) {
+	ch.connection.send(frame{frameMethod, ch.id, encode(uint32(m), encode(fields...))})
+}
+
+func (ch *channel) sendContent(m message) {
+	ch.connection.send(frame{frameHeader, ch.id, m.header.encode()})
+	ch.connection.send(frame{frameBody, ch.id, []byte(m.body)})
+}
+
+// refusef closes the channel with an error.
+func (ch *channel) refusef(code uint16, format string, args ...any) {
+	ch.close()
+	ch.send(channelClose, code, fmt.Sprintf(format, args...), ch.current)
+}
+
+// requireExchange refuses the current method and returns false if an exchange is missing.
+func (ch *channel) requireExchange(name string) bool {
+	if ch.broker.exchanges[name] == nil {
+		ch.refusef(amqp.NotFound, "NOT_FOUND - no exchange '%s' in vhost '/'", name)
+	}
+	return !ch.closed
+}
+
+// requireQueue is requireExchange for a queue.
+func (ch *channel) requireQueue(name string) bool {
+	if ch.broker.queues[name] == nil {
+		ch.refusef(amqp.NotFound, "NOT_FOUND - no queue '%s' in vhost '/'", name)
+	}
+	return !ch.closed
+}
+
+func (ch *channel) declareExchange(d *decoder) {
+	name, kind, options := d.name(), d.shortString(), d.flags()
+	if !options.has(declarePassive) && ch.broker.exchanges[name] == nil {
+		alternate, _ := d.table()["alternate-exchange"].(string)
+		ch.broker.exchanges[name] = &exchange{kind: kind, alternate: alternate}
+	}
+	if ch.requireExchange(name) && !options.has(declareNoWait) {
+		ch.send(exchangeDeclareOK)
+	}
+}
+
+func (ch *channel) deleteExchange(d *decoder) {
+	name, options := d.name(), d.flags()
+	if e := ch.broker.exchanges[name]; e != nil && len(e.bindings) > 0 && options.has(deleteIfUnused) {
+		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - exchange '%s' in vhost '/' in use", name)
+		return
+	}
+	delete(ch.broker.exchanges, name)
+	if !options.has(deleteNoWait) {
+		ch.send(exchangeDeleteOK)
+	}
+}
+
+func (ch *channel) declareQueue(d *decoder) {
+	name, options := d.name(), d.flags()
+	if !options.has(declarePassive) {
+		ch.broker.declareQueue(name, d.table())
+	}
+	if ch.requireQueue(name) && !options.has(declareNoWait) {
+		q := ch.broker.queues[name]
+		ch.send(queueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers)))
+	}
+}
+
+func (ch *channel) bind(d *decoder, reply method) {
+	destination, source, key, options := d.name(), d.shortString(), d.shortString(), d.flags()
+	added := binding{destination: destination, key: key, toQueue: ch.current == queueBind}
+	requireDestination := ch.requireExchange
+	if added.toQueue {
+		requireDestination = ch.requireQueue
+	}
+	if !ch.requireExchange(source) || !requireDestination(destination) {
+		return
+	}
+	if e := ch.broker.exchanges[source]; !slices.Contains(e.bindings, added) {
+		e.bindings = append(e.bindings, added)
+	}
+	if !options.has(bindNoWait) {
+		ch.send(reply)
+	}
+}
+
+func (ch *channel) beginPublish(d *decoder) {
+	exchange, key, options := d.name(), d.shortString(), d.flags()
+	if exchange == defaultExchange || ch.requireExchange(exchange) {
+		ch.published++
+		ch.incoming = publish{
+			message: message{exchange: exchange, key: key},
+			channel: ch, number: ch.published, mandatory: options.has(publishMandatory),
+		}
+	}
+}
+
+func (ch *channel) consume(d *decoder) {
+	name, tag, options, arguments := d.name(), d.shortString(), d.flags(), d.table()
+	if !ch.requireQueue(name) {
+		return
+	}
+	q := ch.broker.queues[name]
+	if arguments["x-stream-offset"] != nil {
+		ch.refusef(amqp.PreconditionFailed,
+			"PRECONDITION_FAILED - invalid arg 'x-stream-offset' for queue '%s' in vhost '/' of queue type rabbit_%s_queue", name, q.kind)
+		return
+	}
+	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
+	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.has(consumeNoAck)
+	ch.subscribed = time.Now()
+	q.consumers = append(q.consumers, ch)
+	ch.send(basicConsumeOK, tag)
+}
+
+// cancel ends the channel's consumer, which keeps its unacknowledged messages.
+func (ch *channel) cancel() {
+	q := ch.queue
+	if q == nil {
+		return
+	}
+	ch.broker.history.addf("%v leaves %s", ch, q.name)
+	ch.queue, q.consumers = nil, slices.DeleteFunc(q.consumers, func(other *channel) bool { return other == ch })
+	ch.broker.checker.cancelled(ch, q)
+}
+
+func (ch *channel) hasRoom() bool { return ch.prefetch == 0 || len(ch.unacked) < ch.prefetch }
+
+// deliver differs from RabbitMQ in two ways, which let the checker tell duplicates apart. Delivery
+// tags are unique among all channels. And the tag becomes the message's CorrelationId, so a copy
+// that the consumer publishes names the delivery that it was made of.
+func (ch *channel) deliver(m *queued) {
+	b := ch.broker
+	b.lastTag++
+	d := &delivery{queued: m, tag: b.lastTag, sent: time.Now()}
+	b.history.addf("%v goes to %v", d, ch)
+	b.checker.delivered(d)
+	content := m.message
+	content.header.correlationID = strconv.FormatUint(d.tag, 10)
+	ch.send(basicDeliver, ch.consumerTag, d.tag, m.redelivered, m.exchange, m.key)
+	ch.sendContent(content)
+	if ch.noAck {
+		b.remove(d)
+	} else {
+		ch.unacked = append(ch.unacked, d)
+	}
+}
+
+func (ch *channel) settle(d *decoder) {
+	tag, options := d.longLong(), d.flags()
+	last := slices.IndexFunc(ch.unacked, func(d *delivery) bool { return d.tag == tag })
+	if last < 0 {
+		ch.broker.history.failf("%v settled delivery %d, which it does not have", ch, tag)
+		return
+	}
+	first := last
+	if options.has(settleMultiple) {
+		first = 0
+	}
+	for _, settled := range ch.unacked[first : last+1] {
+		if options.has(nackRequeue) {
+			ch.broker.requeue(settled, byNack)
+		} else {
+			ch.broker.remove(settled)
+		}
+	}
+	ch.unacked = slices.Delete(ch.unacked, first, last+1)
+}
+
+func (ch *channel) close() {
+	ch.closed = true
+	ch.cancel()
+	for _, d := range ch.unacked {
+		ch.broker.requeue(d, byClose)
+	}
+	ch.unacked = nil
+}

@@ -1,0 +1,355 @@
+package sim_test
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+)
+
+// This file has the invariants. Each must hold for every order in which goroutines run. The limits
+// are those of the manual, and are deliberately not taken from the library's constants.
+
+const (
+	precision       = time.Millisecond // of a due time
+	rateWindow      = 10 * time.Second
+	consumerTimeout = time.Minute // the lowest that RabbitMQ supports
+	holdThreshold   = 5           // Unavailable results after which a consumer holds back
+	// A consumer notices a pause within 20 seconds, and then finishes the messages that it has.
+	pauseLimit = 50 * time.Second
+)
+
+// headerFailed marks a message that waits in the ladder, because the failed queue has refused it.
+const headerFailed = "ladder-failed"
+
+// A checker is told what the broker, the publisher and the handlers do, and records a failure in
+// the history when an invariant does not hold.
+type checker struct {
+	scenario *scenario
+	history  *history
+
+	messages   map[string]*messageState
+	deliveries map[uint64]*deliveryState // by tag
+
+	unstarted      []*queued // messages of the work queue that no handler has got, in their order
+	running        map[*client]int
+	starts         []time.Time
+	pausedSince    time.Time       // zero without a pause
+	resumed        time.Time       // the end of the last pause
+	outageAttempts map[uint64]bool // the tags of deliveries whose Unavailable used an attempt
+}
+
+// A messageState describes a message with all its copies.
+type messageState struct {
+	due         time.Time
+	stored      bool
+	confirmed   bool
+	safeToRetry bool // as the publisher has reported
+	handled     int
+	failed      int // arrivals in the failed queue
+}
+
+type deliveryState struct {
+	*delivery
+	expectation   // for this delivery, and after its handler has ended, for its copy
+	succeeded     bool
+	copyConfirmed bool
+}
+
+// An expectation says what may happen to a stored message next.
+type expectation struct {
+	due      time.Time
+	attempt  int
+	mustFail bool // it belongs in the failed queue
+	// unavailable is the tag of the delivery whose handler has just returned Unavailable, or 0. That
+	// has used the attempt unless the consumer was holding back, which the checker cannot see.
+	unavailable uint64
+}
+
+func (e expectation) mayFail() bool {
+	return e.mustFail || e.unavailable != 0 && e.attempt == maxAttempts
+}
+
+func newChecker(s *scenario, h *history) *checker {
+	return &checker{
+		scenario: s, history: h, messages: map[string]*messageState{}, deliveries: map[uint64]*deliveryState{},
+		running: map[*client]int{}, outageAttempts: map[uint64]bool{},
+	}
+}
+
+func (c *checker) lostOrEarlyf(format string, args ...any) {
+	c.history.failf(brokertest.LostOrEarly+format, args...)
+}
+
+// original returns the delivery of which a message is a copy, or nil if the publisher has sent it.
+func (c *checker) original(m message) *deliveryState {
+	tag, _ := strconv.ParseUint(m.header.correlationID, 10, 64)
+	return c.deliveries[tag]
+}
+
+func (c *checker) expect(m message) expectation {
+	original := c.original(m)
+	if original == nil {
+		return expectation{due: c.messages[m.body].due, attempt: 1}
+	}
+	if _, failed := m.header.headers[headerFailed]; failed && original.mayFail() {
+		return expectation{attempt: original.attempt, mustFail: true}
+	}
+	return original.expectation
+}
+
+// The publisher's steps.
+
+func (c *checker) publishing(m plannedMessage) {
+	c.messages[m.name] = &messageState{due: time.Now().Add(m.delay)}
+}
+
+func (c *checker) published(name string, err error) {
+	m := c.messages[name]
+	m.safeToRetry = err != nil && ladder.SafeToRetry(err)
+	switch {
+	case err == nil && !m.confirmed:
+		c.lostOrEarlyf("the publish of %s returned nil, but the broker has not confirmed it", name)
+	case err != nil && !c.scenario.has(nacks, brokerRestart) && c.scenario.confirmDelay == promptly:
+		c.history.failf("the publish of %s failed, although no fault lasted: %v", name, err)
+	}
+}
+
+// The broker's steps.
+
+func (c *checker) confirmed(m message) {
+	if original := c.original(m); original != nil {
+		original.copyConfirmed = true
+	} else {
+		c.messages[m.body].confirmed = true
+	}
+}
+
+func (c *checker) enqueued(m *queued) {
+	state, want := c.messages[m.body], c.expect(m.message)
+	state.stored = true
+	switch m.queue.name {
+	case workQueue:
+		// At the handler, a backlog would hide that the message was early.
+		if early := time.Until(want.due); early >= precision {
+			c.lostOrEarlyf("%s reached its queue %v early for attempt %d", m.body, early, want.attempt)
+		}
+		if !want.mustFail {
+			c.unstarted = append(c.unstarted, m)
+		}
+	case failedQueue:
+		state.failed++
+		if !want.mayFail() {
+			c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
+		}
+		if got := m.header.headers[ladder.HeaderAttempt]; got != int64(want.attempt) {
+			c.history.failf("%s failed in attempt %d, but its header says %v", m.body, want.attempt, got)
+		}
+	}
+}
+
+func (c *checker) delivered(d *delivery) {
+	c.deliveries[d.tag] = &deliveryState{delivery: d, expectation: c.expect(d.message)}
+}
+
+func (c *checker) acknowledged(d *delivery) {
+	if state := c.deliveries[d.tag]; !state.succeeded && !state.copyConfirmed {
+		c.lostOrEarlyf("%v was acknowledged before its handler succeeded or its copy was confirmed", d)
+	}
+	c.checkConsumerTimeout(d)
+}
+
+func (c *checker) requeued(d *delivery) {
+	// Holding back and a rate limit must not count. A stop or a pause can, once in each consumer.
+	s := c.scenario
+	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause)*s.replicas
+	if (s.singleActive || s.passive) && s.has(brokerEvents...) {
+		// These consumers stay subscribed while they stop. If they requeue a message because they
+		// cannot store its copy, they get it again, and requeue it a second time.
+		limit += s.count(consumerRestart)
+	}
+	if d.deliveryCount > limit {
+		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, limit)
+	}
+	c.checkConsumerTimeout(d)
+}
+
+func (c *checker) checkConsumerTimeout(d *delivery) {
+	// A consumer keeps a message for as long as the broker does not take its copy.
+	if waited := time.Since(d.sent); waited > consumerTimeout && !c.scenario.has(brokerEvents...) {
+		c.history.failf("%v was unacknowledged for %v", d, waited)
+	}
+}
+
+func (c *checker) cancelled(ch *channel, q *queue) {
+	switch {
+	case q.name != workQueue || ch.connection.closed:
+	case ch.connection.client.stopping:
+		// A known limit: at an orderly stop, a single active consumer cancels before it requeues, so
+		// the next consumer gets later messages first. Only the messages that the stopping consumer
+		// still has may lose their place.
+		c.exemptFromOrder(ch.unacked)
+	case c.scenario.temporary:
+		c.history.failf("%v left a temporary queue, which the broker could then delete", ch)
+	case c.scenario.rateInterval > 0 && ch.prefetch == 1 && ch.subscribed.Before(c.resumed):
+		// Another known limit: under a slow rate, a consumer subscribes for one message. If a pause
+		// begins and ends meanwhile, it gets a second one, which it puts back behind later ones.
+		c.exemptFromOrder(ch.unacked)
+	}
+}
+
+func (c *checker) exemptFromOrder(deliveries []*delivery) {
+	for _, d := range deliveries {
+		c.dropFromOrder(d.queued)
+	}
+}
+
+// The handlers' steps.
+
+func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
+	d := c.deliveries[got.DeliveryTag]
+	c.running[consumer]++
+	c.starts = append(c.starts, time.Now())
+	c.checkAttempt(d, got.Attempt)
+	c.checkConcurrency(consumer)
+	c.checkOrder(d)
+	c.checkRate()
+	c.checkPause(d)
+}
+
+// handlerEnded sets the expectation for the copy. wait is that of RetryAfter or UnavailableFor.
+func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time.Duration) {
+	d := c.deliveries[tag]
+	c.running[consumer]--
+	switch r {
+	case resultSuccess:
+		d.succeeded = true
+		c.messages[d.body].handled++
+	case resultError, resultPanic:
+		if d.mustFail = d.attempt >= maxAttempts; !d.mustFail {
+			d.due = time.Now().Add(retryDelays[d.attempt-1])
+			d.attempt++
+		}
+	case resultPermanent:
+		d.mustFail = true
+	case resultRetryAfter:
+		d.due = time.Now().Add(wait)
+	case resultUnavailable:
+		d.due, d.unavailable = time.Now().Add(wait), tag
+	case resultInterrupted:
+	}
+}
+
+func (c *checker) checkAttempt(d *deliveryState, got int) {
+	if d.unavailable != 0 && got == d.attempt+1 {
+		c.outageAttempts[d.unavailable] = true
+		d.attempt++
+	}
+	d.unavailable = 0
+	switch s := c.scenario; {
+	case d.mustFail || got > maxAttempts:
+		c.history.failf("%v reached a handler, but belongs in the failed queue", d)
+	case got != d.attempt:
+		c.history.failf("%v has attempt %d instead of %d", d, got, d.attempt)
+	case len(c.outageAttempts) > holdThreshold*s.consumerRuns()*s.count(outage, throttling):
+		c.history.failf("%v used an attempt while its consumer should have held back", d)
+	}
+}
+
+func (c *checker) checkConcurrency(consumer *client) {
+	s := c.scenario
+	if n := c.running[consumer]; n > s.concurrency {
+		c.history.failf("%s runs %d handlers at once", consumer.name, n)
+	}
+	if !s.singleActive || s.has(networkCut, brokerRestart) {
+		return
+	}
+	for other, n := range c.running {
+		if other != consumer && n > 0 {
+			c.history.failf("the handlers of the single active consumers %s and %s overlap", consumer.name, other.name)
+		}
+	}
+}
+
+func (c *checker) checkOrder(d *deliveryState) {
+	// Holding back can send messages to the end of the queue.
+	s := c.scenario
+	ordered := s.singleActive && s.concurrency == 1 && !s.has(outage, throttling) && !s.has(brokerEvents...)
+	if ordered && len(c.unstarted) > 0 && c.unstarted[0].position < d.position {
+		c.history.failf("%s was overtaken by %v at a single active consumer", c.unstarted[0].body, d)
+	}
+	c.dropFromOrder(d.queued)
+}
+
+func (c *checker) dropFromOrder(m *queued) {
+	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return other == m })
+}
+
+func (c *checker) checkRate() {
+	s := c.scenario
+	if s.rateInterval == 0 {
+		return
+	}
+	limit := int(rateWindow/s.rateInterval) + s.consumerRuns()
+	if n := len(c.starts); n > limit && time.Since(c.starts[n-1-limit]) < rateWindow {
+		c.history.failf("more than %d handlers started within %v", limit, rateWindow)
+	}
+}
+
+func (c *checker) checkPause(d *deliveryState) {
+	// The consumer of a temporary queue ignores a pause.
+	if !c.pausedSince.IsZero() && !c.scenario.temporary && time.Since(c.pausedSince) > pauseLimit {
+		c.history.failf("%v reached a handler %v into a pause", d, time.Since(c.pausedSince))
+	}
+}
+
+// The end of a run.
+
+// finished accounts for each message, once the broker has none left to deliver.
+func (c *checker) finished() {
+	for _, planned := range c.scenario.messages {
+		switch name, m := planned.name, c.messages[planned.name]; {
+		case m.confirmed && m.handled+m.failed == 0:
+			c.lostOrEarlyf("%s was confirmed, but was neither handled nor stored in the failed queue", name)
+		case m.safeToRetry && m.stored:
+			c.history.failf("SafeToRetry was true for %s, but the broker has stored it", name)
+		case m.handled+m.failed > 1 && !c.scenario.has(brokerEvents...):
+			c.history.failf("%s was handled %d times and failed %d times, without a fault of the broker", name, m.handled, m.failed)
+		}
+	}
+	c.checkThroughput()
+}
+
+// checkThroughput checks that undisturbed consumers work off a backlog about as fast as their rate
+// limit and their concurrency allow.
+func (c *checker) checkThroughput() {
+	const (
+		tolerance = 1.5
+		startTime = 15 * time.Second
+	)
+	s := c.scenario
+	if len(s.events) > 0 || s.failingHandlers || s.publishGap > 0 || s.maxDelay > 0 || len(c.starts) == 0 {
+		return
+	}
+	handlers := s.concurrency
+	switch {
+	case !s.singleActive:
+		handlers *= s.replicas
+	case s.rateInterval > 0:
+		handlers = 1 // a limit that docs/reference/outages.md describes
+	}
+	ideal := messageCount * max(s.rateInterval, s.handlerTime/time.Duration(handlers))
+	if took := c.lastStart().Sub(c.starts[0]); (took - startTime).Seconds() > tolerance*ideal.Seconds() {
+		c.history.failf("the consumers took %v for a backlog of %v", took, ideal)
+	}
+}
+
+// lastStart returns when the latest handler started, or else the run.
+func (c *checker) lastStart() time.Time {
+	if len(c.starts) == 0 {
+		return c.history.began
+	}
+	return c.starts[len(c.starts)-1]
+}

@@ -1,0 +1,113 @@
+package sim_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// This file has the fake broker's end of a connection.
+
+// A client is a program that connects to the broker: the publisher, or one run of a consumer.
+type client struct {
+	name     string
+	stopping bool // its orderly stop has begun
+}
+
+type connection struct {
+	broker   *broker
+	client   *client
+	socket   net.Conn
+	channels map[uint16]*channel
+	unsent   []byte
+	changed  *sync.Cond // of unsent and closed
+	closed   bool
+}
+
+// dialer returns the function with which a client connects. It opens no real socket.
+func (b *broker) dialer(from *client) session.DialFunc {
+	return func(context.Context, string, string) (net.Conn, error) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.down.active() {
+			return nil, errors.New("the broker is down")
+		}
+		near, far := net.Pipe()
+		c := &connection{broker: b, client: from, socket: far, channels: map[uint16]*channel{}, changed: sync.NewCond(b.mu)}
+		b.connections = append(b.connections, c)
+		go c.read()
+		go c.write()
+		return near, nil
+	}
+}
+
+func (c *connection) read() {
+	b := c.broker
+	defer b.update(c.close)
+	r := bufio.NewReader(c.socket)
+	if _, err := r.Discard(len(protocolHeader)); err != nil {
+		return
+	}
+	b.update(func() {
+		properties := longString(encode("version", fieldString, longString(b.version)))
+		c.channel(0).send(connectionStart, protocolMajor, protocolMinor, properties, longString("PLAIN"), longString("en_US"))
+	})
+	for {
+		f, err := readFrame(r)
+		if err != nil {
+			return
+		}
+		b.update(func() {
+			if !c.closed {
+				c.channel(f.channel).receive(f)
+			}
+		})
+	}
+}
+
+// write sends frames without holding the lock, because a net.Pipe has no buffer.
+func (c *connection) write() {
+	for {
+		if _, err := c.socket.Write(c.takeUnsent()); err != nil {
+			return
+		}
+	}
+}
+
+func (c *connection) takeUnsent() (p []byte) {
+	c.broker.mu.Lock()
+	defer c.broker.mu.Unlock()
+	for len(c.unsent) == 0 && !c.closed {
+		c.changed.Wait()
+	}
+	p, c.unsent = c.unsent, nil
+	return p
+}
+
+func (c *connection) send(f frame) {
+	c.unsent = f.appendTo(c.unsent)
+	c.changed.Signal()
+}
+
+func (c *connection) channel(id uint16) *channel {
+	if c.channels[id] == nil {
+		c.channels[id] = &channel{broker: c.broker, connection: c, id: id}
+	}
+	return c.channels[id]
+}
+
+// close ends the connection without a handshake. Frames on their way are lost.
+func (c *connection) close() {
+	c.closed = true
+	c.changed.Signal()
+	_ = c.socket.Close()
+	for _, id := range slices.Sorted(maps.Keys(c.channels)) {
+		c.channels[id].close()
+	}
+}

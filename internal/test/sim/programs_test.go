@@ -1,0 +1,190 @@
+package sim_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/inside"
+)
+
+// This file has the programs under test: a publisher, and consumers with their handler.
+
+var errHandler = errors.New("the handler's error")
+
+func (s *simulation) connect(from *client) *ladder.Connection {
+	c := &ladder.Connection{
+		URLs:      []string{"amqp://broker.invalid"},
+		Heartbeat: 2 * runLimit, // the fake broker sends none
+		Logger:    slog.New(slog.DiscardHandler),
+	}
+	inside.Of(s.ladder).SetDial(c, s.broker.dialer(from))
+	return c
+}
+
+// startPublisher publishes the scenario's messages. It does not wait for one call before it makes
+// the next. The channel is closed when the publisher has stopped.
+func (s *simulation) startPublisher() <-chan struct{} {
+	p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"}), Passive: s.passive})
+	require.NoError(s.t, err)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		var calls sync.WaitGroup
+		for batch := range slices.Chunk(s.messages, s.batchSize) {
+			calls.Go(func() { s.publish(p, batch) })
+			time.Sleep(s.publishGap)
+		}
+		calls.Wait()
+		s.checkStop("publisher", p.Close(s.t.Context()))
+	}()
+	return done
+}
+
+func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
+	messages := make([]ladder.Message, len(batch))
+	s.broker.update(func() {
+		for i, m := range batch {
+			messages[i] = ladder.Message{Destination: workQueue, Delay: m.delay, Publishing: amqp.Publishing{Body: []byte(m.name)}}
+			s.history.addf("%s is given to the publisher with a delay of %v", m.name, m.delay)
+			s.checker.publishing(m)
+		}
+	})
+	errs := send(s.t.Context(), p, messages)
+	s.broker.update(func() {
+		for i, m := range batch {
+			s.history.addf("%s: the publisher returns %v", m.name, errs[i])
+			s.checker.published(m.name, errs[i])
+		}
+	})
+}
+
+// send returns an error, or nil, for each message.
+func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message) []error {
+	if m := messages[0]; len(messages) == 1 {
+		return []error{p.PublishDelayed(ctx, m.Destination, m.Delay, m.Publishing)}
+	}
+	errs := make([]error, len(messages))
+	if batch, ok := errors.AsType[*ladder.BatchError](p.PublishBatch(ctx, messages)); ok {
+		for _, failed := range batch.Failed {
+			errs[failed.Index] = failed.Err
+		}
+	}
+	return errs
+}
+
+func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerConfig {
+	config := ladder.ConsumerConfig{
+		Connection: s.connect(from), Queue: workQueue, Passive: passive,
+		Concurrency: s.concurrency, Retry: ladder.FixedSteps(retryDelays[:]),
+	}
+	if s.rateInterval > 0 {
+		config.RateLimit = ladder.Rate{Messages: 1, Per: s.rateInterval}
+	}
+	if !passive {
+		config.Destinations = []string{workQueue}
+		config.QueueArguments = map[string]any{"x-queue-type": string(s.queueType), "x-single-active-consumer": s.singleActive}
+	}
+	if s.temporary {
+		config.QueueArguments["x-expires"] = time.Hour.Milliseconds()
+	}
+	return config
+}
+
+// startConsumer returns when the consumer is ready.
+func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
+	from := &client{name: name}
+	c, err := ladder.NewConsumer(s.ladder, s.consumerConfig(from, passive))
+	require.NoError(s.t, err)
+	ctx, cancel := context.WithCancel(s.t.Context())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		s.checkStop(name, c.Run(ctx, s.handler(from)))
+	}()
+	s.await(c.Ready(), name+" to start")
+	return func() {
+		s.broker.update(func() {
+			s.history.addf("%s begins to stop", name)
+			from.stopping = true
+		})
+		cancel()
+		s.await(ended, name+" to stop")
+	}
+}
+
+func (s *simulation) checkStop(name string, err error) {
+	if err != nil {
+		s.failf("%s stopped with an error: %v", name, err)
+	}
+}
+
+func (s *simulation) handler(consumer *client) ladder.Handler {
+	return func(ctx context.Context, d *ladder.Delivery) error {
+		m := s.messages[slices.IndexFunc(s.messages, func(m plannedMessage) bool { return m.name == string(d.Body) })]
+		s.broker.update(func() {
+			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, d.DeliveryTag, d.Attempt, consumer.name)
+			s.checker.handlerStarted(consumer, d)
+		})
+		_ = await.Sleep(ctx, m.handlerTime) // nextResult looks at ctx
+
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r, wait := s.nextResult(ctx, m)
+		s.history.addf("%s (delivery %d) ends with %s", m.name, d.DeliveryTag, r)
+		if wait > 0 {
+			s.history.addf("%s must wait for %v", m.name, wait)
+		}
+		s.checker.handlerEnded(consumer, d.DeliveryTag, r, wait)
+		return handlerError(ctx, r, wait)
+	}
+}
+
+func (s *simulation) nextResult(ctx context.Context, m plannedMessage) (r result, wait time.Duration) {
+	used := s.usedResults[m.name]
+	switch {
+	case ctx.Err() != nil:
+		return resultInterrupted, 0
+	case s.outage.active():
+		return resultUnavailable, 0
+	case s.throttling.active():
+		return resultUnavailable, s.throttling.remaining()
+	case used == len(m.results):
+		return resultSuccess, 0
+	}
+	s.usedResults[m.name]++
+	if m.results[used] == resultRetryAfter {
+		wait = m.retryAfter
+	}
+	return m.results[used], wait
+}
+
+func handlerError(ctx context.Context, r result, wait time.Duration) error {
+	switch r {
+	case resultError:
+		return errHandler
+	case resultPanic:
+		panic(errHandler)
+	case resultPermanent:
+		return ladder.Permanent(errHandler)
+	case resultRetryAfter:
+		return ladder.RetryAfter(wait)
+	case resultUnavailable:
+		if wait > 0 {
+			return ladder.UnavailableFor(errHandler, wait)
+		}
+		return ladder.Unavailable(errHandler)
+	case resultInterrupted:
+		return ctx.Err()
+	default:
+		return nil
+	}
+}

@@ -1,0 +1,165 @@
+package sim_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+)
+
+// This file runs a scenario. All times are virtual.
+
+const (
+	stallLimit   = 10 * time.Minute // without progress; longer than any series of events
+	runLimit     = 2 * time.Hour
+	pollInterval = 5 * time.Second
+	cutsPerEvent = 2
+)
+
+// A simulation is one run of a scenario.
+type simulation struct {
+	*scenario
+	t      *testing.T
+	ladder *ladder.Ladder
+	stops  []func() // by replica
+
+	mu                        sync.Mutex // guards the following, with all that they point to
+	broker                    *broker
+	checker                   *checker
+	history                   *history
+	outage, throttling, pause period
+	usedResults               map[string]int // by message
+}
+
+// simulate runs a scenario, and records it in h. Call it inside a synctest bubble.
+func simulate(t *testing.T, sc *scenario, h *history) {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{Levels: levels, QueueType: sc.ladderType})
+	require.NoError(t, err)
+	h.began = time.Now()
+	s := &simulation{scenario: sc, t: t, ladder: l, history: h, checker: newChecker(sc, h), usedResults: map[string]int{}}
+	s.broker = &broker{
+		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay,
+		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
+	}
+
+	if s.passive {
+		stop := s.startConsumer("declaring consumer", false)
+		stop()
+	}
+	for i := range s.replicas {
+		s.stops = append(s.stops, s.startReplica(i))
+	}
+	published := s.startPublisher()
+	for _, e := range s.events {
+		time.Sleep(e.gap)
+		s.broker.update(func() { s.apply(e) })
+		if e.kind == consumerRestart {
+			s.stops[e.replica]()
+			s.stops[e.replica] = s.startReplica(e.replica)
+		}
+	}
+	s.await(published, "the publisher")
+	for !s.finish() {
+		time.Sleep(pollInterval)
+	}
+	for _, stop := range s.stops {
+		stop()
+	}
+	time.Sleep(stallLimit) // synctest reports the goroutines that remain after that
+}
+
+func (s *simulation) startReplica(i int) (stop func()) {
+	return s.startConsumer(fmt.Sprint("consumer ", i), s.passive)
+}
+
+// apply begins an event. It needs the lock.
+func (s *simulation) apply(e event) {
+	s.history.addf(eventPrefix+"%v", e)
+	switch b := s.broker; e.kind {
+	case outage:
+		s.outage.extend(e.length)
+	case throttling:
+		s.throttling.extend(e.length)
+	case pause:
+		s.pauseQueue(e.length)
+	case consumerRestart: // it waits, so the caller does it without the lock
+	case networkCut:
+		b.cutConnections()
+	case cutBeforeStore:
+		b.cutBeforeStore = cutsPerEvent
+	case cutAfterStore:
+		b.cutAfterStore = cutsPerEvent
+	case brokerRestart:
+		b.restart(e.length)
+	case nacks:
+		b.nacking.extend(e.length)
+	case failedQueueFull:
+		b.failedQueueFull.extend(e.length)
+	case failedQueueDelete:
+		// The operator declares it again later, because passive consumers don't.
+		if q := b.queues[failedQueue]; q != nil {
+			delete(b.queues, failedQueue)
+			b.after(e.length, func() { b.declareQueue(failedQueue, q.arguments) })
+		}
+	}
+}
+
+// pauseQueue sets the marks of a pause, as an operator does.
+func (s *simulation) pauseQueue(length time.Duration) {
+	names := entry.Of(s.ladder.String(), workQueue)
+	marks := []string{string(names.Paused()), string(names.PauseHint())}
+	for _, mark := range marks {
+		s.broker.exchanges[mark] = &exchange{kind: amqp.ExchangeFanout, bindings: []binding{{destination: mark}}}
+	}
+	if !s.pause.active() {
+		s.checker.pausedSince = time.Now()
+	}
+	s.pause.extend(length)
+	s.broker.after(length, func() {
+		if s.pause.active() {
+			return // another pause lasts longer
+		}
+		s.history.addf(eventPrefix + "the pause ends")
+		s.checker.pausedSince, s.checker.resumed = time.Time{}, time.Now()
+		for _, mark := range marks {
+			delete(s.broker.exchanges, mark)
+		}
+	})
+}
+
+// finish makes the last checks and returns true, unless the consumers are still working.
+func (s *simulation) finish() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch backlog := s.broker.backlog(); {
+	case backlog == 0:
+		s.checker.finished()
+	case time.Since(s.checker.lastStart()) > stallLimit || time.Since(s.history.began) > runLimit:
+		s.history.failf("the consumers do not finish the last %d messages", backlog)
+	default:
+		return false
+	}
+	return true
+}
+
+func (s *simulation) await(done <-chan struct{}, what string) {
+	select {
+	case <-done:
+	case <-time.After(stallLimit):
+		s.failf("timed out waiting for %s", what)
+	}
+}
+
+// failf records a failure. It takes the lock.
+func (s *simulation) failf(format string, args ...any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.history.failf(format, args...)
+}

@@ -1,0 +1,226 @@
+package sim_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+const (
+	workQueue   = "work" // also the destination
+	failedQueue = "work.failed"
+
+	levels       = 7 // of one second, which is enough for the longest event
+	messageCount = 60
+	longestEvent = 100 * time.Second
+	maxEvents    = 3 // besides those of addBrokerFault
+	maxEventGap  = 20 * time.Second
+	maxAttempts  = len(retryDelays) + 1
+	promptly     = time.Millisecond // the confirm delay of a broker that is not slow
+)
+
+// Most delays are no whole seconds, so that rounding down makes a message early.
+var retryDelays = [...]time.Duration{1500 * time.Millisecond, 3 * time.Second, 6200 * time.Millisecond}
+
+// A scenario is everything that a seed decides.
+type scenario struct {
+	version               string
+	confirmDelay          time.Duration
+	ladderType, queueType ladder.QueueType
+
+	singleActive, passive, temporary bool
+	replicas, concurrency            int
+	rateInterval                     time.Duration // 0 means no RateLimit
+	handlerTime                      time.Duration // on average
+	failingHandlers                  bool
+
+	batchSize  int // 1 means PublishDelayed
+	publishGap time.Duration
+	maxDelay   time.Duration
+
+	messages []plannedMessage
+	events   []event
+}
+
+type plannedMessage struct {
+	name        string
+	delay       time.Duration
+	handlerTime time.Duration
+	retryAfter  time.Duration
+	results     []result // of the handler's calls; later calls succeed
+}
+
+// A result is how a call of the handler ends.
+type result string
+
+const (
+	resultSuccess     result = "success"
+	resultError       result = "an error"
+	resultPanic       result = "a panic"
+	resultPermanent   result = "Permanent"
+	resultRetryAfter  result = "RetryAfter"
+	resultUnavailable result = "Unavailable"
+	resultInterrupted result = "the error of its context"
+)
+
+type eventKind string
+
+const (
+	outage            eventKind = "the dependency is down"
+	throttling        eventKind = "the dependency asks for a wait"
+	pause             eventKind = "the queue is paused"
+	consumerRestart   eventKind = "a consumer stops and starts again"
+	networkCut        eventKind = "all connections are cut"
+	cutBeforeStore    eventKind = "connections are cut before messages are stored"
+	cutAfterStore     eventKind = "connections are cut before messages are confirmed"
+	brokerRestart     eventKind = "the broker restarts"
+	nacks             eventKind = "the broker nacks all messages"
+	failedQueueFull   eventKind = "the failed queue is full"
+	failedQueueDelete eventKind = "the failed queue is deleted"
+)
+
+var (
+	consumerEvents = []eventKind{outage, throttling, pause, consumerRestart}
+	brokerEvents   = []eventKind{networkCut, cutBeforeStore, cutAfterStore, brokerRestart, nacks, failedQueueFull, failedQueueDelete}
+)
+
+type event struct {
+	kind    eventKind
+	gap     time.Duration // since the previous event
+	length  time.Duration // 0 if the kind has none
+	replica int           // of a consumerRestart
+}
+
+func (e event) String() string {
+	if e.length == 0 {
+		return string(e.kind)
+	}
+	return fmt.Sprintf("%s for %v", e.kind, e.length)
+}
+
+func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+func oneIn(r *rand.Rand, n int) bool           { return r.IntN(n) == 0 }
+
+func upTo(r *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(r.Int64N(int64(limit) + 1))
+}
+
+func newScenario(seed int) *scenario {
+	r := rand.New(rand.NewPCG(uint64(seed), 0))
+	s := &scenario{
+		version:      pick(r, oldVersion, newVersion),
+		confirmDelay: promptly,
+		ladderType:   pick(r, ladder.Quorum, ladder.Quorum, ladder.Classic),
+		queueType:    pick(r, ladder.Quorum, ladder.Quorum, ladder.Classic),
+		singleActive: oneIn(r, 3),
+		passive:      oneIn(r, 3),
+		replicas:     pick(r, 1, 2, 3),
+		concurrency:  pick(r, 1, 3, 10),
+		rateInterval: pick(r, 0, 0, 0, 100*time.Millisecond, 500*time.Millisecond, 2*time.Second, 5*time.Second),
+		handlerTime:  pick(r, 20*time.Millisecond, time.Second, 8*time.Second),
+		batchSize:    pick(r, 1, 1, 7, messageCount),
+		publishGap:   pick(r, 0, time.Second),
+		maxDelay:     pick(r, 0, 0, 5*time.Second, 100*time.Second),
+	}
+	s.temporary = !s.passive && oneIn(r, 6)
+	s.failingHandlers = oneIn(r, 3)
+
+	// Half of the brokers work without faults, because several promises hold only then.
+	kinds := consumerEvents
+	if oneIn(r, 2) {
+		kinds = slices.Concat(consumerEvents, brokerEvents)
+		s.confirmDelay = pick(r, promptly, 300*time.Millisecond, 3*time.Second)
+		s.failingHandlers = true
+		s.addBrokerFault(r)
+	}
+	for range r.IntN(maxEvents + 1) {
+		s.addEvent(r, kinds)
+	}
+	for range messageCount {
+		s.addMessage(r)
+	}
+	return s
+}
+
+// addBrokerFault favours two cases that independent events would rarely produce.
+func (s *scenario) addBrokerFault(r *rand.Rand) {
+	if oneIn(r, 5) { // a consumer stops while the broker refuses its retries and other copies
+		s.events = append(s.events,
+			event{kind: nacks, gap: upTo(r, maxEventGap), length: longestEvent},
+			event{kind: throttling, length: longestEvent},
+			event{kind: consumerRestart, gap: upTo(r, maxEventGap)},
+		)
+		return
+	}
+	if oneIn(r, 5) { // the fault meets the first publishes, which may be the only ones
+		s.addEvent(r, []eventKind{nacks, brokerRestart})
+		s.events[0].gap = 0
+		return
+	}
+	s.addEvent(r, brokerEvents)
+}
+
+func (s *scenario) addEvent(r *rand.Rand, kinds []eventKind) {
+	e := event{kind: pick(r, kinds...), gap: upTo(r, maxEventGap)}
+	switch e.kind {
+	case consumerRestart:
+		e.replica = r.IntN(s.replicas)
+	case networkCut, cutBeforeStore, cutAfterStore:
+	default:
+		e.length = pick(r, 3*time.Second, 12*time.Second, longestEvent)
+	}
+	s.events = append(s.events, e)
+}
+
+func (s *scenario) addMessage(r *rand.Rand) {
+	m := plannedMessage{
+		name:        fmt.Sprintf("m%03d", len(s.messages)),
+		delay:       upTo(r, s.maxDelay).Truncate(time.Millisecond),
+		handlerTime: s.handlerTime/2 + upTo(r, s.handlerTime),
+		retryAfter:  upTo(r, 10*time.Second).Truncate(time.Millisecond),
+	}
+	if s.failingHandlers && oneIn(r, 3) {
+		m.results = pick(r,
+			[]result{resultError},
+			[]result{resultPanic},
+			[]result{resultPermanent},
+			[]result{resultRetryAfter},
+			[]result{resultError, resultRetryAfter, resultPermanent},
+			slices.Repeat([]result{resultError}, maxAttempts-1),
+			slices.Repeat([]result{resultError}, maxAttempts),
+		)
+	}
+	s.messages = append(s.messages, m)
+}
+
+// count returns the number of events of these kinds.
+func (s *scenario) count(kinds ...eventKind) (n int) {
+	for _, e := range s.events {
+		if slices.Contains(kinds, e.kind) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *scenario) has(kinds ...eventKind) bool { return s.count(kinds...) > 0 }
+
+// consumerRuns returns how many consumers start in all.
+func (s *scenario) consumerRuns() int { return s.replicas + s.count(consumerRestart) }
+
+func (s *scenario) String() string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "  broker:    %s, confirms after %v, %s ladder\n", s.version, s.confirmDelay, s.ladderType)
+	fmt.Fprintf(&text, "  queue:     %s, single active consumer %t, temporary %t\n", s.queueType, s.singleActive, s.temporary)
+	fmt.Fprintf(&text, "  consumers: %d, passive %t, concurrency %d, rate interval %v\n", s.replicas, s.passive, s.concurrency, s.rateInterval)
+	fmt.Fprintf(&text, "  handlers:  about %v, failing %t\n", s.handlerTime, s.failingHandlers)
+	fmt.Fprintf(&text, "  publisher: %d messages, %d every %v, delays up to %v\n", len(s.messages), s.batchSize, s.publishGap, s.maxDelay)
+	for _, e := range s.events {
+		fmt.Fprintf(&text, "  event:     %v later, %v\n", e.gap.Round(time.Millisecond), e)
+	}
+	return text.String()
+}

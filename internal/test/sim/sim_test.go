@@ -1,0 +1,70 @@
+// Package sim runs real publishers and consumers against a fake broker, on the virtual clock of
+// testing/synctest. A seed decides the configuration, the messages and the faults.
+//
+//	go test ./internal/test/sim                         # the default seeds
+//	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999
+//	go test ./internal/test/sim -v -seed 17 -history    # one seed, with all its steps
+//
+// A seed does not decide the order of goroutines or the library's jitter, so it can take several
+// runs to repeat a failure.
+//
+// scenario_test.go draws a scenario, run_test.go runs it, and checks_test.go has the invariants.
+// assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what it leaves out.
+package sim_test
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+)
+
+var (
+	seeds       = flag.Int("seeds", defaultSeeds, "run the seeds from 0 to `n`-1")
+	onlySeed    = flag.Int("seed", -1, "run only the seed `n`")
+	fullHistory = flag.Bool("history", false, "log all steps of each run")
+)
+
+func TestSimulation(t *testing.T) {
+	t.Parallel()
+	first, count := 0, *seeds
+	if *onlySeed >= 0 {
+		first, count = *onlySeed, 1
+	}
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			s, h := newScenario(seed), new(history)
+			defer report(t, seed, s, h)
+			assert.NotPanics(t, func() {
+				synctest.Test(t, func(t *testing.T) { simulate(t, s, h) })
+			}, "goroutines remain after all programs have stopped")
+		})
+	}
+}
+
+func report(t *testing.T, seed int, s *scenario, h *history) {
+	t.Helper()
+	if len(h.failures) > 0 {
+		t.Error(h.failureText())
+	}
+	if !t.Failed() && !*fullHistory {
+		return
+	}
+	t.Logf("seed %d:\n%v", seed, s)
+	t.Logf("to repeat it: go test ./internal/test/sim -run TestSimulation -count 100 -failfast -seed %d", seed)
+	if *fullHistory || len(h.failures) == 0 {
+		t.Logf("history:\n%v", h)
+	} else {
+		t.Logf("steps that led to the first failure (-history shows all):\n%s", h.excerpt())
+	}
+}
+
+func TestSeedDecidesTheScenario(t *testing.T) {
+	t.Parallel()
+	first := newScenario(1)
+	assert.Equal(t, first, newScenario(1))
+	assert.NotEqual(t, first, newScenario(2))
+}
