@@ -16,6 +16,12 @@ func (r *run) unfinished() int {
 	return r.count(func(a *account, m *record) bool { return m.missing() && m.kind != poison || a.missingAtNeighbour(m) })
 }
 
+// mayBeHeldByBroker reports whether a level may be keeping an expired message from its next queue.
+// RabbitMQ 3.10.8 can do so after a restart, and has done so while an operator was reading the level.
+func (r *run) mayBeHeldByBroker() bool {
+	return r.unfinished() > 0 && (r.restart() != noRestart || r.has[migrate] || r.has[realign])
+}
+
 func (r *run) count(matches func(*account, *record) bool) (n int) {
 	r.account.update(func(a *account) {
 		for _, m := range a.records {

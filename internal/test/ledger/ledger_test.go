@@ -22,7 +22,7 @@ import (
 const seedsPerBroker = 10
 
 // fixedSeeds run without flags. TestFixedSeeds says what they must cover.
-var fixedSeeds = []uint64{13402, 15334, 29117, 40693, 44725, 47692, 84022}
+var fixedSeeds = []uint64{13402, 15334, 29117, 44725, 47692, 84022, 505878}
 
 var (
 	firstSeed      = flag.Uint64("seed", 0, "the first seed, from 1")
@@ -109,8 +109,7 @@ func runTogether(t *testing.T, broker *sharedBroker, restart feature, scenarios 
 	require.NoError(t, err, "restarting the broker")
 
 	concurrently(runs, (*run).drain)
-	unfinished := slices.ContainsFunc(runs, func(r *run) bool { return r.unfinished() > 0 })
-	if unfinished && restart != noRestart && rig.Release(t, broker.Broker) {
+	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && rig.Release(t, broker.Broker) {
 		concurrently(runs, (*run).drain)
 	}
 	concurrently(runs, func(r *run) { r.finish(ctx) })
@@ -161,7 +160,8 @@ func TestFixedSeeds(t *testing.T) {
 		assert.False(t, s.has[classicQueue] && s.has[singleActive], "seed %d can crash a queue before RabbitMQ 3.10.13", seed)
 	}
 	assert.Positive(t, withoutFaults, "only a seed without faults shows that messages arrive exactly once")
-	tooSlow := []feature{longRun, flood, slowRateLimit, flapping, poison, rejectPublish, fullFailedQueue, stopBroker}
+	// A migration takes minutes if the broker holds a message: see mayBeHeldByBroker.
+	tooSlow := []feature{migrate, longRun, flood, slowRateLimit, flapping, poison, rejectPublish, fullFailedQueue, stopBroker}
 	for f := range percentages {
 		assert.Equal(t, !slices.Contains(tooSlow, f), covered[f], "feature %s", f)
 	}
