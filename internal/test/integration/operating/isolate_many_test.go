@@ -8,12 +8,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
@@ -61,6 +63,9 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 		// No queue can finish without the second listing.
 		if strings.Contains(r.URL.Path, ".delivery/bindings") && listings.Add(1) == 2 {
 			assert.Eventually(t, func() bool { return s.marked("switching") == crowd }, patience.Limit, patience.Limit/1000)
+			// A marked queue asks for a listing after BindingTime. This one is still running then, so the
+			// others must share the next.
+			time.Sleep(2 * entry.BindingTime)
 		}
 		return true
 	}).operator
