@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 var (
@@ -114,6 +115,10 @@ func TestSingleActiveConsumerKeepsItsQueueWhileItHoldsBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			v := brokertest.For(t).Broker.Version()
+			if name == "classic" && (version.Before(v, 3, 10, 13) || version.AtLeast(v, 3, 11, 0) && version.Before(v, 3, 11, 5)) {
+				t.Skipf("on RabbitMQ %s, a publish right after basic.cancel can crash this queue (rabbitmq-server#5460)", v)
+			}
 			s := newService(t, brokertest.VHost(t), arguments)
 			s.fails(errUnavailable)
 			s.longestWait = 300 * time.Millisecond
