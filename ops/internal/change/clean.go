@@ -49,7 +49,7 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err := c.Connected(ctx, func(s *session.Session) error { return c.fence(ctx, s, before) }); err != nil {
 		return err
 	}
-	if err := await.Sleep(ctx, site.StatisticsAge); err != nil {
+	if err := await.Sleep(ctx, c.StatisticsWait); err != nil {
 		return err
 	}
 	after, err := c.look(ctx)

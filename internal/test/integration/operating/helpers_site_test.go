@@ -1,6 +1,7 @@
 package operating_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
@@ -212,6 +215,34 @@ func (s *site) until(what string, holds func() bool) {
 	if !patience.Poll(3*patience.Limit, holds) {
 		require.Fail(s, "not in time: "+what, "the last inspection: %+v", s.inspect().Findings)
 	}
+}
+
+// afterStatistics waits until the management API has numbers for all queues, and these add up to a
+// number of messages. It returns a copy of an operator that does not wait for newer ones. Tests of
+// that wait must use the operator itself.
+func (s *site) afterStatistics(o *ops.Operator, messages int64) *ops.Operator {
+	s.Helper()
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	require.NoError(s, err)
+	defer api.Close()
+	queues, err := s.broker.Queues(patience.Context(s), s.vhost)
+	require.NoError(s, err)
+	s.until(fmt.Sprintf("the statistics show %d messages", messages), func() bool {
+		var sum int64
+		for _, name := range queues {
+			q, err := api.Queue(patience.Context(s), s.vhost, name)
+			if errors.Is(err, management.ErrNotFound) { // it was temporary
+				continue
+			}
+			require.NoError(s, err)
+			if q.Messages == nil {
+				return false
+			}
+			sum += *q.Messages
+		}
+		return sum == messages
+	})
+	return inside.Of(o).WithStatisticsWait(o, 0)
 }
 
 // assertCanary checks that each of a canary's messages arrived once and on time.

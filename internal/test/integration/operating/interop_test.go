@@ -54,7 +54,7 @@ func TestParkingPolicy(t *testing.T) {
 		_, err = consumer.Consume(s.ladder.ParkingQueue(), "", false, false, false, false, nil)
 		require.NoError(t, err)
 		s.waitForDepth(s.ladder.ParkingQueue(), 0)
-		require.ErrorAs(t, s.operator.RemoveParkingPolicy(patience.Context(t)), &waiting)
+		require.ErrorAs(t, s.afterStatistics(s.operator, 40).RemoveParkingPolicy(patience.Context(t)), &waiting)
 		assert.Equal(t, all, s.exchanges())
 		require.NoError(t, consumer.Close())
 		s.waitForDepth(s.ladder.ParkingQueue(), 40)
@@ -66,7 +66,7 @@ func TestParkingPolicy(t *testing.T) {
 		s.healthy()
 
 		s.until("it is empty by the management API, too", func() bool {
-			err := s.operator.RemoveParkingPolicy(patience.Context(t))
+			err := s.afterStatistics(s.operator, 40).RemoveParkingPolicy(patience.Context(t))
 			return !errors.As(err, &waiting) && assert.NoError(t, err)
 		})
 		require.NoError(t, s.operator.RemoveParkingPolicy(patience.Context(t)), "again")
@@ -181,7 +181,7 @@ func TestParkingPolicyIsRemovedInOrder(t *testing.T) {
 	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
 	on.Store(true)
 	var waiting *ladder.NotEmptyError
-	require.ErrorAs(t, s.operator.RemoveParkingPolicy(patience.Context(t)), &waiting)
+	require.ErrorAs(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(patience.Context(t)), &waiting)
 	s.waitForDepth(s.ladder.ParkingQueue(), 1)
 }
 
@@ -210,7 +210,7 @@ func TestParkingPolicyThatIsNotSeen(t *testing.T) {
 	finds(ops.AlternateExchangeMissing)
 	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
 	finds()
-	require.NoError(t, s.operator.RemoveParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(patience.Context(t)))
 	finds(ops.AlternateExchangeMissing)
 	setPolicy("exchanges", `^nsb\.`, false, map[string]any{"alternate-exchange": "amq.fanout"})(s)
 	finds()

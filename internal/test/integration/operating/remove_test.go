@@ -42,7 +42,7 @@ func TestRemoveSeesWhatIsHeldNow(t *testing.T) {
 		return q.Held() == 1
 	})
 	var held *ladder.NotEmptyError
-	require.ErrorAs(t, s.operator.Remove(patience.Context(t)), &held)
+	require.ErrorAs(t, s.afterStatistics(s.operator, 1).Remove(patience.Context(t)), &held)
 	assert.Equal(t, map[string]int{s.ladder.ParkingQueue(): 1}, held.Messages)
 	require.NoError(t, raw.Ack(false))
 	require.NoError(t, s.operator.Remove(patience.Context(t)))
@@ -103,7 +103,7 @@ func TestFaultRemoveDeletesNothingAfterALostConnection(t *testing.T) {
 	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(through) })
 	require.ErrorIs(t, o.Remove(patience.Context(t)), ladder.ErrNotConnected)
 	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(patience.Context(t), ch) })
-	require.NoError(t, o.Remove(patience.Context(t)), "only the first connection was lost")
+	require.NoError(t, s.afterStatistics(o, 0).Remove(patience.Context(t)), "only the first connection was lost")
 }
 
 func TestFaultRemoveWithoutReadPermission(t *testing.T) {
@@ -111,7 +111,7 @@ func TestFaultRemoveWithoutReadPermission(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
 	url := rig.AsUser(t, s.url, ".*", "^$", "^$")
 	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) })
-	require.NoError(t, o.Remove(patience.Context(t)))
+	require.NoError(t, s.afterStatistics(o, 0).Remove(patience.Context(t)))
 	rig.RequireGone(t, s.ladder, s.url)
 }
 
