@@ -64,8 +64,9 @@ func TestMove(t *testing.T) {
 			assert.Zero(t, rig.AllArrived(t, len(due), there, here))
 			assert.Equal(t, here.Different(), result.Done)
 			assert.Positive(t, result.Done)
-			report := from.inspect()
-			assert.Zero(t, report.Waiting, "%+v", report.Findings)
+			// Old statistics can still count the messages that the move had read. A real copy stops
+			// counting only when it is delivered, and then fails the check after this one.
+			from.until("nothing waits", func() bool { return from.inspect().Waiting == 0 })
 			assert.Zero(t, rig.AllArrived(t, len(due), there, here), "copies that arrived during the inspection")
 		})
 	}
