@@ -5,6 +5,7 @@ GOTESTSUM_VERSION     := v1.13.0
 GO       ?= go
 FUZZTIME ?= 1m
 SOAKTIME ?= 5m
+SEED     ?= 1
 # More flags for go test, for example: make test TESTFLAGS='-run TestPublish -v'
 TESTFLAGS ?=
 # What make bench measures and where it writes: see bench/main.go. BENCHFLAGS=-quick takes two minutes and writes nothing.
@@ -16,26 +17,36 @@ WITHBROKER    := $(GO) run ./internal/test/withbroker --
 # The race detector needs cgo and a C compiler.
 RACE := $(shell test "$$($(GO) env CGO_ENABLED)" = 1 && command -v "$$($(GO) env CC)" >/dev/null && echo -race)
 
-# WITHBROKER for tests. It is built with the race detector too, so it shares their build cache.
-WITHRACE = $(GO) run $(RACE) ./internal/test/withbroker --
+# with returns the packages whose tests contain a pattern.
+with = $(sort $(dir $(shell grep -rlE --include='*_test.go' '$(1)' .)))
 
-INTEGRATION := $(addprefix ./internal/test/integration/,operating publishing consuming)
+INTEGRATION := $(addprefix ./internal/test/integration/,operating/ publishing/ consuming/)
 
-# The packages that wait longest begin.
-PACKAGES := $(INTEGRATION) ./cmd/ladder/... ./... ./examples/observability/... ./examples/watermill/... ./internal/test/servers/... ./ladderotel/... ./ladderwatermill/...
+# The modules that need PostgreSQL or a browser. A few tests of cmd/ladder need PostgreSQL, too.
+MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./bench/%
 
-# The modules that need PostgreSQL or a browser. A few tests of cmd/ladder do, too; without one, make test skips them.
-MODULES := ./bench/... ./timer/... ./examples/timers/... ./ladderui/...
+# All packages with tests, except that of make compat. Those that wait longest come first.
+LONGEST := $(INTEGRATION) ./cmd/ladder/ ./ladderui/ ./timer/
+TESTED  := $(LONGEST) $(filter-out $(LONGEST) ./internal/test/compat/%,$(call with,^func (Test|Example|Fuzz)))
 
-# Tests wait for brokers most of the time, so more of them run at once than there may be cores. make lint vets.
-TESTARGS = $(RACE) -vet=off -ldflags='-s -w' -p 4 -timeout 20m
+# The packages with tests that make test runs on a broker.
+QUICK := $(call with,brokertest\.Quick)
+
+# Tests link faster without symbols. make lint vets.
+BUILDARGS := -vet=off -ldflags='-s -w'
+
+# Slow tests wait for brokers most of the time, so more of them run at once than there may be cores.
+SLOWARGS = $(RACE) $(BUILDARGS) -p 4 -timeout 20m
 ifdef EVENTS
-# For CI: a failed test runs once more on its own, and all that happens goes to the file EVENTS.
-GOTEST = $(GO) run gotest.tools/gotestsum@$(GOTESTSUM_VERSION) --jsonfile='$(EVENTS)' --rerun-fails=1 --rerun-fails-abort-on-data-race \
-	--packages='$(PACKAGES)' -- $(TESTARGS)
+# For CI: a slow test that fails runs once more on its own, and all that happens goes to a file in the directory EVENTS.
+SLOWTEST = env LADDER_TESTS=all $(GO) run gotest.tools/gotestsum@$(GOTESTSUM_VERSION) --jsonfile='$(EVENTS)/$@' \
+	--rerun-fails=1 --rerun-fails-abort-on-data-race --packages='$(PACKAGES)' -- $(SLOWARGS)
 else
-GOTEST = $(GO) test $(PACKAGES) $(TESTARGS)
+SLOWTEST = env LADDER_TESTS=all $(GO) test $(PACKAGES) $(SLOWARGS)
 endif
+
+# Compiles first, so that no test competes with the compiler. GOGC saves the compiler a sixth of its time.
+COMPILE = GOGC=400 $(GO) list $(RACE) -export -test $(PACKAGES) >/dev/null
 
 # The race detector would keep each package for a second at its end, for goroutines that none leaves behind.
 export GORACE = atexit_sleep_ms=0
@@ -44,53 +55,71 @@ export GORACE = atexit_sleep_ms=0
 
 .PHONY: help
 help: ## print this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
 demo: ## watch messages with all kinds of delays arrive, on a broker that it finds or installs
 	@scripts/ensure-broker
 	@$(WITHBROKER) sh -c '$(GO) run ./examples/quickstart && if [ -t 1 ]; then $(GO) run ./ladderui/example; fi'
 
-# Tests whose names begin with TestFault kill brokers or take long. go list compiles everything first, so that no test competes with
-# the compiler. GOGC saves the compiler a sixth of its time.
+# Tests that need a server skip themselves, unless they call brokertest.Quick. The broker is installed while the first tests run.
 .PHONY: test
-test: ## run the tests on a real broker that it finds or installs, in four to six minutes
+test: PACKAGES = $(QUICK)
+test: RACE =
+test: ## run the unit tests, the simulation, and the main paths on a real broker that it finds or installs
+	@echo '==> 1 of 2: unit tests and the simulation (the first run has to compile them)'
+	@scripts/ensure-broker & GOGC=400 $(GO) test $(filter-out $(QUICK) ./bench/%,$(sort $(TESTED))) $(BUILDARGS) $(TESTFLAGS); \
+		status=$$?; wait $$! && exit $$status
+	@echo '==> 2 of 2: delays, parking, retries, failures, replay and the command, on a real broker'
+	@$(COMPILE)
+	@$(WITHBROKER) $(GO) test $(PACKAGES) $(BUILDARGS) -p 4 -parallel 4 $(TESTFLAGS)
+	@echo '==> passed; make test-all adds the slow tests and the race detector'
+
+.PHONY: test-all
+test-all: test-slow test-holding test-faults test-modules test-watermill compat ## run all tests: the six targets below
+
+# Tests whose names begin with TestFault kill brokers or take long.
+.PHONY: test-slow
+test-slow: PACKAGES = $(filter-out $(MODULES),$(TESTED))
+test-slow: ## run the quick and slow tests of the library and the command, with the race detector
 	@scripts/ensure-broker
+	@scripts/ensure-postgres
 	@scripts/ensure-promtool
-	@$(if $(RACE),,echo 'make test: without the race detector, since no C compiler was found' >&2)
-	@GOGC=400 $(GO) list $(RACE) -export -test $(PACKAGES) >/dev/null
-	@$(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
+	@$(if $(RACE),,echo 'make $@: without the race detector, which needs a C compiler' >&2)
+	@$(COMPILE)
+	@$(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
 
 # Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages.
 .PHONY: test-holding
-test-holding: PACKAGES = $(INTEGRATION) ./internal/test/integration/rig
+test-holding: PACKAGES = $(INTEGRATION)
 test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
 	@scripts/ensure-broker
-	@LADDER_HOLDING=on $(WITHRACE) $(GOTEST) -skip '^TestFault' -parallel 6 $(TESTFLAGS)
+	@LADDER_HOLDING=on $(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 8 $(TESTFLAGS)
+
+# Each package starts up to four private brokers or clusters. With more than two packages at a time, a restart takes over a minute.
+.PHONY: test-faults
+test-faults: PACKAGES = $(filter $(call with,^func TestFault),$(filter-out $(MODULES) ./ladderwatermill/,$(TESTED)))
+test-faults: ## kill brokers, split clusters and cut networks
+	@scripts/ensure-broker
+	@scripts/ensure-promtool
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -p 3 -parallel 6 $(TESTFLAGS)
 
 .PHONY: test-modules
-test-modules: PACKAGES = $(MODULES)
+test-modules: PACKAGES = $(filter $(MODULES),$(TESTED))
 test-modules: ## run the tests of the modules that need PostgreSQL or a browser, which it finds or installs
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
 	@scripts/ensure-chromium
-	@$(WITHRACE) $(GOTEST) -parallel 12 $(TESTFLAGS)
-
-# Each package starts up to four private brokers or clusters. With more than two packages at a time, a restart takes over a minute.
-.PHONY: test-faults
-test-faults: PACKAGES = $(INTEGRATION) $(filter-out $(MODULES:...=%) ./ladderwatermill/,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestFault' .))))
-test-faults: ## kill brokers, split clusters and cut networks, for ten minutes
-	@scripts/ensure-broker
-	@scripts/ensure-promtool
-	@$(WITHRACE) $(GOTEST) -tags grafana -run '^TestFault' -p 2 -parallel 4 $(TESTFLAGS)
+	@$(COMPILE)
+	@$(WITHBROKER) $(SLOWTEST) -parallel 12 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.
 .PHONY: test-watermill
 test-watermill: PACKAGES = ./ladderwatermill
 test-watermill: RACE =
-test-watermill: ## run the tests that Watermill has for each Pub/Sub, in two minutes
+test-watermill: ## run the tests that Watermill has for each Pub/Sub
 	@scripts/ensure-broker
-	@$(GOTEST) -tags stress -run '^TestFault' $(TESTFLAGS)
+	@$(SLOWTEST) -tags stress -run '^TestFault' $(TESTFLAGS)
 
 # The cache of go test does not see the code that these tests build.
 .PHONY: compat
@@ -99,12 +128,24 @@ compat: RACE =
 compat: ## check that the programs and the data of each release still work
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
-	@$(GOTEST) -count=1 -parallel 4 $(TESTFLAGS)
+	@$(SLOWTEST) -count=1 -parallel 8 $(TESTFLAGS)
+
+.PHONY: sim
+sim: SEEDS ?= 3000
+sim: ## search for faults on a virtual clock, in SEEDS scenarios (default 3000)
+	$(GO) test ./internal/test/sim -count=1 -timeout 0 -seeds $(SEEDS) $(TESTFLAGS)
+
+.PHONY: ledger
+ledger: SEEDS ?= 30
+ledger: ## account for each message on a real broker, in SEEDS scenarios (default 30) from SEED on
+	@scripts/ensure-broker
+	$(GO) test ./internal/test/ledger -count=1 -timeout 0 -v -run '^TestFaultLedger$$' -seed $(SEED) -seeds $(SEEDS) $(TESTFLAGS)
 
 .PHONY: lint
+lint: PACKAGES = $(addsuffix ...,$(dir $(shell find . -name go.mod)))
 lint: ## vet, lint and check the format
-	$(GO) vet $(PACKAGES) $(MODULES) ./internal/test/compat
-	$(GOLANGCI_LINT) run $(PACKAGES) $(MODULES) ./internal/test/compat
+	$(GO) vet work
+	$(GOLANGCI_LINT) run $(PACKAGES)
 	$(GOLANGCI_LINT) fmt --diff
 
 .PHONY: bench

@@ -24,6 +24,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -231,6 +232,7 @@ func (s *site) open(path string, scripts bool) *tab {
 
 func (s *site) openURL(url string, scripts bool) *tab {
 	s.Helper()
+	testserver.Slow(s.TB)
 	browser.Do(func() { browser.ctx, browser.err = startBrowser(s) }) //nolint:fatcontext // once
 	if errors.Is(browser.err, exec.ErrNotFound) && os.Getenv("CI") == "" {
 		s.Skip("there is no Chromium: run scripts/ensure-chromium")

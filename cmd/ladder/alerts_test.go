@@ -26,11 +26,13 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 // promtool runs promtool, Prometheus's tool for rules. scripts/ensure-promtool installs it.
 func promtool(t *testing.T, arguments ...string) {
 	t.Helper()
+	testserver.Slow(t)
 	path, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("needs promtool: scripts/ensure-promtool installs it")

@@ -152,6 +152,7 @@ func TestTheLifeOfALadder(t *testing.T) {
 // unnoticed.
 func TestPublishDeclaresOnlyWhenAsked(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	flags, _ := at(t)
 	for _, delay := range []string{"1s", "0s"} {
 		r := command(t, append(flags, "publish", "email", delay, "--body", "x")...)
@@ -168,6 +169,7 @@ func TestPublishDeclaresOnlyWhenAsked(t *testing.T) {
 
 func TestFailedMessages(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	flags, address := at(t)
 	require.Equal(t, 0, command(t, append(flags, "declare")...).code)
 	ch := channel(t, address)

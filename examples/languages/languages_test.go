@@ -21,6 +21,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -102,6 +103,7 @@ func computedRows(t *testing.T) (rows []row) {
 // TestRoutes runs each language with a fake channel.
 func TestRoutes(t *testing.T) {
 	t.Parallel()
+	testserver.Slow(t)
 	rows := slices.Concat(goldenRows(t), computedRows(t))
 	l := newLadder(t, ladder.Config{})
 	for _, lang := range languages {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 const (
@@ -20,6 +22,7 @@ const (
 // TestFaultInstall tries a release and then makes it, in a copy of the repository. It installs both
 // with the variables that the script prints.
 func TestFaultInstall(t *testing.T) {
+	testserver.Slow(t)
 	clone, origin := releasable(t)
 	commit, before := shell(t, clone, "git rev-parse HEAD"), stateOf(t, clone)
 
@@ -48,6 +51,7 @@ func TestFaultInstall(t *testing.T) {
 
 // TestFaultInstallFromAClone follows the README and docs/install.md in a module beside a clone.
 func TestFaultInstallFromAClone(t *testing.T) {
+	testserver.Slow(t)
 	for document, example := range map[string]string{"README.md": "retry", "docs/install.md": "timers"} {
 		parent := t.TempDir()
 		shell(t, root, `ln -s "$PWD" "$1/ladder"; mkdir "$1/shop"; cp "examples/$2/main.go" "$1/shop"`, parent, example)
@@ -59,6 +63,7 @@ func TestFaultInstallFromAClone(t *testing.T) {
 }
 
 func TestFaultReleaseIsRefused(t *testing.T) {
+	testserver.Slow(t)
 	clone, _ := releasable(t)
 	refused(t, clone, "is no version", "1.0")
 	refused(t, clone, "usage", version, "")

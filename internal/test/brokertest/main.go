@@ -57,6 +57,7 @@ func Main(m *testing.M, opts ...goleak.Option) {
 	mainRuns = true
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // tests that check a log create their own logger
 	code := m.Run()
+	testserver.ReportSkips(packageName())
 	errs := []error{closePackageEnv(), CloseShared(), controlled.close()}
 	for _, f := range afterTests.calls {
 		errs = append(errs, f())
@@ -73,6 +74,24 @@ func Main(m *testing.M, opts ...goleak.Option) {
 		}
 	}
 	os.Exit(code)
+}
+
+func packageName() string { return strings.TrimSuffix(filepath.Base(os.Args[0]), ".test") }
+
+// Quick adds a test that needs a broker to `make test` and to a plain `go test`, which skip all
+// others that need one. Use it for a main path that takes a few seconds on the shared broker, and
+// call it before the test asks for that broker.
+func Quick(tb testing.TB) {
+	tb.Helper()
+	testserver.Quick(tb)
+}
+
+// needBroker skips a test unless it is quick or slow tests were asked for. It also gives the test
+// the attribute by which .ci/run chooses the tests for a second version of RabbitMQ.
+func needBroker(tb testing.TB) {
+	tb.Helper()
+	testserver.Slow(tb)
+	tb.Attr("needs", "broker")
 }
 
 // AfterTests makes Main call f after the package's tests, for example to end another shared server.
@@ -97,7 +116,7 @@ func For(tb testing.TB) *Env {
 	if packageEnv.env == nil {
 		ctx, cancel := context.WithTimeout(tb.Context(), vhostTimeout)
 		defer cancel()
-		name := uniqueName(strings.TrimSuffix(filepath.Base(os.Args[0]), ".test"))
+		name := uniqueName(packageName())
 		if err := broker.CreateVHost(ctx, name); err != nil {
 			tb.Fatal(err)
 		}
@@ -146,6 +165,7 @@ func sharedFor(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
+	needBroker(tb)
 	broker, err := Shared(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
@@ -171,6 +191,7 @@ func Controlled(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
+	needBroker(tb)
 	broker, err := controlled.get(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
@@ -193,6 +214,7 @@ var controlled = lazyBroker{find: func(ctx context.Context) (*Broker, error) {
 // it skips or fails the test like [For]. It waits while four other tests have their own brokers.
 func Cluster(tb testing.TB, n int) []*Broker {
 	tb.Helper()
+	needBroker(tb)
 	clusters <- struct{}{}
 	tb.Cleanup(func() { <-clusters })
 	brokers, err := StartCluster(tb.Context(), n)

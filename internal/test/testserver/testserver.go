@@ -15,10 +15,7 @@ import (
 	"net/rpc"
 	"os"
 	"os/exec"
-	"runtime/debug"
-	"slices"
 	"sync"
-	"testing"
 	"time"
 )
 
@@ -123,12 +120,7 @@ func connect() (*rpc.Client, error) {
 	if program.client != nil {
 		return program.client, nil
 	}
-	args := []string{"run"}
-	// Use the race detector if this process does. Most packages are then in the build cache.
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		args = append(args, "-race")
-	}
-	cmd := exec.Command("go", append(args, "github.com/rabbitladder/ladder/internal/test/servers")...) //nolint:noctx,gosec // Close ends it
+	cmd := exec.Command("go", "run", "github.com/rabbitladder/ladder/internal/test/servers") //nolint:noctx // Close ends it
 	cmd.Stderr = os.Stderr
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -176,14 +168,4 @@ func Close() error {
 		return fmt.Errorf("testserver: ending the servers: %w", err)
 	}
 	return nil
-}
-
-// GiveUp ends a test that has no server. If err wraps [ErrUnavailable], it skips the test, unless
-// CI is set. Otherwise the test fails.
-func GiveUp(tb testing.TB, err error) {
-	tb.Helper()
-	if ci := os.Getenv("CI"); errors.Is(err, ErrUnavailable) && (ci == "" || ci == "false") {
-		tb.Skip(err)
-	}
-	tb.Fatal(err)
 }

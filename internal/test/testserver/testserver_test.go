@@ -26,6 +26,8 @@ func TestServersEndWithTheirProcess(t *testing.T) {
 		liveAndDie(t)
 	}
 	t.Parallel()
+	testserver.Slow(t)
+	t.Attr("needs", "broker")
 	victim := exec.CommandContext(patience.Context(t), os.Args[0], "-test.run=^TestServersEndWithTheirProcess$")
 	victim.Env = append(os.Environ(), variable+"=yes")
 	stdout, err := victim.StdoutPipe()

@@ -22,6 +22,7 @@ import (
 
 func TestConsumerHandlesWhatIsDue(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	const messages = 200
 	got := make(chan *ladder.Delivery, messages)
@@ -57,6 +58,7 @@ func TestConsumerHandlesWhatIsDue(t *testing.T) {
 
 func TestConsumerPutsBackWhatFails(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	const failures = 30 // more than RabbitMQ 4's default delivery limit
 	var calls atomic.Int64
@@ -106,6 +108,7 @@ func TestConsumerSettlesItself(t *testing.T) {
 
 func TestConsumerConcurrency(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	const concurrency = 4
 	var working, most atomic.Int64
@@ -136,6 +139,7 @@ func TestConsumerConcurrency(t *testing.T) {
 
 func TestConsumerDrainsOnShutdown(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	begun, release := make(chan struct{}, 20), make(chan struct{})
 	var handled atomic.Int64
@@ -196,6 +200,7 @@ func TestConsumerStopsAfterItsAcknowledgements(t *testing.T) {
 // TestConsumerLosesItsConnection cuts the connection while a handler is running.
 func TestConsumerLosesItsConnection(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, direct := rig.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	type call struct {
@@ -274,6 +279,7 @@ func TestConsumerWaitsForHandlersOfALostSession(t *testing.T) {
 // not.
 func TestConsumerShutdownTimeout(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	for name, obeys := range map[string]bool{"obeys": true, "goes on": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -379,6 +385,7 @@ func TestConsumerRunErrors(t *testing.T) {
 // consumer, which must not stop silently.
 func TestConsumerDeclaresAgain(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	got := make(chan string, 10)
 	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},

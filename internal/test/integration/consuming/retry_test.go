@@ -38,6 +38,7 @@ func queueNames() []string {
 // handler that fails a number of times.
 func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	const perDestination, attempts = 8, 4
 	l, url := rig.Small(t), brokertest.VHost(t)
 	destinations := []string{"a", "b.c", "b.c.d", "email.delivery", "x y"}
@@ -153,6 +154,7 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 // retry if the message kept its x-death header.
 func TestRetryManyTimes(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	const attempts = 12
 	l, url := rig.Small(t), brokertest.VHost(t)
 	sent := amqp.Publishing{
@@ -230,6 +232,7 @@ func TestRetryOfAnyQueue(t *testing.T) {
 
 func TestRetryAfterCountsNoAttempt(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	const after = 20 * time.Millisecond
 	l, url := rig.Small(t), brokertest.VHost(t)
 	var o rig.Handled
@@ -261,6 +264,7 @@ func TestRetryAfterCountsNoAttempt(t *testing.T) {
 
 func TestPermanentGoesToTheFailedQueue(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	var log rig.LockedBuffer
 	var o rig.Handled
@@ -478,6 +482,7 @@ func TestRetryForAnotherUser(t *testing.T) {
 // TestRetryOfWhatAHandlerChanged has a handler that modifies the message.
 func TestRetryOfWhatAHandlerChanged(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	got := make(chan ladder.Delivery, 2)
 	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0}},
@@ -563,6 +568,7 @@ func TestFailureThatCannotBeStored(t *testing.T) {
 
 func TestFailedQueueIsDeclaredAgain(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{}},
 		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
@@ -581,6 +587,7 @@ func TestFailedQueueIsDeclaredAgain(t *testing.T) {
 // permission.
 func TestPassiveConsumerRetries(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.Declare(t, l, url)
 	rig.DeclareBound(t, ch, l, "work", "work", l.RetryDestination("work"))
@@ -599,6 +606,7 @@ func TestPassiveConsumerRetries(t *testing.T) {
 
 func TestHandlerTimeout(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	causes := make(chan error, 1)
 	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, HandlerTimeout: 20 * time.Millisecond, Retry: ladder.NoRetry{}},

@@ -20,6 +20,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 // runParts calls ladder.Run in the background. ended gets its result.
@@ -254,6 +255,7 @@ func TestFaultRunStopsWithoutErrorWhileTheBrokerIsSilent(t *testing.T) {
 
 func TestFaultRunEndsARequestThatHangs(t *testing.T) {
 	t.Parallel()
+	testserver.Slow(t)
 	began := make(chan bool, 1)
 	server, listening := webServer(func(_ http.ResponseWriter, r *http.Request) {
 		began <- true

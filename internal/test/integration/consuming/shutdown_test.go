@@ -149,6 +149,7 @@ func TestConsumerStopsIdle(t *testing.T) {
 // has returned.
 func TestConsumerStopsWhileSending(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(0), "x-overflow": "reject-publish"})

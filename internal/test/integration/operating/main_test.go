@@ -3,7 +3,7 @@
 // of pauses, entries, legacy ladders, small frames and lost echoes.
 //
 // Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
-// them, and `make test` all others.
+// them, and `make test-slow` all others. `make test` runs those that call brokertest.Quick.
 package operating_test
 
 import (

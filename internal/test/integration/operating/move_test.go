@@ -75,6 +75,7 @@ func TestMove(t *testing.T) {
 // A message without a due time in its headers waits for the whole time of its level.
 func TestMoveOfStrangeMessages(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	broker := brokertest.For(t).Broker
 	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
 	from.publish("", from.ladder.Level(2), amqp.Publishing{MessageId: "strange"})

@@ -103,6 +103,7 @@ func TestListParkedTakesNothing(t *testing.T) {
 
 func TestReplayParked(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
 	s.park(150, "nobody")
 	s.park(1, boundDestination+".typo")
@@ -207,6 +208,7 @@ func TestFaultReplayParkedInterrupted(t *testing.T) {
 
 func TestDropParked(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	var log bytes.Buffer
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	s.park(3, "nobody")

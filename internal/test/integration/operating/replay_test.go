@@ -63,6 +63,7 @@ func (s *site) fail(n int) {
 
 func TestReplayFailed(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
 	s.fail(moreThanABatch)
 	result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, func(d *ladder.Delivery) bool {
@@ -318,6 +319,7 @@ func TestReplayFailedFromAnArchive(t *testing.T) {
 
 func TestDropFailed(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	var log bytes.Buffer
 	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	s.fail(moreThanABatch)

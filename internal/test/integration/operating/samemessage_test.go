@@ -143,6 +143,7 @@ func randomMessage(r *rand.Rand, number int, user string) amqp.Publishing {
 // replay and another retry. Some have been dead-lettered before, and some come from another user.
 func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	const n, seed = 150, 2026
 	s := newShop(t, nil)
 	s.routeTo("early", "fanout", "", "waiting", amqp.Table{"x-message-ttl": int64(0), "x-dead-letter-exchange": "shop"})

@@ -110,6 +110,7 @@ func crowded() []ladder.Message {
 // The batch is many times as large as a channel's window, so most messages wait for a slot.
 func TestBatchKeepsItsOrder(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	batch := make([]ladder.Message, 1000)

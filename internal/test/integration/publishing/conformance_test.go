@@ -19,6 +19,7 @@ import (
 // TestConformance checks what every queue type must do on every broker.
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	brokertest.For(t)
 	for _, queueType := range []ladder.QueueType{ladder.Quorum, ladder.Classic} {
 		config := ladder.Config{Name: "conformance", Unit: time.Millisecond, Levels: 12, QueueType: queueType}

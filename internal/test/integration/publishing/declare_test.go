@@ -32,6 +32,7 @@ func requireWorks(t *testing.T, l *ladder.Ladder, url string) {
 
 func TestDeclareIsRepeatable(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.Declare(t, l, url)
 	require.NoError(t, l.Declare(patience.Context(t), ch))
@@ -58,6 +59,7 @@ func TestDeclareFromManyAtOnce(t *testing.T) {
 
 func TestDeclareHealsWhatIsMissing(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.OpenChannel(t, url)
 	for _, object := range []struct {
@@ -206,6 +208,7 @@ func declareAround(t *testing.T, l *ladder.Ladder, url string) {
 
 func TestBind(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.Declare(t, l, url)
 	_, err := ch.QueueDeclare("work", true, false, false, false, nil)
@@ -291,6 +294,7 @@ func TestFaultRemoveWhileMessagesMove(t *testing.T) {
 
 func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.MustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})

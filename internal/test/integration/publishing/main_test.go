@@ -2,7 +2,7 @@
 // publishing through levels and holding queues.
 //
 // Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
-// them, and `make test` all others.
+// them, and `make test-slow` all others. `make test` runs those that call brokertest.Quick.
 package publishing_test
 
 import (

@@ -129,6 +129,7 @@ func TestActivePublisherHeals(t *testing.T) {
 
 func TestPublishReturned(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	// Seconds, so that a message that waits to be written keeps its level.
 	l, url := rig.MustLadder(t, ladder.Config{Name: "unbound", Levels: 5}), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
@@ -205,6 +206,7 @@ func TestPublishNacked(t *testing.T) {
 // other one has the message, so a retry is not safe.
 func TestPublishNackedByOneOfTwo(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	ch := rig.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"})

@@ -24,6 +24,7 @@ import (
 
 func TestPublishFillsInAndKeeps(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	stamp := time.Now().Add(-time.Hour).Truncate(time.Second)
@@ -67,6 +68,7 @@ func TestPublishFillsInAndKeeps(t *testing.T) {
 
 func TestPublishRefuses(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), MaxMessageBytes: 1000})
 	long := strings.Repeat("x", 256)
@@ -190,6 +192,7 @@ func TestPublishOwnUserID(t *testing.T) {
 // header. Before 4.0, RabbitMQ drops it unless the publisher removes that header.
 func TestPublishAgainWhatWasConsumed(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	ch := rig.Declare(t, l, url)
 	rig.DeclareBound(t, ch, l, "work", "work")
@@ -214,6 +217,7 @@ func TestPublishAgainWhatWasConsumed(t *testing.T) {
 
 func TestPublishConcurrently(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	ctx := patience.Context(t)
@@ -295,6 +299,7 @@ func TestPublishCancelledAtRandom(t *testing.T) {
 
 func TestPublisherClose(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url, got := rig.Declared(t)
 	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
 	require.NoError(t, err)

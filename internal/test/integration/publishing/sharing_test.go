@@ -71,6 +71,7 @@ func TestSharedConnection(t *testing.T) {
 // the consumer sends until then.
 func TestLostChannel(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	l, url := rig.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, url)
 	o := &rig.Outcomes{}

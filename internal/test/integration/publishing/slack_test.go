@@ -20,6 +20,7 @@ import (
 // can be written that long after the call.
 func TestPublishWithSlack(t *testing.T) {
 	t.Parallel()
+	brokertest.Quick(t)
 	const delay = 1023 * time.Minute
 	url := brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
