@@ -4,7 +4,6 @@
 version: "2"
 
 run:
-  timeout: 10m
   build-tags:
     - grafana
 
