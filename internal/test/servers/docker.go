@@ -28,8 +28,9 @@ const stopTimeout = time.Minute
 type engine struct {
 	*testcontainers.DockerClient
 	image string
-	host  string // of published ports
-	near  bool   // containers can use this machine's network
+	host  string   // of published ports
+	near  bool     // containers can use this machine's network
+	binds []string // that each container of the image gets
 }
 
 // docker returns the engine. It never pulls an image: scripts/ensure-broker and
@@ -39,7 +40,8 @@ func docker(ctx context.Context, image string) (*engine, error) {
 	if err != nil {
 		return nil, unavailable{fmt.Errorf("docker: no engine: %w", err)}
 	}
-	if _, err := found.ImageInspect(ctx, image); err != nil {
+	inspected, err := found.ImageInspect(ctx, image)
+	if err != nil {
 		return nil, unavailable{fmt.Errorf("docker: no image %s: %w", image, err)}
 	}
 	address, err := url.Parse(found.DaemonHost())
@@ -57,6 +59,11 @@ func docker(ctx context.Context, image string) (*engine, error) {
 	// Docker Desktop runs in a virtual machine, and a rootless engine has a network of its own.
 	name, err := os.Hostname()
 	e.near = err == nil && about.Info.Name == name && !slices.Contains(about.Info.SecurityOptions, "name=rootless")
+	// scripts/broker-image creates this volume if the engine's layers are slow.
+	volume := "ladder-usr-" + strings.TrimPrefix(inspected.ID, "sha256:")
+	if _, err := found.VolumeInspect(ctx, volume, client.VolumeInspectOptions{}); err == nil {
+		e.binds = []string{volume + ":/usr:ro"}
+	}
 	return e, nil
 }
 
@@ -89,7 +96,7 @@ func (e *engine) publish(request *testcontainers.ContainerRequest, ports map[int
 		bindings[port] = []network.PortBinding{binding}
 		request.ExposedPorts = append(request.ExposedPorts, port.String())
 	}
-	request.HostConfigModifier = func(config *container.HostConfig) { config.PortBindings = bindings }
+	request.HostConfigModifier = func(config *container.HostConfig) { config.PortBindings, config.Binds = bindings, e.binds }
 }
 
 func (c *dockerContainer) start(ctx context.Context) error { return c.Start(ctx) }

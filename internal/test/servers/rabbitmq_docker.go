@@ -74,14 +74,14 @@ func (e *engine) neighbour(ctx context.Context) (*site, error) {
 		addresses: [][]string{{loopback(ports[0]), loopback(ports[1]), loopback(ports[2])}},
 		remove:    func(context.Context) error { return nil },
 	}
-	var binds []string
+	binds := e.binds
 	if os.Geteuid() == 0 { // nobody else could remove the files of the container's user
 		dir, err := os.MkdirTemp(fastDirectory(ctx), "ladder-broker-")
 		if err != nil {
 			return nil, err
 		}
 		made.remove = func(ctx context.Context) error { return removeAll(ctx, dir) }
-		binds = []string{dir + ":" + dockerData}
+		binds = append(binds, dir+":"+dockerData)
 	}
 	request := brokerRequest(listenConfig(ports)+commonConfig, rand.Text())
 	request.ConfigModifier = func(c *container.Config) {
