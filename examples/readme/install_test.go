@@ -42,7 +42,7 @@ func TestFaultInstall(t *testing.T) {
 	assert.Equal(t, commit, shell(t, origin, "git show trunk:internal/test/compat/released | tail -n 1"))
 	refused(t, clone, "exists already", version)
 
-	cache := filepath.Join(t.TempDir(), "modules")
+	cache := filepath.Join(stableDir(t), "modules")
 	fromProxy := install(t, printed(t, tried, "export"), cache)
 	fromGit := install(t, strings.ReplaceAll(printed(t, made, "export"), clone, origin), cache)
 	assert.Equal(t, fromProxy, fromGit, "the trial has the checksums of the release")
@@ -79,6 +79,19 @@ func TestFaultReleaseIsRefused(t *testing.T) {
 	refused(t, clone, "check out a branch", version)
 }
 
+// stableDir returns an empty directory that has the same path in each run, because the build cache
+// knows dependencies by their path. If another run has that directory, it returns a random one.
+func stableDir(t *testing.T) string {
+	t.Helper()
+	cache, err := os.UserCacheDir()
+	dir := filepath.Join(cache, "ladder-install")
+	if err != nil || os.Mkdir(dir, 0o700) != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(dir)) })
+	return dir
+}
+
 // releasable returns a new repository with the files of this checkout, and its empty origin. Its
 // documents are ready for the release.
 func releasable(t *testing.T) (clone, origin string) {
@@ -86,6 +99,7 @@ func releasable(t *testing.T) (clone, origin string) {
 	clone, origin = t.TempDir(), t.TempDir()
 	t.Setenv("TMPDIR", t.TempDir())
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
+	t.Setenv("GOGC", "400") // saves the compiler time
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
 	// Dependencies come from the user's module cache if they are there.
 	t.Setenv("GOPROXY", shell(t, root, `echo "file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"`))
