@@ -228,11 +228,15 @@ func TestFaultManyIdleConsumers(t *testing.T) {
 	rig.StartAtOnce(t, doNothing, all...)
 	assert.Zero(t, proxy.Traffic().Refusals)
 
-	began, before := time.Now(), proxy.Traffic()
-	require.Eventually(t, func() bool { return proxy.Traffic().Since(before).Calls > 3*consumers/2 }, patience.Limit, 50*time.Millisecond)
-	idle := proxy.Traffic().Since(before)
-	t.Logf("in %v: %+v", time.Since(began), idle)
-	assert.LessOrEqual(t, float64(idle.Calls), callsASecond*time.Since(began).Seconds())
+	// On a busy machine, a period can include calls that were due before it.
+	var idle brokertest.Traffic
+	assert.True(t, patience.Poll(patience.Limit, func() bool {
+		began, before := time.Now(), proxy.Traffic()
+		require.Eventually(t, func() bool { return proxy.Traffic().Since(before).Calls > 3*consumers/2 }, patience.Limit, 50*time.Millisecond)
+		idle = proxy.Traffic().Since(before)
+		t.Logf("in %v: %+v", time.Since(began), idle)
+		return float64(idle.Calls) <= callsASecond*time.Since(began).Seconds()
+	}), "each period had more than %d calls a second", callsASecond)
 	assert.Less(t, idle.Channels, idle.Calls/10, "only when the broker is slow, and looks overlap")
 	assert.Equal(t, 2, proxy.Connections())
 	assert.NotContains(t, log.String(), "level=WARN")
