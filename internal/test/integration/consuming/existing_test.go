@@ -126,6 +126,7 @@ func TestBindingsComeBack(t *testing.T) {
 		Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	})
 	require.NoError(t, err)
+	rig.Internals.IntakeOf(c).SetRenewal(2 * time.Second)
 	retried := make(chan string, 10)
 	var published, finished atomic.Int64
 	rig.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error {
