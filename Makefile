@@ -89,12 +89,15 @@ test-slow: ## run the quick and slow tests of the library and the command, with 
 	@$(COMPILE)
 	@$(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
 
-# Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages.
+# Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages. The tests in SAME would do
+# exactly what they do in test-slow, because they always or never use holding queues. There, the race detector sees that code too.
 .PHONY: test-holding
 test-holding: PACKAGES = $(INTEGRATION)
+test-holding: RACE =
+test-holding: SAME = Held|UnfitPublisher|RefusedMessagesTakeTheLevels|Interop|ParkingPolic|FindingsOfForeignLadders
 test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
 	@scripts/ensure-broker
-	@LADDER_HOLDING=on $(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 8 $(TESTFLAGS)
+	@LADDER_HOLDING=on $(WITHBROKER) $(SLOWTEST) -skip '^Test(Fault|$(SAME))' -parallel 10 $(TESTFLAGS)
 
 # Each package starts up to four private brokers or clusters. With more than two packages at a time, a restart takes over a minute.
 .PHONY: test-faults
@@ -102,7 +105,7 @@ test-faults: PACKAGES = $(filter $(call with,^func TestFault),$(filter-out $(MOD
 test-faults: ## kill brokers, split clusters and cut networks
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
-	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -p 3 -parallel 6 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -p 2 -parallel 5 $(TESTFLAGS)
 
 .PHONY: test-modules
 test-modules: PACKAGES = $(filter $(MODULES),$(TESTED))
