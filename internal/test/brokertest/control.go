@@ -3,6 +3,7 @@ package brokertest
 import (
 	"context"
 	"fmt"
+	"strings"
 )
 
 // do gives the node a command and returns its output.
@@ -29,8 +30,7 @@ func (b *Broker) Kill(ctx context.Context) error {
 
 // SaveQueues makes the node save the names of new quorum queues now.
 func (b *Broker) SaveQueues(ctx context.Context) error {
-	_, err := b.Ctl(ctx, "eval", "[ok = dets:sync(Table) || Table <- dets:all()].")
-	return err
+	return b.Eval(ctx, "[ok = dets:sync(Table) || Table <- dets:all()].")
 }
 
 // Stop shuts the node down cleanly and returns when it has ended.
@@ -64,6 +64,16 @@ func (b *Broker) Resume(ctx context.Context) error {
 // rabbitmqctl starts its own Erlang.
 func (b *Broker) Ctl(ctx context.Context, args ...string) (string, error) {
 	return b.do(ctx, "ctl", args...)
+}
+
+// Eval runs Erlang expressions on the node. It is much quicker than rabbitmqctl eval, because
+// erl_call starts no Erlang.
+func (b *Broker) Eval(ctx context.Context, code string) error {
+	output, err := b.Shell(ctx, `erl_call -r -sname "${RABBITMQ_NODENAME:-rabbit}" -e <<'END'`+"\n"+code+"\nEND")
+	if err == nil && !strings.HasPrefix(output, "{ok,") {
+		return fmt.Errorf("brokertest: evaluating %s: %s", code, output)
+	}
+	return err
 }
 
 // Shell runs a command line in which RabbitMQ's tools reach the node, and returns its output.
@@ -101,9 +111,8 @@ func (b *Broker) ResumeQueue(ctx context.Context, vhost, queue string) error {
 
 // tellQueue calls a function of Erlang's module sys with the process of a queue, or of its leader.
 func (b *Broker) tellQueue(ctx context.Context, vhost, queue, function string) error {
-	_, err := b.Ctl(ctx, "eval", fmt.Sprintf(`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)),
+	return b.Eval(ctx, fmt.Sprintf(`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)),
 		sys:%s(case amqqueue:get_pid(Q) of {Leader, _} -> Leader; Classic -> Classic end).`, vhost, queue, function))
-	return err
 }
 
 // Log returns the last 2,000 bytes of the broker's log, which has only warnings and errors.

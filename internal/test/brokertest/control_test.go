@@ -26,6 +26,9 @@ func TestFaultControl(t *testing.T) {
 	require.Equal(t, "[2000,10000]", strings.TrimSpace(out), "our configuration is in force")
 	_, err = b.Ctl(ctx, "no_such_command")
 	require.ErrorContains(t, err, "no_such_command")
+	require.NoError(t, b.Eval(ctx, `{ok, 2000} = application:get_env('rabbit', collect_statistics_interval).`))
+	require.ErrorContains(t, b.Eval(ctx, "1 = 2."), "badmatch")
+	require.Error(t, b.Eval(ctx, "no Erlang."))
 
 	publish(t, target)
 	require.NoError(t, b.SaveQueues(ctx))

@@ -204,7 +204,7 @@ var controlled = lazyBroker{find: func(ctx context.Context) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := broker.Ctl(ctx, "eval", "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 2000)."); err != nil {
+	if err := broker.Eval(ctx, "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 2000)."); err != nil {
 		return nil, errors.Join(err, broker.Close())
 	}
 	return broker, nil

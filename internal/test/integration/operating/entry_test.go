@@ -222,7 +222,7 @@ func TestConsumerWorksWithoutPermissionForItsEntry(t *testing.T) {
 func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 	t.Parallel()
 	nodes, ctx := brokertest.Cluster(t, 3), rig.Unhurried(t)
-	_, err := nodes[0].Ctl(ctx, "eval", // RabbitMQ's default
+	err := nodes[0].Eval(ctx, // RabbitMQ's default
 		`{[ok, ok, ok], []} = rpc:multicall(application, set_env, [rabbit, dead_letter_worker_publisher_confirm_timeout, 180000]).`)
 	require.NoError(t, err)
 	rig.LogQueuesOnFailure(t, nodes[0])

@@ -148,7 +148,7 @@ func (s *site) tellMember(queue, call string) {
 // withMember runs Erlang code on the broker, with the only member of a quorum queue in Member.
 func (s *site) withMember(queue, code string) {
 	s.Helper()
-	_, err := s.broker.Ctl(patience.Context(s), "eval", fmt.Sprintf(
+	err := s.broker.Eval(patience.Context(s), fmt.Sprintf(
 		`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)), Member = amqqueue:get_pid(Q), %s.`,
 		s.vhost, queue, code))
 	require.NoError(s, err)

@@ -91,7 +91,7 @@ func TestFaultInspectAFullQueue(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	eval := func(code string) {
-		_, err := broker.Ctl(patience.Context(t), "eval", code)
+		err := broker.Eval(patience.Context(t), code)
 		require.NoError(t, err)
 	}
 	retryNow := func(f ops.Finding) {

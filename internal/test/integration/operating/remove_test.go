@@ -122,7 +122,7 @@ func TestFaultRemoveKeepsTheMessagesOfASlowQueue(t *testing.T) {
 	level := s.ladder.Level(3)
 	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
 	ch := rig.OpenChannel(t, s.url)
-	// The broker resumes the queue, because rabbitmqctl can take longer to start than a read waits.
+	// The broker resumes the queue, because a second command can take longer than a read waits.
 	s.withMember(level, "sys:suspend(Member), timer:apply_after(5000, sys, resume, [Member])")
 	var notEmpty *ladder.NotEmptyError
 	require.ErrorAs(t, s.ladder.Remove(patience.Context(t), ch), &notEmpty)

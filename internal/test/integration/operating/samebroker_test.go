@@ -23,7 +23,7 @@ func TestFaultManagementAPIOfATwin(t *testing.T) {
 	require.NoError(t, other.CreateVHost(ctx, s.vhost))
 	twin := newSiteIn(t, other, other.URL(s.vhost), rig.Slow())
 	require.Equal(t, s.inspect().Broker.Cluster, twin.inspect().Broker.Cluster)
-	_, err := other.Ctl(ctx, "eval", "application:set_env(rabbitmq_management_agent, disable_metrics_collector, true).")
+	err := other.Eval(ctx, "application:set_env(rabbitmq_management_agent, disable_metrics_collector, true).")
 	require.NoError(t, err)
 	for _, broker := range []*brokertest.Broker{s.broker, other} {
 		require.NoError(t, broker.AddUser(ctx, "twin-reader", "secret", s.vhost, "^$", "^$", ".*"))

@@ -197,7 +197,7 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 			require.Eventually(t, func() bool { return unanswered.Load() > 0 }, patience.Limit, 10*time.Millisecond)
 			requireRate(t, others, undisturbed)
 			stop()
-			requireUnharmed(t, others) // before the slow call of rabbitmqctl
+			requireUnharmed(t, others)
 			resume()
 			require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}), "the queue is well again")
 			for _, delay := range []time.Duration{0, time.Hour, 2 * time.Hour} {

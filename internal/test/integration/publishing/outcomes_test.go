@@ -274,7 +274,7 @@ func TestFaultMessageLargerThanTheBrokerTakes(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
 	const limit = 100_000 // other messages are smaller
-	_, err := broker.Ctl(patience.Context(t), "eval", "application:set_env(rabbit, max_message_size, 100000), persistent_term:put(max_message_size, 100000).")
+	err := broker.Eval(patience.Context(t), "application:set_env(rabbit, max_message_size, 100000), persistent_term:put(max_message_size, 100000).")
 	require.NoError(t, err)
 	l, url := rig.Small(t), broker.VHost(t)
 	ch := rig.Declare(t, l, url)
@@ -342,7 +342,7 @@ func TestFaultInternalErrorAfterRouting(t *testing.T) {
 	require.Eventually(t, func() bool { return rig.MessageCount(t, url, "awake") == 1 }, patience.Limit, 50*time.Millisecond)
 	var err error
 	require.Eventually(t, func() bool {
-		_, failure := broker.Ctl(patience.Context(t), "eval", crash)
+		failure := broker.Eval(patience.Context(t), crash)
 		require.NoError(t, failure)
 		select {
 		case err = <-result:

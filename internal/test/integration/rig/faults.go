@@ -19,6 +19,10 @@ func Change(t *testing.T, broker *brokertest.Broker, do, undo []string) (restore
 	run := func(command []string) {
 		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
 		defer cancel()
+		if command[0] == "eval" {
+			require.NoError(t, broker.Eval(ctx, command[1]))
+			return
+		}
 		_, err := broker.Ctl(ctx, command...)
 		require.NoError(t, err)
 	}
