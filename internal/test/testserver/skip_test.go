@@ -18,11 +18,11 @@ import (
 const sampleVariable = "TESTSERVER_SAMPLE"
 
 func TestSkips(t *testing.T) {
+	t.Parallel()
 	if kind := os.Getenv(sampleVariable); kind != "" {
 		sample(t, kind)
 		return
 	}
-	t.Parallel()
 	for name, c := range map[string]struct {
 		kind, variable, arguments, want string
 		fails                           bool
@@ -60,6 +60,7 @@ func sample(t *testing.T, kind string) {
 		testserver.GiveUp(t, fmt.Errorf("install it\n%w", testserver.ErrUnavailable))
 	}
 	t.Run("subtest", func(t *testing.T) {
+		t.Parallel()
 		testserver.Slow(t)
 		fmt.Println("the sample ran")
 	})
