@@ -3,10 +3,12 @@ package brokertest
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -29,6 +31,11 @@ func TestFaultControl(t *testing.T) {
 	require.NoError(t, b.Eval(ctx, `{ok, 2000} = application:get_env('rabbit', collect_statistics_interval).`))
 	require.ErrorContains(t, b.Eval(ctx, "1 = 2."), "badmatch")
 	require.Error(t, b.Eval(ctx, "no Erlang."))
+	var calls sync.WaitGroup
+	for range 4 {
+		calls.Go(func() { assert.NoError(t, b.Eval(ctx, "timer:sleep(300)."), "calls can overlap") })
+	}
+	calls.Wait()
 
 	publish(t, target)
 	require.NoError(t, b.SaveQueues(ctx))
