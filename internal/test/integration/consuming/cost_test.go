@@ -192,6 +192,7 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 	ch, name := rig.OpenChannel(t, url), l.EntryQueue("work")
 	api, err := management.New(management.Config{URL: brokertest.For(t).Broker.ManagementURL(), Timeout: patience.Limit})
 	require.NoError(t, err)
+	defer api.Close()
 	vhost := rig.VHostOf(t, url)
 	bindings := func(exchange string) int {
 		found, _ := api.BindingsFrom(t.Context(), vhost, exchange)
