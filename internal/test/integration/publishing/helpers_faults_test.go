@@ -26,7 +26,7 @@ func limitConnections(t *testing.T, url string, most int) {
 func suspendQueue(t *testing.T, broker *brokertest.Broker, url, queue string) (resume func()) {
 	t.Helper()
 	vhost := rig.VHostOf(t, url)
-	resume = sync.OnceFunc(func() { require.NoError(t, broker.ResumeQueue(context.Background(), vhost, queue)) })
+	resume = sync.OnceFunc(func() { assert.NoError(t, broker.ResumeQueue(context.Background(), vhost, queue)) })
 	t.Cleanup(resume)
 	require.NoError(t, broker.SuspendQueue(patience.Context(t), vhost, queue))
 	return resume

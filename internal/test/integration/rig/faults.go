@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
@@ -16,19 +17,18 @@ import (
 // that undoes it with another command, and which also runs at the end of the test.
 func Change(t *testing.T, broker *brokertest.Broker, do, undo []string) (restore func()) {
 	t.Helper()
-	run := func(command []string) {
+	run := func(command []string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
 		defer cancel()
 		if command[0] == "eval" {
-			require.NoError(t, broker.Eval(ctx, command[1]))
-			return
+			return broker.Eval(ctx, command[1])
 		}
 		_, err := broker.Ctl(ctx, command...)
-		require.NoError(t, err)
+		return err
 	}
-	restore = sync.OnceFunc(func() { run(undo) })
+	restore = sync.OnceFunc(func() { assert.NoError(t, run(undo)) })
 	t.Cleanup(restore)
-	run(do)
+	require.NoError(t, run(do))
 	return restore
 }
 
