@@ -146,7 +146,7 @@ func newScenario(seed int) *scenario {
 	return s
 }
 
-// addBrokerFault favours two cases that independent events would rarely produce.
+// addBrokerFault favours three cases that independent events would rarely produce.
 func (s *scenario) addBrokerFault(r *rand.Rand) {
 	if oneIn(r, 5) { // a consumer stops while the broker refuses its retries and other copies
 		s.events = append(s.events,
@@ -159,6 +159,14 @@ func (s *scenario) addBrokerFault(r *rand.Rand) {
 	if oneIn(r, 5) { // the fault meets the first publishes, which may be the only ones
 		s.addEvent(r, []eventKind{nacks, brokerRestart})
 		s.events[0].gap = 0
+		return
+	}
+	if oneIn(r, 5) { // a consumer stops when it cannot store the messages that have waited for the failed queue
+		s.events = append(s.events,
+			event{kind: failedQueueFull, length: longestEvent},
+			event{kind: nacks, gap: time.Minute, length: longestEvent},
+			event{kind: consumerRestart, gap: time.Minute},
+		)
 		return
 	}
 	s.addEvent(r, brokerEvents)
