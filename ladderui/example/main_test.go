@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-// To update the picture in the README, run `go test ./ladderui/example -timeout 20m -screenshot
-// ../../docs/page.png`.
+// To update the picture in the README, run `go test ./ladderui/example -run TestRun -timeout 20m
+// -screenshot ../../docs/page.png`.
 var screenshot = flag.String("screenshot", "", "write a screenshot of the page to this file")
 
 func TestRun(t *testing.T) {

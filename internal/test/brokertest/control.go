@@ -67,7 +67,7 @@ func (b *Broker) Ctl(ctx context.Context, args ...string) (string, error) {
 }
 
 // Eval runs Erlang expressions on the node. It is much quicker than rabbitmqctl eval, because
-// erl_call starts no Erlang.
+// erl_call does not start an Erlang VM.
 func (b *Broker) Eval(ctx context.Context, code string) error {
 	// Each caller needs its own name. With -r, all those of one second would get the same.
 	output, err := b.Shell(ctx, `erl_call -h caller$$ -sname "${RABBITMQ_NODENAME:-rabbit}" -e <<'END'`+"\n"+code+"\nEND")

@@ -147,7 +147,7 @@ func TestDataOriginSurvivesAnEarlierRelease(t *testing.T) {
 	}
 }
 
-// awaitLines waits until got has enough lines for each wanted message, or until patience ends.
+// awaitLines waits until got has enough lines for each wanted message, or until it times out.
 func awaitLines(want []string, got func() []string) {
 	patience.Poll(2*patience.Limit, func() bool {
 		all := got()

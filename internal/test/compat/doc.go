@@ -8,6 +8,5 @@
 // Defaults are compared if they are exported constants, belong to flags, or are written as
 // cmp.Or(c.Field, constant). Other defaults need a test in their package.
 //
-// Tests whose names begin with TestData depend on the broker's version. CI runs them on each
-// version, and the others once.
+// CI runs all tests on RabbitMQ 4.3, and repeats on 3.10 those that need a broker.
 package compat

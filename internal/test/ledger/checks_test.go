@@ -13,8 +13,8 @@ const (
 	precision = 2 * time.Millisecond
 	// latency is how long an idle machine takes from a consumer's decision to its effect.
 	latency = 500 * time.Millisecond
-	// copiesPerFault tells duplicates from multiplication. One fault can make the publisher, a level,
-	// the entry queue and the consumer each repeat a message.
+	// copiesPerFault is the most duplicates that one fault can explain: the publisher, a level, the
+	// entry queue and the consumer can each repeat a message.
 	copiesPerFault = 4
 )
 

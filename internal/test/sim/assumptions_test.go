@@ -18,7 +18,7 @@ import (
 //
 // The fake has no holding queues, streams, clusters, alarms, permissions, priorities or heartbeats.
 // It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death
-// and x-delivery-count. Its deliveries never cross a cancel, as those of a quorum queue can. It has
+// and x-delivery-count. Unlike a quorum queue, it never delivers after a cancel. It has
 // none of RabbitMQ's bugs.
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},

@@ -162,7 +162,8 @@ func (c *checker) acknowledged(d *delivery) {
 }
 
 func (c *checker) requeued(d *delivery) {
-	// Holding back and a rate limit must not count. A stop or a pause can, once in each consumer.
+	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
+	// it once per consumer.
 	s := c.scenario
 	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause)*s.replicas
 	if (s.singleActive || s.passive) && s.has(brokerEvents...) {
