@@ -339,7 +339,8 @@ func TestRetryOfForeignMessages(t *testing.T) {
 	l, url := rig.Small(t), brokertest.VHost(t)
 	uri, err := amqp.ParseURI(url)
 	require.NoError(t, err)
-	config := ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{5 * time.Millisecond, 5 * time.Millisecond}}
+	const delay = 200 * time.Millisecond // a shorter one can pass before the retry is sent
+	config := ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{delay, delay}}
 	var mu sync.Mutex
 	attempts := map[string][]int{}
 	var o rig.Handled
