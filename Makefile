@@ -5,8 +5,7 @@ GOTESTSUM_VERSION     := v1.13.0
 GO       ?= go
 FUZZTIME ?= 1m
 SOAKTIME ?= 5m
-SEED     ?= 1
-# More flags for go test, for example: make test TESTFLAGS='-run TestPublish -v'
+# More flags for go test, for example: make test TESTFLAGS=-v
 TESTFLAGS ?=
 # What make bench measures and where it writes: see bench/main.go. BENCHFLAGS=-quick takes two minutes and writes nothing.
 BENCHFLAGS ?= -out docs/performance
@@ -75,13 +74,15 @@ test: ## run the unit tests, the simulation, and the main paths on a real broker
 	@$(WITHBROKER) $(GO) test $(PACKAGES) $(BUILDARGS) -p 4 -parallel 4 $(TESTFLAGS)
 	@echo '==> passed; make test-all adds the slow tests and the race detector'
 
+# test-watermill and compat have one package each, so they run in parallel.
 .PHONY: test-all
-test-all: test-slow test-holding test-faults test-modules test-watermill compat ## run all tests: the six targets below
+test-all: test-slow test-holding test-faults test-modules ## run all tests: the six targets below
+	@$(MAKE) --no-print-directory -j 2 test-watermill compat
 
 # Tests whose names begin with TestFault kill brokers or take long.
 .PHONY: test-slow
 test-slow: PACKAGES = $(filter-out $(MODULES),$(TESTED))
-test-slow: ## run the quick and slow tests of the library and the command, with the race detector
+test-slow: ## run the quick and slow tests of the library and the command, with the race detector and PostgreSQL
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
 	@scripts/ensure-promtool
@@ -90,10 +91,9 @@ test-slow: ## run the quick and slow tests of the library and the command, with 
 	@$(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
 
 # Before RabbitMQ 4.4 a stand-in holds the messages. -parallel counts for each of the three packages. The tests in SAME would do
-# exactly what they do in test-slow, because they always or never use holding queues. There, the race detector sees that code too.
+# exactly what they do in test-slow, because they always or never use holding queues.
 .PHONY: test-holding
 test-holding: PACKAGES = $(INTEGRATION)
-test-holding: RACE =
 test-holding: SAME = Held|UnfitPublisher|RefusedMessagesTakeTheLevels|Interop|ParkingPolic|FindingsOfForeignLadders
 test-holding: ## run the integration tests with holding queues, on any version of RabbitMQ
 	@scripts/ensure-broker
@@ -135,10 +135,11 @@ compat: ## check that the programs and the data of each release still work
 
 .PHONY: sim
 sim: SEEDS ?= 3000
-sim: ## search for faults on a virtual clock, in SEEDS scenarios (default 3000)
-	$(GO) test ./internal/test/sim -count=1 -timeout 0 -seeds $(SEEDS) $(TESTFLAGS)
+sim: ## search for faults on a virtual clock, in SEEDS scenarios (default 3000) or only in SEED
+	$(GO) test ./internal/test/sim -count=1 -timeout 0 -seeds $(SEEDS) $(if $(SEED),-seed $(SEED)) $(TESTFLAGS)
 
 .PHONY: ledger
+ledger: SEED ?= 1
 ledger: SEEDS ?= 30
 ledger: ## account for each message on a real broker, in SEEDS scenarios (default 30) from SEED on
 	@scripts/ensure-broker
