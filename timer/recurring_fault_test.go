@@ -92,9 +92,7 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 		until(`SELECT min(next) > '`+at+`' FROM ladder.recurring`, "schedules have stopped")
 	}
 	s.run(`UPDATE ladder.recurring SET paused = true`)
-	until(`NOT EXISTS (SELECT FROM ladder.outbox) AND NOT EXISTS (
-		(SELECT key, next FROM ladder.first UNION SELECT key, until FROM ladder.effects)
-		EXCEPT (SELECT key, next FROM ladder.recurring UNION SELECT key, since FROM ladder.effects))`, brokertest.LostOrEarly+"runs are missing")
+	awaitAllRuns(s.site, broker)
 
 	require.Equal(t, "0", s.ask(s.pool, `SELECT count(*) FROM (
 		SELECT since, lag(until) OVER (PARTITION BY key ORDER BY since) AS previous FROM ladder.effects) AS runs WHERE since <> previous`), "runs overlap")
@@ -107,4 +105,25 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	require.Equal(t, "0", s.ask(s.pool, `SELECT max(abs(extract(epoch FROM since - '2023-01-01 00:00+01')::bigint % 420))
 		FROM ladder.effects WHERE starts_with(key, 'Europe/Berlin @every 7m')`), "the interval has left its grid")
 	t.Log("runs:", s.count("effects"))
+}
+
+// awaitAllRuns waits until each run of the paused schedules has had its effect. It waits as long as
+// runs arrive, so that a backlog on a busy machine does not count as a loss.
+func awaitAllRuns(s *site, broker *brokertest.Broker) {
+	s.Helper()
+	const gaps = `(SELECT key, next FROM ladder.first UNION SELECT key, until FROM ladder.effects)
+		EXCEPT (SELECT key, next FROM ladder.recurring UNION SELECT key, since FROM ladder.effects)`
+	complete := func() bool {
+		return s.ask(s.pool, `NOT EXISTS (SELECT FROM ladder.outbox) AND NOT EXISTS (`+gaps+`)`) == "true"
+	}
+	for before, now := -1, s.count("effects"); now > before; before, now = now, s.count("effects") {
+		s.Log("runs so far:", now)
+		if patience.Poll(3*patience.Limit, complete) {
+			return
+		}
+	}
+	s.Log(broker.Ctl(patience.Context(s), "list_queues", "name", "messages", "messages_ready", "messages_unacknowledged", "consumers"))
+	s.Log(broker.Log(patience.Context(s)))
+	s.Fatalf("%sruns are missing, and the outbox has %d: %.2000s", brokertest.LostOrEarly, s.count("outbox"),
+		s.ask(s.pool, `ARRAY(SELECT gap FROM (`+gaps+`) AS gap ORDER BY next)`))
 }
