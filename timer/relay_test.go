@@ -164,12 +164,16 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	}, patience.Limit, 50*time.Millisecond, "after the first attempt it is one second, and after the next it is two")
 	entry := slices.MaxFunc(s.list("full", timer.ListOptions{Limit: 10_000}), func(a, b timer.Entry) int { return cmp.Compare(a.Attempts, b.Attempts) })
 	require.Greater(t, entry.Attempts, 1)
-	require.Contains(t, entry.Error, ladder.ErrNacked.Error())
 	require.Equal(t, timer.TooLate, s.cancel("full", entry.Key))
 	require.True(t, observer.look(func() bool { return observer.sent["full"] == 0 && observer.sent["mail"] > 10 }))
 	require.Eventually(t, func() bool { // a busy broker may not answer the last attempt in time
 		return observer.look(func() bool { return errors.Is(observer.failed["full"], ladder.ErrNacked) })
 	}, patience.Limit, 50*time.Millisecond)
+	require.True(t, patience.Poll(patience.Limit, func() bool {
+		return slices.ContainsFunc(s.list("full", timer.ListOptions{Limit: 10_000}), func(e timer.Entry) bool {
+			return e.Attempts > 1 && strings.Contains(e.Error, ladder.ErrNacked.Error())
+		})
+	}), "the list shows the reason")
 	observer.look(func() bool {
 		require.NotContains(t, observer.failed, "mail")
 		return true
