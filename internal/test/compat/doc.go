@@ -8,5 +8,6 @@
 // Defaults are compared if they are exported constants, belong to flags, or are written as
 // cmp.Or(c.Field, constant). Other defaults need a test in their package.
 //
-// CI runs all tests on RabbitMQ 4.3, and repeats on 3.10 those that need a broker.
+// Tests whose names begin with TestData depend on the broker's version. CI runs them on each
+// version, and the others once.
 package compat
