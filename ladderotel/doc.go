@@ -74,4 +74,7 @@
 // attempt to handle the message is a span of kind consumer, in a new trace with a link to the
 // publish: no trace should stay open for a delay of days. Retries keep the headers, so all attempts
 // link to the same publish.
+//
+// A publish whose context has no span continues the trace in the message's headers. To keep a trace
+// across a timer or the outbox, inject it into the timer's Headers.
 package ladderotel

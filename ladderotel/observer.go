@@ -222,9 +222,20 @@ func (h headers) Keys() []string {
 
 type publishKey struct{}
 
-// Publishing starts the span of a publish, and writes its context to the message's headers.
+// Publishing starts the span of a publish, and writes its context to the message's headers. If
+// the headers already have a trace, as those of a timer can, the span continues it. If ctx has a span
+// too, that span is the parent, and the trace of the headers gets a link.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
-	spanned, span := o.startPublish(ctx, m.Destination, m.MessageID,
+	var links []trace.Link
+	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headers(m.Headers)))
+	switch {
+	case !stored.IsValid():
+	case !current.IsValid():
+		ctx = trace.ContextWithRemoteSpanContext(ctx, stored)
+	case stored.TraceID() != current.TraceID():
+		links = append(links, trace.Link{SpanContext: stored})
+	}
+	spanned, span := o.startPublish(ctx, m.Destination, m.MessageID, trace.WithLinks(links...),
 		trace.WithAttributes(keyBodySize.Int(m.BodyBytes), keyNotBefore.String(m.NotBefore.UTC().Format(time.RFC3339Nano))))
 	o.propagator.Inject(spanned, headers(m.Headers))
 	return context.WithValue(spanned, publishKey{}, span)

@@ -11,8 +11,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
 
@@ -238,4 +240,53 @@ func TestGlobals(t *testing.T) {
 	})
 	_, err = ladderotel.New(nil, ladderotel.Config{})
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+}
+
+// docs: begin
+
+// traceHeaders returns the Headers for a timer that continues the trace of ctx.
+func traceHeaders(ctx context.Context) map[string]string {
+	headers := propagation.MapCarrier{}
+	otel.GetTextMapPropagator().Inject(ctx, headers)
+	return headers
+}
+
+// docs: end
+
+// A relay publishes a timer's headers, but with its own context.
+func TestTraceContinuesFromHeaders(t *testing.T) { //nolint:paralleltest // it sets the global propagator
+	otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{}))
+	defer otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator())
+	o := newTelemetry(t, newLadder(t, ladder.Config{}))
+	with := func(member string) context.Context {
+		bag, err := baggage.Parse(member)
+		require.NoError(t, err)
+		return baggage.ContextWithBaggage(t.Context(), bag)
+	}
+	stored, request := o.tracer.Tracer("test").Start(with("tenant=7"), "request")
+	defer request.End()
+	send := func(ctx context.Context) (tracetest.SpanStub, amqp.Table) {
+		o.spans.Reset()
+		headers := amqp.Table{}
+		for name, value := range traceHeaders(stored) {
+			headers[name] = value
+		}
+		o.Published(o.Publishing(ctx, ladder.OutgoingMessage{Headers: headers}), ladder.PublishEvent{})
+		return o.ended(t, 1)["publish"][0], headers
+	}
+
+	publish, headers := send(t.Context())
+	assert.Equal(t, request.SpanContext().SpanID(), publish.Parent.SpanID())
+	assert.Equal(t, amqp.Table{
+		"traceparent": "00-" + request.SpanContext().TraceID().String() + "-" + publish.SpanContext.SpanID().String() + "-01", "baggage": "tenant=7",
+	}, headers)
+	_, headers = send(with("tenant=8"))
+	assert.Equal(t, "tenant=8", headers["baggage"])
+
+	running, program := o.tracer.Tracer("test").Start(t.Context(), "program")
+	defer program.End()
+	publish, _ = send(running)
+	assert.Equal(t, program.SpanContext().SpanID(), publish.Parent.SpanID())
+	require.Len(t, publish.Links, 1)
+	assert.Equal(t, request.SpanContext().SpanID(), publish.Links[0].SpanContext.SpanID())
 }
