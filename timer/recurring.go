@@ -33,7 +33,8 @@ type Recurring struct {
 	// come first, "L" is the last day, and "MON#2" is the second Monday.
 	//
 	// Cron can also be an interval of a second or more, such as "@every 45m" or
-	// "@every 2w from 2027-01-04 09:00". Its runs do not depend on when Repeat is called.
+	// "@every 2w from 2027-01-04 09:00". A time that has passed gets no run, even if it is the one
+	// after "from". Otherwise the runs do not depend on when Repeat is called.
 	// [Recurring.NextRuns] shows them, and docs/reference/schedules.md has the whole syntax.
 	//
 	// If clocks skip 02:30, that run comes at 03:30. If they show 02:30 twice, it comes the first

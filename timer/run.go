@@ -113,10 +113,12 @@ func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 	return at, true
 }
 
-// Superseded reports whether a message is a run of a schedule, and the next run is already due. A
-// handler that needs only the newest run can then return nil. That happens when runs have waited in
-// the queue, or for a retry. The newest run's [Span] does not include theirs, so a handler that
-// needs every span must not skip them.
+// Superseded reports whether a message is a run of a schedule, and the next run is already due.
+// That happens when runs have waited in the queue, or for a retry. The newest run's [Span] does not
+// include theirs, so a handler that needs every span must not skip them.
+//
+// If messages wait in the queue for longer than the time between two runs, every run is superseded.
+// A handler should therefore skip a run only if it has also done the work since the run's [DueTime].
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
 // schedule has been changed, paused or ended since. A run with an empty span is never superseded:

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -29,13 +30,19 @@ func subscribe(ctx context.Context, timers *timer.Timers, db timer.DB, customer 
 	return err
 }
 
-// digest handles a run. If several have waited in the queue, it skips all but the newest.
+// lastDigest has the time of each customer's last digest. With replicas, keep it in your database.
+var lastDigest sync.Map
+
+// digest handles a run. It skips an old run only if a digest was made after that run became due.
 func digest(_ context.Context, d *ladder.Delivery) error {
-	if timer.Superseded(d) {
+	customer, started := string(d.Body), time.Now()
+	due, _ := timer.DueTime(d)
+	stored, _ := lastDigest.Load(customer)
+	if last, ok := stored.(time.Time); ok && last.After(due) && timer.Superseded(d) {
 		return nil
 	}
-	due, _ := timer.DueTime(d)
-	log.Printf("digest for %s, due %s", d.Body, due.Format(time.RFC1123))
+	log.Printf("digest for %s, due %s", customer, due.Format(time.RFC1123))
+	lastDigest.Store(customer, started)
 	return nil
 }
 
