@@ -111,6 +111,7 @@ linters:
           allow:
             - &await github.com/rabbitladder/ladder/internal/await$
             - &deadline github.com/rabbitladder/ladder/internal/deadline$
+            - &redact github.com/rabbitladder/ladder/internal/redact$
             - &rota github.com/rabbitladder/ladder/internal/rota$
             - &safe github.com/rabbitladder/ladder/internal/safe$
             - &table github.com/rabbitladder/ladder/internal/table$
@@ -119,7 +120,7 @@ linters:
           list-mode: lax
           files: ["${base-path}/internal/{confirm,entry,management}/**", "!$test"]
           deny: *upwards
-          allow: [&session github.com/rabbitladder/ladder/internal/session$, *await, *deadline, *safe, *table, *version]
+          allow: [&session github.com/rabbitladder/ladder/internal/session$, *await, *deadline, *redact, *safe, *table, *version]
         internal-calls:
           list-mode: lax
           files: ["${base-path}/internal/{declare,link,suggest,wire}/**", "!$test"]
@@ -193,7 +194,7 @@ linters:
             github.com/rabbitladder/ladder/internal/management$,
             github.com/rabbitladder/ladder/internal/relay$,
             github.com/rabbitladder/ladder/internal/text/,
-            *deadline, *entry, *suggest, *table,
+            *deadline, *entry, *redact, *suggest, *table,
           ]
         tests:
           list-mode: lax

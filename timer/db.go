@@ -9,6 +9,9 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rabbitladder/ladder/internal/redact"
 )
 
 // A DB runs statements. It is a [*pgxpool.Pool], a [*pgx.Conn] or a [pgx.Tx]. Use [SQL] for
@@ -96,7 +99,7 @@ func ignoreNoRows(err error) error {
 	return err
 }
 
-// explained adds a hint to the error for a missing table, column or permission.
+// explained adds a hint to the error for a missing table, column or permission, or a mangled URL.
 func (t *Timers) explained(err error) error {
 	const undefinedTable, undefinedColumn, insufficientPrivilege = "42P01", "42703", "42501"
 	switch sqlState(err) {
@@ -104,6 +107,24 @@ func (t *Timers) explained(err error) error {
 		return fmt.Errorf("ladder: the user needs SELECT, INSERT, UPDATE and DELETE on all tables in schema %q, also on those that Migrate has added: %w", t.config.Schema, err)
 	case undefinedTable, undefinedColumn:
 		return fmt.Errorf("ladder: outdated or no timer tables in schema %q: call Migrate as their owner, or check Config.Schema: %w", t.config.Schema, err)
+	}
+	return withoutPassword(err)
+}
+
+// withoutPassword hides the text of a failed connection if the database's URL seems mangled. pgx
+// names the user, the database and the hosts there.
+func withoutPassword(err error) error {
+	failed, ok := errors.AsType[*pgconn.ConnectError](err)
+	if !ok || failed.Config == nil {
+		return err
+	}
+	c := failed.Config
+	hosts := []string{c.Host}
+	for _, fallback := range c.Fallbacks {
+		hosts = append(hosts, fallback.Host)
+	}
+	if redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams) {
+		return fmt.Errorf("ladder: check that the database has one URL, with special characters in its password percent-encoded: %w", redact.Error(err))
 	}
 	return err
 }

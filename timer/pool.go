@@ -53,7 +53,7 @@ func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	case err != nil && starved != nil:
 		return nil, fmt.Errorf("%w: %w", starved, err)
 	}
-	return conn, err
+	return conn, withoutPassword(err)
 }
 
 // acquireReserve waits until the program's pool is full and the reserve is free. If ctx ends first,

@@ -85,5 +85,5 @@ FROM to_regclass('ladder.recurring') AS r`
 
 func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error) {
 	err = db.QueryRow(ctx, t.sql(accessSQL)).Scan(&a.readable, &a.usable, &a.used)
-	return a, err
+	return a, withoutPassword(err)
 }

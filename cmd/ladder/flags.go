@@ -13,6 +13,7 @@ import (
 	"reflect"
 	"regexp"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/redact"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -191,14 +193,19 @@ func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
 }
 
+// evidentHost matches a URL with a password, whose host has a port or a dot, or is localhost.
+var evidentHost = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
+
 // vhost returns the virtual host of --url, for commands that do not connect.
 func (f *ladderFlags) vhost() (string, error) {
 	if len(f.URL) == 0 { // LADDER_URL is set but empty
 		return "", fmt.Errorf("%w: --url is empty", errUsage)
 	}
 	uri, err := amqp.ParseURI(f.URL[0])
-	if err != nil {
-		return "", fmt.Errorf("%w: --url is not an AMQP URL", errUsage)
+	// No connection shows here what an ambiguous URL means, so its host must look like one.
+	if err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled) ||
+		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !evidentHost.MatchString(f.URL[0]) {
+		return "", fmt.Errorf("%w: --url is not an AMQP URL: put commas between URLs, and percent-encode special characters in the password and the virtual host", errUsage)
 	}
 	return uri.Vhost, nil
 }
@@ -223,6 +230,9 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 
 // place says where the ladder is. The URLs must be valid; operator checks them.
 func (f *ladderFlags) place() string {
+	if slices.ContainsFunc(f.URL, redact.Ambiguous) {
+		return "at " + redact.Address
+	}
 	var hosts []string
 	var vhost string
 	for _, url := range f.URL {

@@ -33,6 +33,8 @@ func TestPasswordsStayOutOfErrors(t *testing.T) {
 		{"inspect", "amqp://user:se%cret@host"},
 		{"inspect", "amqp://user:my secret@host"},
 		{"inspect", "user:secret@host"},
+		{"inspect", "--url", "amqp://user:my", "secret@host"},
+		{"inspect", "--database", "host=a", "password=secret"},
 		{"amqp://user:secret@host"},
 		{"--timeout", "amqp://user:secret@host", "inspect"},
 		{"--ca", "amqp://user:secret@host", "inspect"},

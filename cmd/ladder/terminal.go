@@ -135,14 +135,20 @@ func (q question) ask(ctx context.Context, flags *ladderFlags, with streams) err
 
 var (
 	inURL      = regexp.MustCompile(`\w://\S*@`)
-	inArgument = regexp.MustCompile(`[^\s:"]*:\S.*@|://[^\s"]+`)
+	inArgument = regexp.MustCompile(`(?s)[^\s:"]*:\S.*@|://[^\s"]+`)
+	// A shell splits a URL or a database's settings at spaces, and kong names the piece that is left.
+	inPiece   = regexp.MustCompile(`(?s)(unexpected argument |unknown flag ).*@`)
+	inSetting = regexp.MustCompile(`(?is)(?:password|pwd)\s*=.*`)
 )
 
 // withoutPasswords removes the credentials of URLs from an error. In errors of the command line, a
 // URL can be malformed. There it removes everything that looks like credentials.
 func withoutPasswords(text string, ofCommandLine bool) string {
 	if ofCommandLine {
-		return inArgument.ReplaceAllString(text, "***")
+		for _, credentials := range []*regexp.Regexp{inPiece, inArgument, inSetting} {
+			text = credentials.ReplaceAllString(text, "$1***")
+		}
+		return text
 	}
 	return inURL.ReplaceAllStringFunc(text, func(found string) string {
 		scheme, user, _ := strings.Cut(found, "://")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/rabbitladder/ladder/internal/redact"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -62,13 +62,20 @@ func (f *ladderFlags) database() (*pgx.ConnConfig, error) {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)
 	}
 	pool, err := pgxpool.ParseConfig(f.Database) // a program's URL can have settings for its pool
-	// An unescaped / in a password makes the rest of the URL look like the name of a database.
-	// pgx takes a URL in quotes or of another scheme for a setting, and would use its default server.
-	isURL := func(setting string) bool { return strings.Contains(setting, "://") }
-	if err != nil || strings.Contains(pool.ConnConfig.Database, "@") || slices.ContainsFunc(sortedKeys(pool.ConnConfig.RuntimeParams), isURL) {
-		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F", errUsage)
+	if err != nil || isMangled(pool.ConnConfig) {
+		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F and @ as %%40", errUsage)
 	}
 	return pool.ConnConfig, nil
+}
+
+// isMangled reports whether pgx has misread a URL. For example, it takes a URL in quotes or of
+// another scheme for a setting, and would use its default server.
+func isMangled(c *pgx.ConnConfig) bool {
+	hosts := []string{c.Host}
+	for _, fallback := range c.Fallbacks {
+		hosts = append(hosts, fallback.Host)
+	}
+	return redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams)
 }
 
 // timersPlace says where the timers are.

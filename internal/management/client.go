@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/redact"
 )
 
 // Config configures a [Client].
@@ -41,6 +42,7 @@ type Config struct {
 // A Client calls the API. It is safe for concurrent use.
 type Client struct {
 	base           string // without a slash at the end
+	hidden         bool   // base may contain a part of the password
 	user, password string
 	timeout        time.Duration
 	http           *http.Client
@@ -63,13 +65,16 @@ type silence struct {
 
 // New returns a client. It checks config but makes no request.
 func New(config Config) (*Client, error) {
+	if redact.IsList(config.URL) {
+		return nil, errors.New("management URL: has several URLs, but must be that of one node")
+	}
 	u, err := url.Parse(config.URL)
-	if err != nil {
+	if err != nil || redact.Mangled(config.URL) {
 		// The parser's error contains the URL with its password.
-		return nil, errors.New("management URL: cannot be parsed; percent-encode special characters in user and password")
+		return nil, errors.New("management URL: must be like http://user:password@host:15672; percent-encode special characters in user and password")
 	}
 	if u.Scheme != "http" && u.Scheme != "https" {
-		return nil, fmt.Errorf("management URL: scheme %q, must be http or https", u.Scheme)
+		return nil, errors.New("management URL: the scheme must be http or https")
 	}
 	if u.Host == "" {
 		return nil, errors.New("management URL: has no host")
@@ -83,7 +88,7 @@ func New(config Config) (*Client, error) {
 		c.timeout = 10 * time.Second
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	c.base = strings.TrimSuffix(u.String(), "/")
+	c.base, c.hidden = strings.TrimSuffix(u.String(), "/"), redact.Ambiguous(config.URL)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
 	transport.MaxIdleConnsPerHost = connections
 	transport.MaxConnsPerHost = connections
@@ -104,7 +109,12 @@ const connections = 8
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // String returns the URL without user and password.
-func (c *Client) String() string { return c.base }
+func (c *Client) String() string {
+	if c.hidden {
+		return redact.Address
+	}
+	return c.base
+}
 
 // Errors of all methods can wrap these.
 var (
@@ -180,7 +190,7 @@ func (c *Client) isAccepted(ctx context.Context) error {
 	if c.accepted {
 		return nil
 	}
-	err := c.accept(ctx, &Client{base: c.base, user: c.user, password: c.password, timeout: c.timeout, http: c.http, silence: c.silence})
+	err := c.accept(ctx, &Client{base: c.base, hidden: c.hidden, user: c.user, password: c.password, timeout: c.timeout, http: c.http, silence: c.silence})
 	c.accepted = err == nil
 	return err
 }
@@ -193,7 +203,7 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	tooLate := deadline.Error(c.timeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, tooLate)
 	defer cancel()
-	what := method + " " + c.base + path
+	what := method + " " + c.String() + path
 	var body io.Reader = http.NoBody
 	if in != nil {
 		text, err := json.Marshal(in)
@@ -216,6 +226,8 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 		cause := context.Cause(ctx)
 		if cause != nil {
 			err = cause
+		} else if c.hidden {
+			err = redact.Error(err)
 		}
 		err = fmt.Errorf("%w: %s: %w", ErrUnreachable, what, err)
 		if errors.Is(cause, tooLate) {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/redact"
 )
 
 // Config configures a session. All fields except TLS, SASL, Quota, Holds and Dial are required.
@@ -53,11 +55,12 @@ func CheckURL(url string, withTLS bool) error {
 	if url == "" {
 		return errors.New("is empty: it must be an AMQP URL, such as amqp://user:password@host:5672/vhost")
 	}
+	if redact.IsList(url) {
+		return errors.New("has several URLs in one string: URLs takes a list with one URL in each item, and the command takes commas between them")
+	}
 	uri, err := amqp.ParseURI(url)
 	parsed, parseErr := neturl.Parse(url)
-	// If a password contains "/", "?" or "#" without encoding, the rest of it looks like a path, a
-	// query or a fragment.
-	if err != nil || parseErr != nil || parsed.User == nil && strings.Contains(url, "@") || strings.Contains(url, "#") {
+	if err != nil || parseErr != nil || redact.Mangled(url) || strings.Contains(url, "#") {
 		return errors.New("is not an AMQP URL (amqp://user:password@host:port/vhost, reserved characters percent-encoded); it is not quoted here because it may contain a password")
 	}
 	if uri.Scheme == "amqp" && (withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != "") {
@@ -76,6 +79,9 @@ func Redact(url string) string {
 	uri, err := amqp.ParseURI(url)
 	if err != nil {
 		return "(malformed URL)"
+	}
+	if redact.Ambiguous(url) {
+		return redact.Address
 	}
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
 }
@@ -114,6 +120,9 @@ func dial(ctx context.Context, config Config, failed string) (dialed, error) {
 		}
 		if err == nil {
 			return dialed{conn, socket, url}, nil
+		}
+		if redact.Ambiguous(url) {
+			err = redact.Error(err, amqp.ErrCredentials)
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", Redact(url), err))
 		if ctx.Err() != nil {

@@ -1,0 +1,105 @@
+// Package redact keeps the passwords of mangled URLs out of errors and logs. A parser takes such a
+// password for another part of the URL, such as the host or the path, which errors name.
+package redact
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// Address stands for the host and the path of a URL that is [Ambiguous].
+const Address = "(address hidden: write each @ and / in the URL's password, and each later @, as %40 and %2F)"
+
+const passwordSetting = `(?i:password|pwd)\s*=`
+
+var (
+	list = regexp.MustCompile(`(?is)amqps?://.*amqps?://|https?://.*https?://`)
+	// credentials matches a login or a setting. An @ alone can belong to a name.
+	credentials = regexp.MustCompile(`(?s):.*@|@.*[:/]|` + passwordSetting)
+	// userCredentials is for the names of users, where IAM:me@example.com is valid.
+	userCredentials = regexp.MustCompile(`:/|` + passwordSetting)
+	atInKey         = regexp.MustCompile(`(^|&)[^=]*@`)
+	hostName        = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
+	settingName     = regexp.MustCompile(`^[\pL_][\pL\pN_.$]*$`)
+	// freeSetting matches the settings of PostgreSQL whose values can have an @.
+	freeSetting = regexp.MustCompile(`(?i)^(application_name|options|role|search_path|session_authorization)$|\.`)
+)
+
+// IsList reports whether a text has several AMQP or HTTP URLs, with any separator.
+func IsList(text string) bool { return list.MatchString(text) }
+
+// Mangled reports whether an AMQP or HTTP URL is invalid, or has credentials in the wrong place. If
+// a password has a "/", "?" or "#" without encoding, its rest looks like a path, query or fragment.
+func Mangled(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || u.User == nil && strings.Contains(text, "@") {
+		return true
+	}
+	path, _, _ := strings.Cut(afterHost(text), "?")
+	path, _, _ = strings.Cut(path, "#")
+	return !hostName.MatchString(u.Hostname()) || credentials.MatchString(path) || atInKey.MatchString(u.RawQuery)
+}
+
+// Ambiguous reports whether a URL has an @ after its host. amqp://user:a@b/c@d can mean the virtual
+// host c@d on b, or the password a@b/c on d. Such a URL is valid, but errors must not name its parts.
+func Ambiguous(text string) bool { return strings.Contains(afterHost(text), "@") }
+
+// afterHost returns the path, query and fragment of a URL as they are written.
+func afterHost(text string) string {
+	_, rest, _ := strings.Cut(text, ":")
+	rest = strings.TrimPrefix(rest, "//")
+	if i := strings.IndexAny(rest, "/?#"); i >= 0 {
+		return rest[i:]
+	}
+	return ""
+}
+
+// MangledDatabase reports whether the parts that pgx has found in a URL, or in a list of settings,
+// seem to contain a password.
+func MangledDatabase(user, database string, hosts []string, settings map[string]string) bool {
+	for name, value := range settings {
+		if !settingName.MatchString(name) || credentials.MatchString(value) && userCredentials.MatchString(value) ||
+			strings.Contains(value, "@") && !freeSetting.MatchString(name) {
+			return true
+		}
+	}
+	isMangled := func(host string) bool {
+		if filepath.IsAbs(host) { // the directory of a socket
+			return credentials.MatchString(host)
+		}
+		return !hostName.MatchString(host)
+	}
+	return userCredentials.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
+}
+
+// Error wraps the error of a failed connection in one that names no address. Its text is only the
+// cause, if that is a usual one or among known.
+func Error(err error, known ...error) error {
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
+		return hiddenError{lookup.Err, err}
+	}
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
+		return hiddenError{number.Error(), err}
+	}
+	for _, cause := range append([]error{context.DeadlineExceeded, context.Canceled}, known...) {
+		if errors.Is(err, cause) {
+			return hiddenError{cause.Error(), err}
+		}
+	}
+	return hiddenError{"cannot connect", err}
+}
+
+type hiddenError struct {
+	text string
+	err  error
+}
+
+func (e hiddenError) Error() string { return e.text }
+func (e hiddenError) Unwrap() error { return e.err }
