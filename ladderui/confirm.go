@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"html/template"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -196,8 +197,11 @@ func (p *confirmPage) rate(messages int) (float64, error) {
 	return 0, fmt.Errorf("at %v a second, %s would take longer than the %v minutes that the page allows. Raise the rate to %v, "+
 		"or use the command: add filters to %s until it counts the right messages, then remove --dry-run",
 		rate, count(messages, "message"), longestReplay.Minutes(), math.Ceil(float64(messages)/longestReplay.Seconds()*100)/100,
-		strings.Replace(p.Queue.Replay, " replay", " replay"+flags, 1))
+		upToReplay.ReplaceAllString(p.Queue.Replay, "${0}"+flags))
 }
+
+// upToReplay matches a command up to its verb, which can also occur in the name of a ladder.
+var upToReplay = regexp.MustCompile(`^(?:'[^']*'|\\'|[^'\\])*? (?:failed|parking) replay`)
 
 // A fingerprint stands for the messages that a page has counted, however many they are.
 type fingerprint struct {

@@ -41,7 +41,7 @@ type part struct {
 }
 
 // special matches quoted texts too. They come from users, and stay as they are.
-var special = regexp.MustCompile("`[^`]*`|" + `"(?:[^"\\]|\\.)*"|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
+var special = regexp.MustCompile(commandline.Pattern + "|\\B`[\\w.-]+`\\B|" + `\B"(?:[^"\\]|\\.)*"\B|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
 
 func parts(text string) (all []part) {
 	end := 0
@@ -64,7 +64,7 @@ func short(t time.Time) string {
 }
 
 // plain returns an error without the prefix of the library's errors.
-func plain(err error) string { return strings.ReplaceAll(err.Error(), "ladder: ", "") }
+func plain(err error) string { return commandline.WithoutPrefixes(err.Error()) }
 
 // count returns "1 message" or "2,000 messages".
 func count(n int, what string) string {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 	"github.com/rabbitladder/ladder/ops/internal/survey"
 )
@@ -55,7 +55,7 @@ func (d *diagnosis) checkJournalRuns() bool {
 	if lacking := site.MissingFrom(q.Members, s.Broker.Up); len(q.Members) > 0 && len(lacking) > 0 {
 		var commands []string
 		for _, node := range lacking {
-			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica --vhost %s %s %s`", commandline.Quote(s.Broker.VHost), commandline.Quote(q.Name), commandline.Quote(node)))
+			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica %s%s`", suggest.VHost("--vhost", s.Broker.VHost), suggest.Arguments(suggest.Quote, q.Name, node)))
 		}
 		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+site.Some(lacking)+". A reader of the journal fails if it can only connect there.",
 			"Run "+strings.Join(commands, ", then ")+".")

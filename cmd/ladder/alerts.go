@@ -118,6 +118,11 @@ func (r *alertRules) rule(name, severity, wait, expr, summary, description strin
 	return alertRule{Alert: name, Expr: expr, For: wait, Labels: labels, Annotations: map[string]string{"summary": summary, "description": description}}
 }
 
+// labelArgument returns a template that writes a label as the last argument of a shell command.
+func labelArgument(label string) string {
+	return fmt.Sprintf(`{{ if match "^\\w[\\w./:-]*$" %[1]s }}{{ %[1]s }}{{ else }}-- '{{ reReplaceAll "'" "'\\''" %[1]s }}'{{ end }}`, "$labels."+label)
+}
+
 // literal escapes a name for Prometheus, which expands templates in labels and annotations.
 func literal(name string) string { return strings.ReplaceAll(name, "{{", `{{"{{"}}`) }
 
@@ -179,7 +184,7 @@ func (r *alertRules) parked() alertRule {
 func (r *alertRules) failed() alertRule {
 	expr := fmt.Sprintf("max by (queue) (%s) > 0", last(r.ready(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
 	return r.rule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
-		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list {{ $labels.queue }}` to see why.")
+		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
 }
 
 // blocked finds a level whose dead-letter worker is full and passes nothing on. The worker of a
@@ -264,7 +269,7 @@ func (r *alertRules) publishFails() alertRule {
 func (r *alertRules) messagesFail() alertRule {
 	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.counted(r.consumed(ladder.OutcomeFailed), promDuration(window)))
 	return r.rule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
-		"They ran out of attempts, were too old or failed for good. Run `ladder failed list {{ $labels.messaging_destination_name }}` to see why. When the cause is repaired, run `ladder failed replay {{ $labels.messaging_destination_name }}`.")
+		"They ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("messaging_destination_name")+"` to see why. When the cause is repaired, run `ladder failed replay "+labelArgument("messaging_destination_name")+"`.")
 }
 
 // holdingBack selects the queues with consumers that hold back. Its value is their number.

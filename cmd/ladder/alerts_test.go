@@ -168,7 +168,7 @@ func (s *scenario) test(t *testing.T, directory string, rules map[string]alertRu
 		}
 		annotations := map[string]string{}
 		for key, text := range rule.Annotations {
-			annotations[key] = strings.NewReplacer("{{ $value }}", a.value, "{{ $labels."+label+" }}", value).Replace(text)
+			annotations[key] = strings.NewReplacer("{{ $value }}", a.value, labelArgument(label), value, "{{ $labels."+label+" }}", value).Replace(text)
 		}
 		expected[rule.Alert] = append(expected[rule.Alert], map[string]any{"exp_labels": labels, "exp_annotations": annotations})
 	}
@@ -672,4 +672,17 @@ func TestAlertsNameTheirLadder(t *testing.T) {
 	assert.Contains(t, r.out, "Run `ladder --name shop --levels 12 inspect`")
 	assert.NotContains(t, r.out, "`ladder inspect`")
 	assert.Equal(t, 2, strings.Count(r.out, "`ladder --name shop --levels 12 timers schedules --stopped`"))
+}
+
+func TestAlertsQuoteTheNamesOfQueues(t *testing.T) {
+	t.Parallel()
+	const queue = "-it's `$a`.failed"
+	directory, rules := rulesOf(t)
+	want := rules["LadderFailedNotEmpty"]
+	want.Annotations["description"] = "1 messages ran out of attempts, were too old or failed for good. Run `ladder failed list -- '-it'\\''s `$a`.failed'` to see why."
+	s := scenario{
+		series:   scraped{fmt.Sprintf(`rabbitmq_detailed_queue_messages_ready{vhost="/",queue=%q}`, queue): "1x5"},
+		interval: "1m", at: "3m", alerts: []firing{{want.Alert, "queue=" + queue, "1"}},
+	}
+	s.test(t, directory, map[string]alertRule{want.Alert: want})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -56,7 +57,7 @@ func (f *ladderFlags) by() string {
 
 // warnUnnoted warns that the journal lacks an action.
 func (f *ladderFlags) warnUnnoted(err error) {
-	text := strings.ReplaceAll(f.withCommand(err).Error(), "ladder: ", "")
+	text := commandline.WithoutPrefixes(f.withCommand(err).Error())
 	fmt.Fprintln(f.occasion.warnings, "ladder: warning:", withoutPasswords(text, false))
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -222,7 +223,7 @@ func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old str
 		return err
 	case len(queues) == 1:
 		fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queues[0], old, err,
-			commandline.Complete("Solve that, then run `ladder isolate "+commandline.Quote(queues[0])+"`.", to.Ladder()))
+			commandline.Complete("Solve that, then run `ladder isolate"+suggest.Arguments(suggest.Quote, queues[0])+"`.", to.Ladder()))
 		return nil
 	}
 	if err := isolateEach(ctx, to, queues[:len(queues)/2], old, with); err != nil {

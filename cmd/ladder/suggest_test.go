@@ -5,15 +5,20 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/shelltest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 const smallLadder = "ladder --unit 100ms --levels 5 "
@@ -104,4 +109,30 @@ func TestLogsNameTheCommandThatHelps(t *testing.T) {
 	do("resume", "my orders")
 	expect("message is late", "inspect")
 	expect("goes to the failed queue", "failed list 'my orders'")
+}
+
+func TestPrintedCommandsKeepTheirNames(t *testing.T) {
+	t.Parallel()
+	var line commandLine
+	parser, err := kong.New(&line, kong.Bind(configReader{}))
+	require.NoError(t, err)
+	l, err := ladder.New(ladder.Config{Name: "-it's `mine`"})
+	require.NoError(t, err)
+	for _, name := range shelltest.Names() {
+		printed := harmless(commandline.Complete(commandline.For("resume", name), l), "")
+		_, err := parser.Parse(shelltest.Words(t, printed[1:len(printed)-1])[1:])
+		require.NoError(t, err, printed)
+		assert.Equal(t, []string{l.Config().Name, name}, []string{*line.Name, line.Resume.Queue})
+
+		vhost, first := []string{"-p", name}, []string{name}
+		if strings.HasPrefix(name, "-") {
+			vhost, first = []string{"--vhost=" + name}, []string{"--", name}
+		}
+		var out strings.Builder
+		require.NoError(t, printPermissions(shield{&out}, name, name, ops.Permissions{Configure: name}))
+		assert.Equal(t, slices.Concat([]string{"rabbitmqctl", "set_permissions"}, vhost, first, []string{name, "", ""}), shelltest.Words(t, out.String()))
+		policy := ops.ParkingPolicy{VHost: name, Name: name, Pattern: name, ApplyTo: "all"}
+		assert.Equal(t, slices.Concat([]string{"rabbitmqctl", "set_policy"}, vhost, []string{"--priority", "0", "--apply-to", "all"}, first, []string{name, "null"}),
+			shelltest.Words(t, harmless(policy.Command(), "")))
+	}
 }

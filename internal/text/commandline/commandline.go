@@ -4,6 +4,7 @@ package commandline
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/rabbitladder/ladder"
@@ -11,10 +12,27 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
+// Pattern is a regular expression for a command between backticks in a text. Backticks within a
+// shell's quotes belong to a name. A backtick before a letter does not end a command.
+const Pattern = "\\B`(?:ladder|rabbitmq[a-z-]+) (?:'[^']*'|\\\\'|[^`'\\\\])*(?:`\\B|$)"
+
+var (
+	commands = regexp.MustCompile(Pattern)
+	prefixes = regexp.MustCompile(`(` + Pattern + `)|ladder: `)
+)
+
+// WithoutPrefixes removes the prefix of the library's errors from a text, except in its commands.
+func WithoutPrefixes(text string) string { return prefixes.ReplaceAllString(text, "$1") }
+
 // Complete adds the flags that select ladder l to each `ladder ...` in a text. It leaves out flags
 // with default values.
 func Complete(text string, l *ladder.Ladder) string {
-	return strings.ReplaceAll(text, "`ladder ", "`ladder "+Flags(l))
+	return commands.ReplaceAllStringFunc(text, func(command string) string {
+		if rest, ok := strings.CutPrefix(command, "`ladder "); ok {
+			return "`ladder " + Flags(l) + rest
+		}
+		return command
+	})
 }
 
 // Flags returns the flags that select a ladder, each followed by a space.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/rabbitladder/ladder/internal/management"
-	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // Command returns the shell command that sets a policy.
@@ -14,7 +14,6 @@ func Command(vhost string, p management.Policy) string {
 	if err != nil {
 		panic(err) // impossible: its values are strings, or came from JSON
 	}
-	quote := commandline.Quote
-	return fmt.Sprintf("rabbitmqctl set_policy -p %s --priority %d --apply-to %s %s %s %s",
-		quote(vhost), p.Priority, p.ApplyTo, quote(p.Name), quote(p.Pattern), quote(string(definition)))
+	return fmt.Sprintf("rabbitmqctl set_policy %s --priority %d --apply-to %s%s",
+		suggest.VHost("-p", vhost), p.Priority, suggest.Word(p.ApplyTo), suggest.Arguments(suggest.Quote, p.Name, p.Pattern, string(definition)))
 }

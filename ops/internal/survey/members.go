@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
@@ -51,7 +51,7 @@ func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
 			verb = "Start all nodes. Run "
 		}
 		commands = append(commands, fmt.Sprintf("`rabbitmq-queues grow %s all --vhost-pattern %s --queue-pattern %s`",
-			node, commandline.Quote("^"+regexp.QuoteMeta(s.Broker.VHost)+"$"), commandline.Quote(s.growPattern(l, node, growing))))
+			suggest.Word(node), suggest.Quote("^"+regexp.QuoteMeta(s.Broker.VHost)+"$"), suggest.Quote(s.growPattern(l, node, growing))))
 	}
 	return verb + strings.Join(commands, ", then ") + ". Repeat a command that fails while new members catch up."
 }

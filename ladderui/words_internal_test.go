@@ -1,0 +1,47 @@
+package ladderui
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/shelltest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+)
+
+// codeIn returns the words of each piece of an error that the page shows as code.
+func codeIn(t *testing.T, err error) (all [][]string) {
+	t.Helper()
+	for _, p := range parts(plain(err)) {
+		if p.Code {
+			all = append(all, shelltest.Words(t, p.Text))
+		}
+	}
+	return all
+}
+
+func TestCommandsOnThePageKeepTheirNames(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Name: "my` replay"})
+	require.NoError(t, err)
+	verb := []string{"ladder", "--name", "my` replay", "failed", "replay"}
+	for _, name := range shelltest.Names() {
+		arguments := []string{name}
+		if strings.HasPrefix(name, "-") {
+			arguments = []string{"--", name}
+		}
+		command := commandline.For("failed replay", name)
+		text := commandline.Complete(fmt.Sprintf("queue %s is full. Run %s for %q, or call `Repeat`.", name, command, name), l)
+		assert.Equal(t, [][]string{slices.Concat(verb, arguments), {"Repeat"}}, codeIn(t, fmt.Errorf("ladder: %s", text)), text)
+
+		var page confirmPage
+		page.Rate, page.Queue.Replay = "1", commandline.Complete(command, l)
+		_, err := page.rate(1e6)
+		assert.Equal(t, [][]string{slices.Concat(verb, []string{"--dry-run", "--rate", "1"}, arguments)}, codeIn(t, err))
+	}
+}
