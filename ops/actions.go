@@ -118,7 +118,7 @@ type record struct {
 // recording returns an operator that notes the messages that it takes, and a function that notes the
 // end of the action.
 func (o *Operator) recording(ctx context.Context, kind ActionKind, queue string) (_ *Operator, end func(count int, err error)) {
-	if o.dry && messageKinds[kind] != "" {
+	if o.dry {
 		return o, func(int, error) {}
 	}
 	ctx = deadline.Detach(ctx) // an action that was interrupted is noted too
@@ -143,6 +143,9 @@ func (o *Operator) recording(ctx context.Context, kind ActionKind, queue string)
 
 // noted changes a queue, and notes that.
 func (o *Operator) noted(ctx context.Context, kind ActionKind, queue string, change func(context.Context, string) error) error {
+	if o.dry {
+		return errNoDryRun
+	}
 	_, end := o.recording(ctx, kind, queue)
 	err := change(ctx, queue)
 	if err == nil {

@@ -20,7 +20,7 @@ import (
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {
-	if o.dry {
+	if o.dry || to != nil && to.dry {
 		return 0, errNoDryRun
 	}
 	if to == nil {

@@ -27,6 +27,9 @@ type Cleaned struct {
 // It needs the management API, [OperatorPermissions], and configure and read permission for the
 // failed queues. With an error, it also returns the objects that it has deleted before.
 func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
+	if o.dry {
+		return Cleaned{}, errNoDryRun
+	}
 	c := &change.Cleanup{Site: &o.site, Queues: []string{}, Exchanges: []string{}}
 	err := change.RequireStatistics(ctx, &o.site)
 	if err == nil {
