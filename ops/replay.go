@@ -32,8 +32,9 @@ import (
 // its turns.
 //
 // Only the management API shows a limit that a policy sets. Without it, a replay needs configure
-// permission for the queue to learn its arguments. It sends small portions, and gives up if a queue
-// without consumers does not grow by each. Result.Unseen names what could not be checked.
+// permission for the queue to learn its arguments. It sends small portions at the consumers' pace.
+// If there are none, or they take nothing for five seconds, it goes on as long as the queue grows
+// by each portion. Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
 // A replay republishes failed or parked messages, as fast as their queues can take them.
@@ -45,6 +46,7 @@ type replay struct {
 	progress  func(Result) // can be nil
 	strict    bool         // as for settleAll
 	result    Result
+	nacked    int // how many of result.Kept a queue has refused
 	reported  map[pace.FullError]bool
 }
 
@@ -115,9 +117,9 @@ func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*repla
 	for len(going) > 0 {
 		n, err := p.gate.Admit(ctx, loads, r.Left())
 		if err == nil {
-			kept := p.result.Kept
+			unsent := p.result.Kept - p.nacked
 			if err = p.send(ctx, r, going[:n]); err == nil {
-				err = p.follow(ctx, p.result.Kept-kept)
+				err = p.follow(ctx, p.result.Kept-p.nacked-unsent)
 			}
 		} else {
 			n, err = 1, p.refuse(r, going[0], err)
@@ -184,6 +186,11 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 	sent := time.Now() // before a handler can get them
 	errs := site.Internals.Republish(ctx, p.publisher, messages)
 	defer p.note(messages, errs, sent)
+	for _, err := range errs {
+		if errors.Is(err, ladder.ErrNacked) {
+			p.nacked++ // the gate must see that the queue has stopped growing
+		}
+	}
 	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Way == wire.ToQueue }) {
 		return settleAll(r, messages, errs, &p.result, p.strict)
 	}

@@ -18,8 +18,11 @@ const (
 	leastTTL = time.Second
 	// modest is the backlog in front of consumers if a policy may limit the queue.
 	modest = 10
-	// caution is how many messages a queue without consumers must have kept for each further one in
-	// a portion. An unknown limit can drop one portion.
+	// standstill is how long a replay waits for those consumers before it lets the queue grow. At
+	// that pace, the 200 messages that a reader holds leave within the default consumer_timeout.
+	standstill = 5 * time.Second
+	// caution is how many messages a growing queue must have kept for each further one in a portion.
+	// An unknown limit can drop one portion.
 	caution = 16
 	// proof is how many messages consumers must have taken for each further one that waits under a
 	// TTL, up to mostProven. It is more than a usual prefetch.
@@ -46,8 +49,12 @@ func (q *queue) backlog() int64 {
 	most := int64(unlimited)
 	switch {
 	case !q.watchesPolicies():
-	case q.consumers > 0:
+	case q.consumers > 0 && !q.outruns:
 		most = int64(max(modest, q.deepest))
+	case q.mayBeAtLimit():
+		most = int64(q.ready) + 1
+	case q.outruns:
+		most = int64(q.ready) + max(min(q.total, int64(q.ready))/caution, 1)
 	default:
 		most = int64(q.ready) + max(q.total/caution, 1)
 	}
@@ -60,14 +67,16 @@ func (q *queue) backlog() int64 {
 // watchesPolicies reports whether counting stands in for the policies.
 func (q *queue) watchesPolicies() bool { return q.blind && !q.uncounted && !q.gate.Dry }
 
-// giveUpOnBacklog is giveUp for a queue whose backlog is at its limit.
+// mayBeAtLimit reports whether the queue has not become longer since it last failed to grow.
+func (q *queue) mayBeAtLimit() bool { return q.deepest < q.unreached }
+
+// giveUpOnBacklog is giveUp for a queue whose backlog is at its limit. If only unknown policies set
+// that limit, it lets the queue grow instead.
 func (q *queue) giveUpOnBacklog(waited time.Duration) error {
 	const rest = "replay the rest"
 	switch {
-	case !q.pacesTTL():
-		if waited > patience {
-			return q.full(fmt.Sprintf("holds %d. It has not shrunk for %s: set the management URL, and %s", q.ready, patience, rest))
-		}
+	case !q.pacesTTL() || int64(q.ready) < q.ttlBacklog():
+		q.outruns = waited > standstill
 	case q.limits.ttl < leastTTL:
 		return q.full("messages would expire unnoticed: raise it to at least " + leastTTL.String() + ", or give the queue a dead-letter exchange")
 	case q.consumers == 0:
@@ -83,7 +92,7 @@ func (q *queue) giveUpOnBacklog(waited time.Duration) error {
 // follow watches a queue after it was sent some messages. It returns a [FullError] if they are in
 // danger. The next measurement would not do: it can come after their expiry, or never.
 func (q *queue) follow(ctx context.Context, sent int) error {
-	grows := q.watchesPolicies() && q.consumers == 0 && !q.limits.expires && !q.gate.Indirect
+	grows := q.watchesPolicies() && (q.outruns || q.consumers == 0 && !q.limits.expires && !q.gate.Indirect)
 	if q.gate.Dry || sent <= 0 || !grows && !q.pacesTTL() {
 		return nil
 	}
@@ -92,13 +101,13 @@ func (q *queue) follow(ctx context.Context, sent int) error {
 		if err := q.count(ctx); err != nil {
 			return err
 		}
+		if q.uncounted || q.consumers > 0 && !q.outruns || q.ready >= before+sent {
+			grows = false
+		}
 		switch {
 		case q.refusal != nil:
-		case grows && (q.uncounted || q.consumers > 0 || q.ready >= before+sent):
-			return nil
 		case grows && time.Since(began) > briefPatience/4:
-			q.refusal = q.full(fmt.Sprintf("grew by %d when it was sent %d. A policy may have dropped messages: set the management URL, and replay the rest",
-				q.ready-before, sent))
+			grows, q.refusal = false, q.giveUpOnGrowth(q.ready-before, sent)
 		case grows:
 		case !q.pacesTTL() || int64(q.ready) < max(q.ttlBacklog(), 1):
 			return nil
@@ -110,4 +119,16 @@ func (q *queue) follow(ctx context.Context, sent int) error {
 		}
 	}
 	return q.refusal
+}
+
+// giveUpOnGrowth returns an error for a queue that has grown less than it should. A consumer may
+// have taken the difference, so a queue with consumers must stop at the same length twice.
+func (q *queue) giveUpOnGrowth(grown, sent int) error {
+	growth := fmt.Sprintf("grew by %d when it was sent %d", max(grown, 0), sent)
+	if !q.consumed || q.mayBeAtLimit() {
+		return q.full(growth + ". A policy may have dropped or refused messages: set the management URL, and replay the rest")
+	}
+	q.outruns, q.unreached = false, q.deepest+1
+	q.gate.Note(fmt.Sprintf("whether a consumer took messages of queue %s or a policy dropped them: it %s", q.name, growth))
+	return nil
 }

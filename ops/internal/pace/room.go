@@ -59,6 +59,8 @@ type queue struct {
 	used, allowed    amount // at the last measurement
 	ready, consumers int
 	deepest          int       // the most ready messages that it was seen to hold
+	outruns          bool      // its consumers are too slow to wait for, so its growth is checked
+	unreached        int       // a length that it has failed to grow to; can be 0
 	weighed          bool      // used.bytes is known
 	stalled          time.Time // since when it is full and has not shrunk; can be zero
 	stalledAt        int       // how many messages it had then

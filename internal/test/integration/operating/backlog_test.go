@@ -69,3 +69,32 @@ func TestReplayKeepsPaceWithoutSeeingPolicies(t *testing.T) {
 	}
 	waitFor(100)
 }
+
+func TestReplayWithoutSeeingPoliciesOutrunsSlowHandlers(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t, withoutAPI)
+	s.putPolicy("short", "^limited$", 0, map[string]any{"max-length": 20})
+	for queue, arguments := range map[string]amqp.Table{
+		"unlimited": {"x-queue-type": "quorum"}, "lasting": {"x-message-ttl": 86_400_000}, "limited": nil,
+	} {
+		s.failIn(queue, arguments, 50)
+		ch := rig.ChannelOn(t, s.conn)
+		require.NoError(t, ch.Qos(1, 0, false))
+		_, err := ch.Consume(queue, "", false, false, false, false, nil) // it acknowledges nothing
+		require.NoError(t, err)
+		t.Run(queue, func(t *testing.T) {
+			t.Parallel()
+			result, err := s.operator.ReplayFailed(rig.Unhurried(t), queue, nil)
+			require.NoError(t, err)
+			if queue != "limited" {
+				require.Equal(t, ops.Result{Done: 50, Unseen: result.Unseen}, result)
+				rig.WaitForCount(t, s.url, queue, 49)
+				return
+			}
+			assert.Equal(t, 1+20+2, result.Done, "two messages show the limit")
+			require.Len(t, result.Errors, 1)
+			require.ErrorIs(t, result.Errors[0], ops.ErrNoRoom)
+			require.ErrorContains(t, result.Errors[0], "A policy may have dropped")
+		})
+	}
+}
