@@ -3,10 +3,12 @@ package ops
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/site"
 )
@@ -20,6 +22,9 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 	topology := o.site.Ladder.Topology()
 	if slices.ContainsFunc(topology.Exchanges, func(e ladder.Exchange) bool { return e.Name == raw.Exchange }) {
 		return "" // it came through the ladder, and x-death can be the publisher's
+	}
+	if queue, ok := strings.CutSuffix(in, ladder.FailedQueue("")); ok && isBare(&raw) && !slices.Contains(o.site.FailedQueues, in) {
+		return queue
 	}
 	deaths, _ := raw.Headers["x-death"].([]any)
 	named, _ := raw.Headers[ladder.HeaderFailureQueue].(string)
@@ -49,6 +54,18 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 		return "" // it was put back by hand
 	}
 	return origin
+}
+
+// isCrowded reports whether a message's headers can be too large or too many to add the ladder's.
+func isCrowded(d *amqp.Delivery) bool {
+	const smallestFrame = 4096
+	return wire.FrameSize(new(wire.PublishingOf(d))) > smallestFrame/2
+}
+
+// isBare reports whether a consumer can have stored a failed message without the ladder's headers.
+func isBare(raw *amqp.Delivery) bool {
+	_, cut := session.Cut(raw.Headers)
+	return !cut && raw.Exchange == "" && raw.Headers["x-death"] == nil && raw.Headers[ladder.HeaderFailureQueue] == nil && isCrowded(raw)
 }
 
 // asItFailed returns a message as it was before RabbitMQ dead-lettered it into queue in. A message

@@ -186,8 +186,12 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 	sent := time.Now() // before a handler can get them
 	errs := site.Internals.Republish(ctx, p.publisher, messages)
 	defer p.note(messages, errs, sent)
-	for _, err := range errs {
-		if errors.Is(err, ladder.ErrNacked) {
+	for i, m := range messages {
+		if m.Way == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && isCrowded(m.Delivery) {
+			m.Bare = true
+			errs[i] = site.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
+		}
+		if errors.Is(errs[i], ladder.ErrNacked) {
 			p.nacked++ // the gate must see that the queue has stopped growing
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -19,7 +20,10 @@ import (
 // publisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
 // where other publishers keep trying. It uses only the levels, where messages can be moved again.
 func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
-	p, err := ladder.NewPublisher(site.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx)})
+	p, err := ladder.NewPublisher(site.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{
+		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
+		MaxMessageBytes: math.MaxInt, // only the broker limits what other programs have stored
+	})
 	if err != nil {
 		return nil, err
 	}

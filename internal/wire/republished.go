@@ -24,6 +24,8 @@ type Republished struct {
 	Exchange string
 	// Incomplete lets it go without headers that could not be read.
 	Incomplete bool
+	// Bare sends it without the ladder's headers, through the default exchange.
+	Bare bool
 }
 
 // ReplayInfix follows the ladder's name in the Exchange of a Republished message.
