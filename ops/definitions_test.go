@@ -39,3 +39,16 @@ func TestDefinitionsOfABadDestination(t *testing.T) {
 	require.ErrorIs(t, err, ladder.ErrInvalidDestination)
 	require.ErrorContains(t, err, "mailer")
 }
+
+func TestCompleteDropsTheParametersOfDeletions(t *testing.T) {
+	t.Parallel()
+	const (
+		deletion = `{"component": "exchange-delete-in-progress", "name": "l.3x1s.paused.q", "value": true}`
+		other    = `{"component": "shovel", "name": "exchange-delete-in-progress", "value": {}}`
+	)
+	for parameters, want := range map[string]string{deletion: "", deletion + "," + other + "," + deletion + "," + other: other + "," + other} {
+		completed, err := ops.CompleteDefinitions([]byte(`{"parameters": [` + parameters + `], "exchanges": []}`))
+		require.NoError(t, err)
+		assert.JSONEq(t, `{"parameters": [`+want+`], "exchanges": []}`, string(completed.Definitions))
+	}
+}

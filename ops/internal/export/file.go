@@ -28,7 +28,7 @@ type File struct {
 	bound   []Reference // ends of bindings that are not defined
 	named   []Reference // exchanges in arguments
 	end     int         // offset of the bracket that closes the exchanges
-	cuts    []span      // the bindings of Dropped
+	cuts    []span      // the bindings of Dropped, and transient parameters
 }
 
 // A span is a part of the text.
@@ -57,6 +57,7 @@ func Parse(file []byte) (*File, error) {
 		each(f.text, exchanges, f.define(ladder.ToExchange, topic.AlternateExchange)),
 		each(f.text, values["queues"], f.define(ladder.ToQueue, "x-dead-letter-exchange")),
 		each(f.text, values["bindings"], f.bind()),
+		each(f.text, values["parameters"], f.dropTransient),
 	)
 }
 
@@ -92,10 +93,18 @@ func (f *File) bind() func(binding, span) {
 	}
 }
 
+// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange, which each
+// check for a pause asks it to do. A broker that has it ignores declarations of that exchange.
+func (f *File) dropTransient(p parameter, at span) {
+	if p.Component == "exchange-delete-in-progress" {
+		f.cuts = append(f.cuts, at)
+	}
+}
+
 func (f *File) lacks(r Reference) bool { return !r.isBuiltIn() && !f.defined[r] }
 
 // With returns the indented text with more exchanges, which it encodes as JSON, and without the
-// bindings of Dropped.
+// bindings of Dropped and transient parameters.
 func (f *File) With(exchanges []any) ([]byte, error) {
 	var added []byte
 	for _, exchange := range exchanges {
@@ -153,4 +162,8 @@ type binding struct {
 	Source          string `json:"source"`
 	Destination     string `json:"destination"`
 	DestinationType string `json:"destination_type"`
+}
+
+type parameter struct {
+	Component string `json:"component"`
 }

@@ -38,7 +38,7 @@ func valuesOf(text []byte) map[string]span {
 
 // each decodes the elements of a list one by one. It calls f with each, and with its place in the
 // text, which can include the comma before it. The list can be missing or null.
-func each[T object | binding](text []byte, list span, f func(T, span)) error {
+func each[T object | binding | parameter](text []byte, list span, f func(T, span)) error {
 	d := json.NewDecoder(bytes.NewReader(text[list.from:list.to]))
 	if first, _ := d.Token(); first == nil {
 		return nil
