@@ -35,7 +35,7 @@ type Backlog struct {
 const (
 	rateStep   = 5 * time.Second // the broker's shortest
 	rateWindow = 30 * time.Second
-	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ 4.3 accepts.
+	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ accepts from 4.2.8 on.
 	maxPatternBytes = 1000
 )
 
