@@ -108,7 +108,7 @@ func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
 		err := w.publisher.send(ctx, out)
 		if err == nil && len(out.keptKeys()) < len(out.firstKeys) {
-			w.warnOfKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because the ladder would route by them", out.firstKeys))
+			w.warnOfKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.firstKeys))
 		}
 		return err
 	}
