@@ -175,7 +175,7 @@ func (w *worker) obstacle() error {
 // again.
 const refusalWait = time.Minute
 
-// A refusal is why the failed queue, or the consumer itself, did not accept a message.
+// A refusal is why the failed queue did not accept a message.
 type refusal struct {
 	mu   sync.Mutex
 	err  error

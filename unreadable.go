@@ -10,8 +10,7 @@ import (
 )
 
 // checkReadable returns a permanent error for a stand-in, which a session delivers in place of a
-// message that amqp091-go cannot read. It lacks headers, so the handler must not get it. The error
-// is also kept for Healthy.
+// message that amqp091-go cannot read. It lacks headers, so the handler must not get it.
 func (w *worker) checkReadable(headers amqp.Table) error {
 	what, cut := session.Cut(headers)
 	if !cut {
@@ -19,6 +18,5 @@ func (w *worker) checkReadable(headers amqp.Table) error {
 	}
 	err := fmt.Errorf("%s%s; %w: it goes to the failed queue unhandled: repair its publisher, then send it again or run `%s`",
 		wire.CutReason, what, ErrInvalidMessage, w.failedCommand("replay --incomplete"))
-	w.unreadable.note(err)
 	return Permanent(err)
 }

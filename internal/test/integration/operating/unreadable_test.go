@@ -67,9 +67,8 @@ func TestUnreadableHeadersStopNoOthers(t *testing.T) {
 			good := rig.Receive(t, handled)
 			require.Equal(t, "good", good.MessageId)
 			assert.False(t, good.Redelivered)
-			require.ErrorIs(t, c.Healthy(), ladder.ErrInvalidMessage)
+			require.NoError(t, c.Healthy(), "a publisher must not take the service out of its load balancer")
 			for _, text := range []string{"unreadable headers", "failed replay --incomplete " + boundQueue} {
-				require.ErrorContains(t, c.Healthy(), text)
 				assert.Contains(t, log.String(), text)
 			}
 
