@@ -18,15 +18,16 @@ import (
 func (l *Ladder) parseAge(d *Delivery, raw *amqp.Delivery) {
 	d.FirstDue = d.NotBefore
 	if d.FirstDue.IsZero() && d.Timestamp.Unix() > 0 {
-		d.FirstDue = d.Timestamp
+		d.FirstDue = table.Timestamp(d.Timestamp)
 	}
 	// The retries of earlier versions lack the header.
 	if f := d.Failure; f != nil && !f.First.IsZero() && f.First.Before(d.FirstDue) {
 		d.FirstDue = f.First
 	}
 	if first := instantIn(raw.Headers, HeaderFirstDue); !first.IsZero() {
-		// A replayed parked message is not a retry, but its header is trusted if it makes it younger.
-		if _, believed := d.Headers[HeaderFirstDue]; believed || l.isLadders(raw.Exchange) && first.After(d.FirstDue) {
+		// A forwarded message, or a parked one after its replay, is not a retry. Its header is
+		// trusted if it makes the message younger.
+		if _, believed := d.Headers[HeaderFirstDue]; believed || !d.FirstDue.IsZero() && first.After(d.FirstDue) {
 			d.FirstDue = first
 		}
 	}
@@ -46,8 +47,8 @@ func instantIn(headers amqp.Table, key string) time.Time {
 
 // completeAge fills in what only the consumer that receives a message can know.
 func completeAge(d *Delivery) {
-	// A Timestamp in the future is in another unit, or comes from a wrong clock.
-	if d.FirstDue.IsZero() || d.FirstDue.Equal(d.Timestamp) && d.NotBefore.IsZero() && time.Until(d.Timestamp) > 0 {
+	// A Timestamp in the future is in an unknown unit, or comes from a wrong clock.
+	if d.FirstDue.IsZero() || d.NotBefore.IsZero() && time.Until(d.FirstDue) > 0 {
 		d.FirstDue = time.UnixMilli(time.Now().UnixMilli())
 	}
 	if d.Expiration != "" {

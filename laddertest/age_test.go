@@ -72,7 +72,12 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 	}{
 		"bare":                     {amqp.Publishing{}, now, time.Time{}},
 		"timestamp":                {amqp.Publishing{Timestamp: start}, start, time.Time{}},
-		"timestamp in ms":          {amqp.Publishing{Timestamp: time.Unix(now.UnixMilli(), 0)}, now, time.Time{}},
+		"timestamp in ms":          {amqp.Publishing{Timestamp: time.Unix(start.UnixMilli(), 0)}, start, time.Time{}},
+		"timestamp in µs":          {amqp.Publishing{Timestamp: time.Unix(start.UnixMicro(), 0)}, start, time.Time{}},
+		"timestamp in ns":          {amqp.Publishing{Timestamp: time.Unix(start.UnixNano(), 0)}, start, time.Time{}},
+		"timestamp in .NET ticks":  {amqp.Publishing{Timestamp: time.Unix(630_822_816e9, 0)}, now, time.Time{}},
+		"future timestamp":         {amqp.Publishing{Timestamp: now.Add(time.Hour)}, now, time.Time{}},
+		"future timestamp in ms":   {amqp.Publishing{Timestamp: time.Unix(now.Add(time.Hour).UnixMilli(), 0)}, now, time.Time{}},
 		"timestamp of 0":           {amqp.Publishing{Timestamp: time.Unix(0, 0)}, now, time.Time{}},
 		"expiration":               {amqp.Publishing{Expiration: "60000"}, now, now.Add(time.Minute)},
 		"timestamp and expiration": {amqp.Publishing{Timestamp: start, Expiration: "7200000"}, start, now.Add(time.Hour)},
@@ -115,4 +120,33 @@ func TestMaxAgeRespectsAnExpiration(t *testing.T) {
 		b.Advance(0)
 		assert.Len(t, p.calls, 3, "the broker has delivered it, so its Timestamp is not when it was sent")
 	})
+}
+
+func TestForwardedMessageAgesFromItsDueTime(t *testing.T) {
+	t.Parallel()
+	byHand := func(d *ladder.Delivery) amqp.Publishing {
+		return amqp.Publishing{Headers: d.Headers, Timestamp: d.Timestamp}
+	}
+	for _, copyOf := range []func(*ladder.Delivery) amqp.Publishing{(*ladder.Delivery).Publishing, byHand} {
+		for _, exchange := range []string{"", "shop"} {
+			run(t, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
+				p := consumeWith(b, ladder.ConsumerConfig{MaxAge: time.Minute}, 0, nil)
+				b.Consume(ladder.ConsumerConfig{
+					Queue: "forward", Destinations: []string{"forward"}, Retry: ladder.FixedSteps{30 * time.Second, time.Minute},
+					Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+				}, func(_ context.Context, d *ladder.Delivery) error {
+					b.EnqueueFrom("work", exchange, "work", copyOf(d))
+					return errDown
+				})
+				publish(t, b, "forward", time.Hour, "code")
+				b.Drain()
+				assert.Equal(t, seconds(3600, 3630), p.calls)
+				failed := b.Failed("work")
+				require.Len(t, failed, 1, "the third copy is really too old")
+				assert.Equal(t, time.Hour, failed[0].FirstDue.Sub(p.start))
+				assert.Zero(t, failed[0].Timestamp.Sub(p.start), "the Timestamp stays the publisher's")
+			})
+		}
+	}
 }

@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
@@ -58,7 +59,7 @@ func (k key) compare(other key) int {
 
 func failed(d *ladder.Delivery) message {
 	m := message{
-		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: d.Timestamp, Last: d.Timestamp,
+		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: table.Timestamp(d.Timestamp), Last: table.Timestamp(d.Timestamp),
 		ContentType: d.ContentType, Encoding: d.ContentEncoding, Origin: sheet.OriginOf(d), headers: d.Headers, body: d.Body,
 	}
 	if d.Failure != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -57,7 +58,7 @@ func (f Filter) Failed(d *ladder.Delivery) bool {
 // CheckFailed is [Filter.Failed], and returns [ErrUnsearchable] if that alone keeps the message from
 // being selected.
 func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
-	at, reason := d.Timestamp, ""
+	at, reason := table.Timestamp(d.Timestamp), ""
 	if d.Failure != nil {
 		reason = d.Failure.Reason
 		if !d.Failure.Last.IsZero() {
