@@ -40,13 +40,14 @@ func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP
 // header Retry-After. The consumer holds back at once, and neither probes nor retries the message
-// before that time has passed. The result that begins this counts as an attempt. A wait of over an
-// hour counts as an hour. If wait is zero or negative, UnavailableFor is the same as Unavailable.
+// before that time has passed. The result that begins this counts as an attempt. In case the time
+// is wrong, the consumer still probes with another message each hour, and a wait of over a day
+// counts as a day. If wait is zero or negative, UnavailableFor is the same as Unavailable.
 func UnavailableFor(err error, wait time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return &unavailableError{err, min(max(wait, 0), gate.MaxRetryAfter)}
+	return &unavailableError{err, min(max(wait, 0), 24*time.Hour)}
 }
 
 // AsUnavailable reports whether a handler's error is [Unavailable], wrapped or not, and returns the

@@ -126,18 +126,47 @@ func TestProbesDoubleTheirPauses(t *testing.T) {
 
 func TestGivenTimeHoldsBackAtOnce(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ given, waited time.Duration }{
-		{45 * time.Second, 45 * time.Second},
-		{1000 * time.Hour, time.Hour},
+	for _, c := range []struct{ given, held, waited time.Duration }{
+		{45 * time.Second, 45 * time.Second, 45 * time.Second},
+		{20 * time.Hour, time.Hour, 20 * time.Hour},
+		{1000 * time.Hour, time.Hour, 24 * time.Hour},
 	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
 			t.Helper()
 			p := consumeWith(b, ladder.ConsumerConfig{}, time.Second, ladder.UnavailableFor(errDown, c.given))
 			publishEvery(t, b, 3, 0)
 			b.Drain()
-			assert.Equal(t, []time.Duration{0, c.waited, c.waited, c.waited}, p.calls)
+			assert.Equal(t, []time.Duration{0, c.held, c.held, c.waited}, p.calls)
 			assert.Equal(t, c.waited, b.Published()[3].Delay, "other consumers must not get the retry earlier either")
 		})
+	}
+}
+
+// A ladder of ten levels brings each message back long before the time.
+func TestNoMessageFailsBeforeTheGivenTime(t *testing.T) {
+	t.Parallel()
+	for _, levels := range []int{10, ladder.DefaultLevels} {
+		l, err := ladder.New(ladder.Config{Levels: levels})
+		require.NoError(t, err)
+		for _, messages := range []int{1, 2, 4, 100} {
+			laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
+				reset, handled := time.Now().Add(20*time.Hour), 0
+				b.Consume(ladder.ConsumerConfig{
+					Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{time.Second},
+					Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+				}, func(context.Context, *ladder.Delivery) error {
+					if wait := time.Until(reset); wait > 0 {
+						return ladder.UnavailableFor(errDown, wait)
+					}
+					handled++
+					return nil
+				})
+				publishEvery(t, b, messages, 0)
+				b.Advance(20*time.Hour + time.Minute)
+				assert.Equal(t, messages, handled, "with %d levels", levels)
+			})
+		}
 	}
 }
 
@@ -253,7 +282,7 @@ func TestUnavailable(t *testing.T) {
 		ladder.Unavailable(errDown):                                          0,
 		ladder.UnavailableFor(errDown, -time.Second):                         0,
 		fmt.Errorf("send: %w", ladder.UnavailableFor(errDown, time.Second)):  time.Second,
-		errors.Join(errDown, ladder.UnavailableFor(errDown, 1000*time.Hour)): time.Hour,
+		errors.Join(errDown, ladder.UnavailableFor(errDown, 1000*time.Hour)): 24 * time.Hour,
 	} {
 		wait, ok := ladder.AsUnavailable(err)
 		assert.True(t, ok)

@@ -10,9 +10,9 @@ const (
 	threshold = 5
 	// firstPause and longestPause limit the time between two probes, which doubles.
 	firstPause, longestPause = time.Second, 30 * time.Second
-	// MaxRetryAfter limits the time that a dependency can ask for, so that a wrong Retry-After cannot
-	// stop a queue for days.
-	MaxRetryAfter = time.Hour
+	// longestRetryAfter limits the time between two probes that a dependency can ask for, so that a
+	// wrong Retry-After cannot stop a queue for long.
+	longestRetryAfter = time.Hour
 	// trustTime is how long fewer than threshold messages are enough to keep their attempts free.
 	// On an idle queue, a bad message looks just like an outage, and would otherwise never fail.
 	trustTime = time.Hour
@@ -29,6 +29,8 @@ type hold struct {
 	pause time.Duration
 	next  time.Time // of the next probe
 	probe uint64    // the one that runs, or 0
+
+	announced time.Time // until when the dependency has said that it is down
 }
 
 func (h *hold) closed() bool { return !h.since.IsZero() }
@@ -46,14 +48,19 @@ func (h *hold) wait(now time.Time) time.Duration {
 // note takes a result that says "unavailable", and reports whether its attempt counts.
 func (h *hold) note(now time.Time, probe bool, id string, wait time.Duration, cause error) (counts bool) {
 	h.streak = min(h.streak+1, threshold)
-	if len(h.witnesses) < threshold && !slices.Contains(h.witnesses, id) {
+	known := slices.Contains(h.witnesses, id)
+	if len(h.witnesses) < threshold && !known {
 		h.witnesses = append(h.witnesses, id)
+	}
+	expected := now.Before(h.announced)
+	if !expected {
+		h.announced = now.Add(wait)
 	}
 	switch {
 	case probe:
 		h.probe, h.pause = 0, min(2*h.pause, longestPause)
 		wait = max(wait, h.pause)
-		counts = len(h.witnesses) < threshold && now.Sub(h.since) >= trustTime
+		counts = known && !expected && len(h.witnesses) < threshold && now.Sub(h.since) >= trustTime
 	case h.closed(): // the handler began before the hold
 	case wait <= 0 && h.streak < threshold:
 		return true
@@ -63,7 +70,7 @@ func (h *hold) note(now time.Time, probe bool, id string, wait time.Duration, ca
 			wait = firstPause
 		}
 	}
-	if next := now.Add(wait); next.After(h.next) {
+	if next := now.Add(min(wait, longestRetryAfter)); next.After(h.next) {
 		h.next = next
 	}
 	return counts

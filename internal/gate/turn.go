@@ -38,7 +38,7 @@ func (t Turn) Available() {
 func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g := t.gate
 	g.update(func(now time.Time) {
-		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, min(wait, MaxRetryAfter), cause)
+		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, wait, cause)
 	})
 	return counts
 }
