@@ -36,6 +36,7 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Fa
 	if err != nil {
 		return facts, err
 	}
+	c.work.classic.Store(facts.Classic)
 	c.work.noteQueue(facts)
 	if len(c.config.Destinations) > 0 {
 		c.intake.WarnIfExposed(facts)

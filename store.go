@@ -28,8 +28,14 @@ func (w *worker) retry(ctx context.Context, r *received, v verdict, ended time.T
 		headers[headerUntried] = true
 	}
 	w.addOrigin(r, headers)
+	if v.probed && (w.classic.Load() || d.Priority > quorumPriority) {
+		d.Priority = 0 // or it would be the next probe too; the origin keeps it for the handler
+	}
 	return w.sendBack(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
 }
+
+// quorumPriority is the priority that a quorum queue gives to a message without one.
+const quorumPriority = 4
 
 // putBack sends a message that got no turn to the end of its queue. It keeps its due time.
 func (w *worker) putBack(during consume.Lifetimes, r *received) {

@@ -30,6 +30,7 @@ type hold struct {
 	next  time.Time // of the next probe
 	probe uint64    // the one that runs, or 0
 
+	probed    [2]string // the messages of the last two probes
 	announced time.Time // until when the dependency has said that it is down
 }
 
@@ -59,6 +60,7 @@ func (h *hold) note(now time.Time, probe bool, id string, wait time.Duration, ca
 	switch {
 	case probe:
 		h.probe, h.pause = 0, min(2*h.pause, longestPause)
+		h.probed = [2]string{h.probed[1], id}
 		wait = max(wait, h.pause)
 		counts = known && !expected && len(h.witnesses) < threshold && now.Sub(h.since) >= trustTime
 	case h.closed(): // the handler began before the hold

@@ -43,6 +43,25 @@ func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bo
 	return counts
 }
 
+// Probed reports whether the turn was a probe. Call it after Unavailable.
+//
+// skip is how long the message must stay out of its queue to miss the next probe, or 0. It is set
+// for a message that was probed twice in a row and will never use an attempt: its queue may rank it
+// above all others.
+func (t Turn) Probed() (skip time.Duration, ok bool) {
+	if t.probe == 0 {
+		return 0, false
+	}
+	g := t.gate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if h := &g.hold; len(h.witnesses) == threshold && h.probed[0] == h.probed[1] {
+		const margin = 2 * time.Second // for the next subscription
+		skip = max(time.Until(h.next), g.rate.pace()) + margin
+	}
+	return skip, true
+}
+
 // Abandon ends a turn without a result, so that another probe can start. It does nothing after any
 // other method.
 func (t Turn) Abandon() {
