@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,4 +143,39 @@ func TestBatchTimeoutCountsSilence(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slow sender confirms each message after a second, and passes it to a function.
+type slow struct {
+	paced
+	sent func(*confirm.Message)
+}
+
+func (s slow) Send(ctx context.Context, m *confirm.Message) error {
+	s.sent(m)
+	m.Begin()
+	return await.Sleep(ctx, time.Second)
+}
+
+func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:paralleltest // it measures the heap
+	liveMegabytes := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc >> 20)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		msg := amqp.Publishing{Body: make([]byte, 10_000), Headers: amqp.Table{"logo": make([]byte, 2000)}}
+		batch := slices.Repeat([]ladder.Message{{Destination: "work", Delay: time.Second, Publishing: msg}}, 30_000)
+		due, before, sent := time.Now().Add(time.Second).UnixMilli(), liveMegabytes(), 0
+		p, err := internals.NewPublisher(small(t), ladder.PublisherConfig{}, slow{sent: func(m *confirm.Message) {
+			if sent++; sent%10_000 == 0 {
+				assert.Less(t, liveMegabytes()-before, 70, "at message %d", sent)
+				assert.Equal(t, due, m.Publishing.Headers[ladder.HeaderNotBefore], "each delay counts from the call")
+			}
+		}})
+		require.NoError(t, err)
+		require.NoError(t, p.PublishBatch(t.Context(), batch))
+		assert.Equal(t, len(batch), sent)
+	})
 }

@@ -61,7 +61,7 @@ func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 	if m.Exchange, m.Key, err = m.Path.Route(); err != nil {
 		return err
 	}
-	m.Attempts = 1
+	m.Attempts, m.Publishing.Body = 1, slices.Clone(m.Publishing.Body)
 	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.from, s.broker.originOf(ctx))
 }
 

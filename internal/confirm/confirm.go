@@ -123,7 +123,7 @@ type Peer struct {
 // laddertest without one.
 type Sender interface {
 	// Send returns nil when the broker has confirmed m. It retries until ctx ends, unless a retry
-	// cannot help.
+	// cannot help. The caller may change the message's body as soon as Send has returned.
 	Send(ctx context.Context, m *Message) error
 	// Ready waits for a connection, and until setup has run. It does not wait for setup while the
 	// broker blocks the connection. If ctx ends first, the error has the reason. If the broker

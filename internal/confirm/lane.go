@@ -1,6 +1,7 @@
 package confirm
 
 import (
+	"bytes"
 	"container/list"
 	"context"
 	"errors"
@@ -163,6 +164,7 @@ func (l *lane) send(ctx context.Context, m *Message) answer {
 // An attempt is one attempt to send a message on a lane.
 type attempt struct {
 	message  *Message
+	body     []byte // a copy, because the write can outlast Send
 	lane     *lane
 	admitted chan struct{}   // of one that had to wait: closed when it has a slot
 	before   <-chan struct{} // the previous attempt's turn
@@ -208,6 +210,7 @@ func (l *lane) begin(ctx context.Context, m *Message) *attempt {
 			return nil
 		}
 	}
+	a.body = bytes.Clone(m.Publishing.Body)
 	go a.run(ctx)
 	return a
 }
@@ -308,7 +311,9 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	}
 	a.key, a.written = key, time.Now()
 	l.open.Add(1)
-	confirm, err := l.channel.PublishWithDeferredConfirm(exchange, key, true, false, a.message.Path.Stamp())
+	msg := a.message.Path.Stamp()
+	msg.Body, a.body = a.body, nil
+	confirm, err := l.channel.PublishWithDeferredConfirm(exchange, key, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel was closed before the last frame was written, so the broker cannot have the
 		// message.
