@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 )
 
 // A lane publishes the messages of one claim.
@@ -27,7 +28,7 @@ type lane struct {
 	outcomes chan outcome
 
 	mu     sync.Mutex
-	flying map[string]int // messages without an outcome, by destination
+	flying map[string]int // messages without an outcome or just refused, by destination
 }
 
 func (l *lane) count(destination string, change int) {
@@ -191,6 +192,10 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	})
 }
 
+// finalNack leaves it to failedSQL when a message for a full queue is sent again. The other queues
+// of its destination get a copy each time.
+var finalNack = inside.Of(new(ladder.Ladder)).FinalNack()
+
 // send publishes one of the sequences of inOrder.
 func (l *lane) send(ctx context.Context, sequence []claimedTimer) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
@@ -198,7 +203,7 @@ func (l *lane) send(ctx context.Context, sequence []claimedTimer) {
 	if c := sequence[0]; len(sequence) == 1 {
 		err := c.invalid
 		if err == nil {
-			err = l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing)
+			err = l.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing, finalNack)
 		}
 		l.finish(c, err)
 		return
@@ -207,7 +212,7 @@ func (l *lane) send(ctx context.Context, sequence []claimedTimer) {
 	for i, c := range sequence {
 		messages[i] = c.Message
 	}
-	err := l.publisher.PublishBatch(ctx, messages)
+	err := l.publisher.PublishBatch(ctx, messages, finalNack)
 	if batch, ok := errors.AsType[*ladder.BatchError](err); ok {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
@@ -226,7 +231,11 @@ func (l *lane) finish(c claimedTimer, err error) {
 	} else {
 		l.observer.TimerSent(c.Destination, time.Since(c.At))
 	}
-	l.count(c.Destination, -1)
+	if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
+		time.AfterFunc(publishTimeout, func() { l.count(destination, -1) }) // others go first meanwhile
+	} else {
+		l.count(destination, -1)
+	}
 	l.outcomes <- outcome{c, err}
 }
 

@@ -55,7 +55,7 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 const (
 	batchSize = 500 // the LIMIT in the statements
 	// room is the number of messages that each lane can have in flight. A message that the broker
-	// rejects or does not confirm stays in flight for publishTimeout.
+	// does not answer stays in flight for publishTimeout.
 	room = 2000
 
 	databaseTimeout = 10 * time.Second
@@ -123,12 +123,13 @@ const (
 DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) AS sent (destination, key, message_id)
 WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
 
-	// failedSQL doubles the delay with each attempt, from one second to about an hour. After the
-	// last attempt, the timer is unsendable. Its retry_at is then -infinity, so that older relays,
-	// which never give up, still send it after a rollback.
+	// failedSQL doubles the delay with each attempt, from one second to about an hour. It takes off
+	// a random part, or all messages that a full queue has refused would come again together. After
+	// the last attempt, the timer is unsendable. Its retry_at is then -infinity, so that older
+	// relays, which never give up, still send it after a rollback.
 	failedSQL = `
 UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
-    ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * interval '1 s' END
+    ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
 FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed (destination, key, message_id, error, last)
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )

@@ -139,6 +139,23 @@ func bindFullQueue(t *testing.T, url string) *amqp.Channel {
 	return ch
 }
 
+func TestFullQueueGivesItsNeighbourOneCopyForEachAttempt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	url := brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	publisher := newPublisher(t, url)
+	require.NoError(t, publisher.Ping(t.Context())) // it declares the ladder
+	require.NoError(t, newLadder(t).Bind(t.Context(), bindFullQueue(t, url), "full", "mail"))
+	s.schedule(timer.Timer{Destination: "mail"})
+	s.relay(publisher, timer.RelayConfig{})
+	require.Eventually(t, func() bool { return len(inbox.all()) >= 3 }, patience.Limit, 10*time.Millisecond)
+	copies := len(inbox.all())
+	entry := s.list("mail", timer.ListOptions{})[0]
+	require.LessOrEqual(t, copies, entry.Attempts)
+	require.Contains(t, entry.Error, "`ladder isolate`")
+}
+
 func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -180,7 +197,7 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	})
 	got := inbox.all()
 	slices.SortFunc(got, func(a, b arrival) int { return cmp.Compare(a.Lateness, b.Lateness) })
-	require.Less(t, got[len(got)/2].Lateness, 2*time.Second, "an attempt to send a refused message takes ten")
+	require.Less(t, got[len(got)/2].Lateness, 2*time.Second)
 
 	_, err := ch.QueueDelete("full", false, false, false)
 	require.NoError(t, err)

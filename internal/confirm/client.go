@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -75,6 +76,7 @@ func (c *Client) on(s *session.Session) *connection {
 // Send implements Sender.
 func (c *Client) Send(ctx context.Context, m *Message) error {
 	var last error // why the previous attempt failed
+	var nacks nackBackoff
 	for try := 0; backOff(ctx, try); try++ {
 		connection, err := c.ready(ctx, m.Setup)
 		switch {
@@ -89,6 +91,10 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		}
 		if err != nil {
 			last = err
+		}
+		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).Shared {
+			_ = await.Sleep(ctx, nacks.next(ctx))
+			try = -1 // backOff adds no wait
 		}
 	}
 	return fmt.Errorf("%w: %w", classified(last), ctx.Err())

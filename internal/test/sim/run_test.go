@@ -37,8 +37,7 @@ type simulation struct {
 	usedResults               map[string]int // by message
 }
 
-// simulate runs a scenario, and records it in h. Call it inside a synctest bubble.
-func simulate(t *testing.T, sc *scenario, h *history) {
+func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	t.Helper()
 	l, err := ladder.New(ladder.Config{Levels: levels, QueueType: sc.ladderType})
 	require.NoError(t, err)
@@ -48,7 +47,13 @@ func simulate(t *testing.T, sc *scenario, h *history) {
 		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay,
 		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
 	}
+	return s
+}
 
+// simulate runs a scenario, and records it in h. Call it inside a synctest bubble.
+func simulate(t *testing.T, sc *scenario, h *history) {
+	t.Helper()
+	s := newSimulation(t, sc, h)
 	if s.passive {
 		stop := s.startConsumer("declaring consumer", false)
 		stop()
@@ -127,7 +132,7 @@ func (s *simulation) pauseQueue(length time.Duration) {
 			return // another pause lasts longer
 		}
 		s.history.addf(eventPrefix + "the pause ends")
-		s.checker.pausedSince, s.checker.resumed = time.Time{}, time.Now()
+		s.checker.pausedSince = time.Time{}
 		for _, mark := range marks {
 			delete(s.broker.exchanges, mark)
 		}

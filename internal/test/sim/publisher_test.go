@@ -1,0 +1,65 @@
+package sim_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// whileNacking runs a test with a publisher whose broker nacks all messages for a time.
+func whileNacking(t *testing.T, length time.Duration, test func(*ladder.Publisher, ladder.Message)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(t, &scenario{version: "4.3.6", ladderType: ladder.Quorum}, new(history))
+		s.checker.publishing(plannedMessage{name: "refused"})
+		s.broker.nacking.extend(length)
+		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"})})
+		require.NoError(t, err)
+		test(p, ladder.Message{Destination: workQueue, Publishing: amqp.Publishing{Body: []byte("refused")}})
+		require.NoError(t, p.Close(t.Context()))
+		time.Sleep(stallLimit)
+	})
+}
+
+// Each attempt would give a copy to the other queues of the destination.
+func TestRefusedMessageIsSentEverMoreRarely(t *testing.T) {
+	t.Parallel()
+	check := func(err error, least, most int) {
+		var failed *ladder.PublishError
+		require.ErrorAs(t, err, &failed)
+		assert.GreaterOrEqual(t, failed.Attempts, least)
+		assert.LessOrEqual(t, failed.Attempts, most)
+		require.ErrorIs(t, err, ladder.ErrNacked)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.Regexp(t, "full or down.*other queues.*`ladder isolate`", err.Error())
+	}
+	whileNacking(t, time.Hour, func(p *ladder.Publisher, m ladder.Message) {
+		began := time.Now()
+		check(p.Publish(context.Background(), m.Destination, m.Publishing), 6, 7)
+		assert.Equal(t, 30*time.Second, time.Since(began))
+		check(p.PublishBatch(context.Background(), []ladder.Message{m}), 6, 8)
+
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+		defer cancel()
+		check(p.Publish(ctx, m.Destination, m.Publishing), 10, 21)
+	})
+}
+
+func TestRefusedMessageWaitsForRoomUntilItsDeadline(t *testing.T) {
+	t.Parallel()
+	for _, full := range []time.Duration{time.Second, 15 * time.Second, 27 * time.Second} {
+		whileNacking(t, full, func(p *ladder.Publisher, m ladder.Message) {
+			assert.NoError(t, p.Publish(context.Background(), m.Destination, m.Publishing), "full for %v", full)
+		})
+		whileNacking(t, full, func(p *ladder.Publisher, m ladder.Message) {
+			assert.NoError(t, p.PublishBatch(context.Background(), []ladder.Message{m}), "full for %v", full)
+		})
+	}
+}
