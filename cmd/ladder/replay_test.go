@@ -96,4 +96,9 @@ func TestListsShowWhereAMessageCameFrom(t *testing.T) {
 	assert.Equal(t, []string{"shop", "order.created", "alice", "shipping (expired)", "{}"},
 		[]string{row["exchange"], row["routing_key"], row["claimed_user"], row["dead_lettered_by"], row["headers"]})
 	assert.Contains(t, s.do("failed", "list", "mailer", "--search=0017").out, "No failed message matches")
+	for _, format := range []string{"text", "json", "csv"} {
+		out := s.do("failed", "list", "mailer", "-o", format).out
+		assert.Contains(t, out, "shop", format)
+		assert.NotContains(t, out, "0017", "the proof lets a reader guess the password")
+	}
 }

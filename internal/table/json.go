@@ -9,7 +9,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// ForJSON returns a copy of headers in which text replaces the values that JSON cannot have.
+// ForJSON returns a copy of headers for output. Text replaces the values that JSON cannot have. The
+// copy lacks the proof of a UserId, with which a reader could guess the consumer's password.
 func ForJSON(headers amqp.Table) amqp.Table {
 	if headers == nil {
 		return nil
@@ -17,6 +18,9 @@ func ForJSON(headers amqp.Table) amqp.Table {
 	shown := amqp.Table{}
 	for name, value := range headers {
 		shown[name] = valueForJSON(value)
+	}
+	if origin, ok := shown["ladder.origin"].(amqp.Table); ok {
+		delete(origin, "proof")
 	}
 	return shown
 }
