@@ -102,7 +102,7 @@ func (w *worker) receive(raw amqp.Delivery) *received {
 		} else {
 			w.unproven.Do(func() {
 				w.logger.Warn("ladder: a message comes back without its UserId, because nothing proves it: it was forged, corrected, "+
-					"stored under another password, or moved to the failed queue by RabbitMQ; users with the tag impersonator keep it",
+					"stored under another password or SigningKey, or moved to the failed queue by RabbitMQ; users with the tag impersonator keep it",
 					"queue", d.Queue, "message_id", d.MessageId)
 			})
 		}

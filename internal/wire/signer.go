@@ -19,8 +19,10 @@ import (
 
 // A Signer lets a consumer recognise a user that it has recorded itself. RabbitMQ lets a connection
 // publish only under its own user, and any publisher can write a header. The key comes from the
-// consumer's password, which its replicas share and publishers don't know.
-type Signer struct{ key func() []byte }
+// consumer's password or signing key, which its replicas share and publishers don't know.
+type Signer struct {
+	keys []func() []byte // the last one signs
+}
 
 // rounds makes guessing the password from a proof as slow as from a stored password hash. It is
 // OWASP's number for PBKDF2 with SHA-512.
@@ -28,19 +30,33 @@ const rounds = 210_000
 
 // NewSigner returns a signer for a login. Without a password it signs and believes nothing.
 func NewSigner(user, password string) Signer {
-	return Signer{sync.OnceValue(func() []byte {
-		if password == "" {
-			return nil
-		}
+	return Signer{}.with(password, "ladder: proof of a user: "+user)
+}
+
+// WithKey returns a signer that signs with a key, unless that is empty. It still believes the proofs
+// of s.
+func (s Signer) WithKey(key string) Signer { return s.with(key, "ladder: signing key") }
+
+func (s Signer) with(secret, salt string) Signer {
+	if secret == "" {
+		return s
+	}
+	return Signer{append(slices.Clip(s.keys), sync.OnceValue(func() []byte {
 		// In FIPS mode this can fail, and the key is nil.
-		key, _ := pbkdf2.Key(sha512.New, password, []byte("ladder: proof of a user: "+user), rounds, sha256.Size)
+		key, _ := pbkdf2.Key(sha512.New, secret, []byte(salt), rounds, sha256.Size)
 		return key
-	})}
+	}))}
 }
 
 // Proof returns the proof that o.User has published the message, or "" if the signer has no key.
 func (s Signer) Proof(o *Origin, d *amqp.Delivery) string {
-	key := s.key()
+	if len(s.keys) == 0 {
+		return ""
+	}
+	return sign(s.keys[len(s.keys)-1](), o, d)
+}
+
+func sign(key []byte, o *Origin, d *amqp.Delivery) string {
 	if key == nil {
 		return ""
 	}
@@ -59,10 +75,12 @@ func (s Signer) Proof(o *Origin, d *amqp.Delivery) string {
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// Believes reports whether a signer with the same login has made the origin's proof for this
+// Believes reports whether a signer with the same login or key has made the origin's proof for this
 // message.
 func (s Signer) Believes(o *Origin, d *amqp.Delivery) bool {
-	return o.Proof != "" && hmac.Equal([]byte(o.Proof), []byte(s.Proof(o, d)))
+	return o.Proof != "" && slices.ContainsFunc(s.keys, func(key func() []byte) bool {
+		return hmac.Equal([]byte(o.Proof), []byte(sign(key(), o, d)))
+	})
 }
 
 // changesOnTheWay reports whether a header can differ between attempts. RabbitMQ can be configured

@@ -282,6 +282,35 @@ func TestUserCannotBeForged(t *testing.T) {
 	assert.Equal(t, 1, strings.Count(log.String(), "without its UserId"))
 }
 
+// Each consumer fails the message, and the next one gets it after a replay.
+func TestSigningKeyOutlastsAPassword(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, nil)
+	_, old := s.as("old", "")
+	_, rotated := s.as("rotated", "")
+	s.publish("shop", "payment.made", amqp.Publishing{UserId: s.login()})
+	const key = "a key of 16 bytes or more"
+	for _, c := range []struct{ what, url, key, want string }{
+		{"as published", old, "", s.login()},
+		{"signed with the password", old, key, s.login()},
+		{"signed with the key", rotated, key, s.login()},
+		{"signed with another key", rotated, key + ", but another", ""},
+	} {
+		users := make(chan string, 1)
+		config := ladder.ConsumerConfig{Connection: rig.Patient(c.url), Queue: "billing", SigningKey: c.key}
+		stop := rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+			users <- d.UserId
+			return ladder.Permanent(rig.ErrTest)
+		})
+		assert.Equal(t, c.want, rig.Receive(t, users), c.what)
+		rig.WaitForCount(t, s.url, "billing.failed", 1)
+		require.NoError(t, stop())
+		s.replayBilling(1)
+	}
+	_, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(old), Queue: "billing", SigningKey: "secret"})
+	require.EqualError(t, err, "ladder: invalid configuration: SigningKey of 6 bytes: must have at least 16")
+}
+
 // TestImpersonatorKeepsTheUser has consumers without a common password.
 func TestImpersonatorKeepsTheUser(t *testing.T) {
 	t.Parallel()
