@@ -53,10 +53,8 @@ func (c *Subscriber) handOver(ctx context.Context, s *subscription) {
 	s.held.hold()
 	patient, cancel := context.WithTimeout(ctx, s.patience)
 	defer cancel()
-	if err := c.takeLast(patient, s); s.takesTurns && !errors.Is(err, errUnsuited) {
-		s.requeueIsFree = true // as in a pause: copies at the end of the queue would lose their order
-	}
-	c.dismiss(ctx, s)
+	err := c.takeLast(patient, s)
+	c.dismiss(ctx, s, s.takesTurns && !errors.Is(err, errUnsuited))
 }
 
 // FirstStay returns how long the consumer keeps its first connection of its own.

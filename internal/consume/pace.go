@@ -216,18 +216,23 @@ func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*su
 			return s, err
 		}
 	}
-	c.dismiss(ctx, s)
+	c.dismiss(ctx, s, false)
 	return nil, nil //nolint:nilnil // see above
 }
 
-// dismiss ends a subscription in the background. Its acknowledgements must be held.
-func (c *Subscriber) dismiss(ctx context.Context, s *subscription) {
+// dismiss ends a subscription in the background. Its acknowledgements must be held. If inOrder is
+// true, its messages are requeued even where that counts a delivery.
+func (c *Subscriber) dismiss(ctx context.Context, s *subscription, inOrder bool) {
 	started := c.started.Load()
 	c.retiring.Go(func() {
 		defer s.endAfter(ctx, c.config.ShutdownTimeout)()
 		c.awaitHandlers(ctx, s, started)
-		// If that fails, the broker requeues the messages.
-		_ = c.quit(s.during.Sending, s) //nolint:contextcheck // it outlasts ctx, as the handlers do
+		// If a call fails, the broker requeues the messages.
+		if inOrder || ctx.Err() != nil {
+			_ = s.stop(s.during.Sending) //nolint:contextcheck // it outlasts ctx, as the handlers do
+		} else {
+			_ = c.quit(s.during.Sending, s) //nolint:contextcheck // the same
+		}
 		c.retire(ctx, s)
 	})
 }

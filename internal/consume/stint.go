@@ -104,6 +104,7 @@ func (c *Subscriber) subscribe(ctx context.Context, st *stint) (*subscription, e
 func (c *Subscriber) open(ctx, setup context.Context, st *stint) (*subscription, error) {
 	s := newSubscription(st.facts, st.on.Version())
 	s.kept = c.mustStay(st)
+	s.ordered = s.singleActive || s.takesTurns && c.config.Concurrency == 1
 	c.size(s)
 	if c.config.RespectsMarks() {
 		s.tag = entry.ConsumerTag

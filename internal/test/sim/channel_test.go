@@ -21,7 +21,6 @@ type channel struct {
 
 	queue       *queue // nil unless it consumes
 	consumerTag string
-	subscribed  time.Time
 	noAck       bool
 	prefetch    int // 0 means no limit
 	unacked     []*delivery
@@ -208,7 +207,6 @@ func (ch *channel) consume(d *decoder) {
 	}
 	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
 	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.has(consumeNoAck)
-	ch.subscribed = time.Now()
 	q.consumers = append(q.consumers, ch)
 	ch.send(basicConsumeOK, tag)
 }

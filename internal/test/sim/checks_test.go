@@ -37,7 +37,6 @@ type checker struct {
 	running        map[*client]int
 	starts         []time.Time
 	pausedSince    time.Time       // zero without a pause
-	resumed        time.Time       // the end of the last pause
 	outageAttempts map[uint64]bool // the tags of deliveries whose Unavailable used an attempt
 }
 
@@ -166,11 +165,6 @@ func (c *checker) requeued(d *delivery) {
 	// it once per consumer.
 	s := c.scenario
 	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause)*s.replicas
-	if (s.singleActive || s.passive) && s.has(brokerEvents...) {
-		// These consumers stay subscribed while they stop. If they requeue a message because they
-		// cannot store its copy, they get it again, and requeue it a second time.
-		limit += s.count(consumerRestart)
-	}
 	if d.deliveryCount > limit {
 		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, limit)
 	}
@@ -185,25 +179,8 @@ func (c *checker) checkConsumerTimeout(d *delivery) {
 }
 
 func (c *checker) cancelled(ch *channel, q *queue) {
-	switch {
-	case q.name != workQueue || ch.connection.closed:
-	case ch.connection.client.stopping:
-		// A known limit: at an orderly stop, a single active consumer cancels before it requeues, so
-		// the next consumer gets later messages first. Only the messages that the stopping consumer
-		// still has may lose their place.
-		c.exemptFromOrder(ch.unacked)
-	case c.scenario.temporary:
+	if c.scenario.temporary && q.name == workQueue && !ch.connection.closed && !ch.connection.client.stopping {
 		c.history.failf("%v left a temporary queue, which the broker could then delete", ch)
-	case c.scenario.rateInterval > 0 && ch.prefetch == 1 && ch.subscribed.Before(c.resumed):
-		// Another known limit: under a slow rate, a consumer subscribes for one message. If a pause
-		// begins and ends meanwhile, it gets a second one, which it puts back behind later ones.
-		c.exemptFromOrder(ch.unacked)
-	}
-}
-
-func (c *checker) exemptFromOrder(deliveries []*delivery) {
-	for _, d := range deliveries {
-		c.dropFromOrder(d.queued)
 	}
 }
 
@@ -281,11 +258,7 @@ func (c *checker) checkOrder(d *deliveryState) {
 	if ordered && len(c.unstarted) > 0 && c.unstarted[0].position < d.position {
 		c.history.failf("%s was overtaken by %v at a single active consumer", c.unstarted[0].body, d)
 	}
-	c.dropFromOrder(d.queued)
-}
-
-func (c *checker) dropFromOrder(m *queued) {
-	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return other == m })
+	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return other == d.queued })
 }
 
 func (c *checker) checkRate() {

@@ -2,6 +2,7 @@ package consuming_test
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // TestSingleActiveConsumersTakeTurns stops the active consumer of a queue while its handler runs.
@@ -118,6 +120,79 @@ func TestOtherConsumersNeedNotWait(t *testing.T) {
 			require.NoError(t, rig.Receive(t, stopped))
 		})
 	}
+}
+
+func TestSingleActiveConsumersKeepTheOrderAtAStop(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"classic", "quorum"} {
+		for name, c := range map[string]struct {
+			config      ladder.ConsumerConfig
+			interrupted bool
+		}{
+			"large prefetch": {config: ladder.ConsumerConfig{Prefetch: 50}},
+			"passive":        {config: ladder.ConsumerConfig{Passive: true}},
+			"interrupted":    {interrupted: true},
+		} {
+			t.Run(kind+", "+name, func(t *testing.T) {
+				t.Parallel()
+				s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": kind, singleActive: true})
+				config := c.config
+				config.Concurrency = 1
+				first, stop := s.start("first", config)
+				s.answers(untilStopping(first, c.interrupted))
+				s.send(60)
+				s.awaitCalls(1)
+				s.answers(nil)
+				s.start("second", config)
+				require.NoError(t, stop())
+				s.awaitAll()
+				var want, got []string
+				if c.interrupted {
+					want = []string{"0"}
+				}
+				for i := range s.sent {
+					want = append(want, strconv.Itoa(i))
+				}
+				for _, call := range s.list() {
+					got = append(got, call.id)
+				}
+				assert.Equal(t, strings.Join(want, " "), strings.Join(got, " "))
+				s.assertUndisturbed()
+			})
+		}
+	}
+}
+
+// untilStopping returns an answer that waits until the consumer's shutdown has begun.
+func untilStopping(c *ladder.Consumer, interrupted bool) func() error {
+	return func() error {
+		patience.Poll(patience.Limit, func() bool { return c.Healthy() != nil })
+		if interrupted {
+			return context.Canceled
+		}
+		return nil
+	}
+}
+
+// Keeping the order counts a delivery. A consumer gives the order up before that loses a message.
+func TestStopsOfASingleActiveConsumerStayWithinTheDeliveryLimit(t *testing.T) {
+	t.Parallel()
+	if !version.RequeuesFreely(brokertest.For(t).Broker.Version()) {
+		t.Skip("before RabbitMQ 4.3, each requeue counts")
+	}
+	s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", singleActive: true, "x-delivery-limit": int64(4)})
+	for round := range 6 {
+		running := make(chan *ladder.Consumer, 1)
+		s.answers(func() error { return untilStopping(<-running, true)() })
+		c, stop := s.start("stopped", ladder.ConsumerConfig{Concurrency: 1})
+		running <- c
+		s.send(1)
+		s.awaitCalls(round + 1)
+		require.NoError(t, stop())
+	}
+	s.answers(nil)
+	s.start("last", ladder.ConsumerConfig{})
+	s.awaitAll()
 }
 
 // TestLearningCreatesNothing declares queues as a consumer does that learns their arguments.
