@@ -168,7 +168,7 @@ func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:parallel
 		msg := amqp.Publishing{Body: make([]byte, 10_000), Headers: amqp.Table{"logo": make([]byte, 2000)}}
 		batch := slices.Repeat([]ladder.Message{{Destination: "work", Delay: time.Second, Publishing: msg}}, 30_000)
 		due, before, sent := time.Now().Add(time.Second).UnixMilli(), liveMegabytes(), 0
-		p, err := internals.NewPublisher(small(t), ladder.PublisherConfig{}, slow{sent: func(m *confirm.Message) {
+		p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{}, slow{sent: func(m *confirm.Message) {
 			if sent++; sent%10_000 == 0 {
 				assert.Less(t, liveMegabytes()-before, 70, "at message %d", sent)
 				assert.Equal(t, due, m.Publishing.Headers[ladder.HeaderNotBefore], "each delay counts from the call")
