@@ -180,19 +180,21 @@ func TestStopsOfASingleActiveConsumerStayWithinTheDeliveryLimit(t *testing.T) {
 	if !version.RequeuesFreely(brokertest.For(t).Broker.Version()) {
 		t.Skip("before RabbitMQ 4.3, each requeue counts")
 	}
-	s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", singleActive: true, "x-delivery-limit": int64(4)})
-	for round := range 6 {
-		running := make(chan *ladder.Consumer, 1)
-		s.answers(func() error { return untilStopping(<-running, true)() })
-		c, stop := s.start("stopped", ladder.ConsumerConfig{Concurrency: 1})
-		running <- c
-		s.send(1)
-		s.awaitCalls(round + 1)
-		require.NoError(t, stop())
+	for passive, limit := range map[bool]int64{false: 4, true: 1} {
+		s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", singleActive: true, "x-delivery-limit": limit})
+		for round := range 6 {
+			running := make(chan *ladder.Consumer, 1)
+			s.answers(func() error { return untilStopping(<-running, true)() })
+			c, stop := s.start("stopped", ladder.ConsumerConfig{Concurrency: 1, Passive: passive})
+			running <- c
+			s.send(1)
+			s.awaitCalls(round + 1)
+			require.NoError(t, stop())
+		}
+		s.answers(nil)
+		s.start("last", ladder.ConsumerConfig{})
+		s.awaitAll()
 	}
-	s.answers(nil)
-	s.start("last", ladder.ConsumerConfig{})
-	s.awaitAll()
 }
 
 // TestLearningCreatesNothing declares queues as a consumer does that learns their arguments.

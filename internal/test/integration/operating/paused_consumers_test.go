@@ -326,6 +326,33 @@ func TestPauseOfAPassiveConsumerWithSlowHandlers(t *testing.T) {
 	s.eventually("all are handled", func() bool { return g.done.Load() == 10 })
 }
 
+// The active consumer still has messages when it pauses, and the standby has not noticed the pause.
+func TestPauseKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
+	t.Parallel()
+	s, g := sharedShift(t, map[string]any{"x-queue-type": "quorum", "x-single-active-consumer": true}), newGate()
+	handled := make(chan int, 10)
+	for _, interval := range []time.Duration{briskly, time.Hour} {
+		config := s.config(passiveUser)
+		config.Concurrency = 1
+		c, err := ladder.NewConsumer(s.ladder, config)
+		require.NoError(t, err)
+		rig.Internals.Subscriber(c).SetPauseInterval(interval)
+		rig.Internals.Subscriber(c).SetLongestHold(0)
+		rig.StartConsumer(t, c, func(ctx context.Context, d *ladder.Delivery) error {
+			handled <- rig.NumberOf(d)
+			return g.handle(ctx, d)
+		})
+	}
+	s.send(cap(handled))
+	require.Zero(t, rig.Receive(t, handled))
+	s.pause(workQueue)
+	s.logged("queue is paused", 1)
+	close(g.open)
+	for i := 1; i < cap(handled); i++ {
+		require.Equal(t, i, rig.Receive(t, handled))
+	}
+}
+
 func TestPauseWithPrintedPermissionsInEachKindOfLadder(t *testing.T) {
 	t.Parallel()
 	for name, config := range map[string]ladder.Config{"classic": rig.Slow(classic), "celery": {Format: ladder.FormatCelery, QueueType: ladder.Classic}} {
