@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -93,7 +92,11 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 			last = err
 		}
 		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).Shared {
-			_ = await.Sleep(ctx, nacks.next(ctx))
+			select {
+			case <-time.After(nacks.next(ctx)):
+			case <-connection.session.Done():
+			case <-ctx.Done():
+			}
 			try = -1 // backOff adds no wait
 		}
 	}
