@@ -39,10 +39,10 @@ func (e *unavailableError) Unwrap() error { return e.err }
 func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP
-// header Retry-After. The consumer holds back at once, and neither probes nor retries the message
-// before that time has passed. The result that begins this counts as an attempt. In case the time
-// is wrong, the consumer still probes with another message each hour, and a wait of over a day
-// counts as a day. If wait is zero or negative, UnavailableFor is the same as Unavailable.
+// header Retry-After. The consumer holds back at once, and the result that begins this counts as an
+// attempt. The message waits for the given time, up to a day. The next probe comes after that time
+// or after an hour, whichever is sooner. If wait is zero or negative, UnavailableFor is the same as
+// Unavailable.
 func UnavailableFor(err error, wait time.Duration) error {
 	if err == nil {
 		return nil

@@ -54,8 +54,8 @@ func (h *hold) note(now time.Time, probe bool, id string, wait time.Duration, ca
 		h.witnesses = append(h.witnesses, id)
 	}
 	expected := now.Before(h.announced)
-	if !expected {
-		h.announced = now.Add(wait)
+	if until := now.Add(wait); !expected || !known && until.After(h.announced) {
+		h.announced = until
 	}
 	switch {
 	case probe:
