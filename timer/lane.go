@@ -192,8 +192,8 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	})
 }
 
-// finalNack leaves it to failedSQL when a message for a full queue is sent again. The other queues
-// of its destination get a copy each time.
+// finalNack makes a publish fail at the first nack, so that failedSQL schedules the next attempt.
+// Each attempt gives a copy to the other queues of the destination.
 var finalNack = inside.Of(new(ladder.Ladder)).FinalNack()
 
 // send publishes one of the sequences of inOrder.
@@ -232,7 +232,7 @@ func (l *lane) finish(c claimedTimer, err error) {
 		l.observer.TimerSent(c.Destination, time.Since(c.At))
 	}
 	if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
-		time.AfterFunc(publishTimeout, func() { l.count(destination, -1) }) // others go first meanwhile
+		time.AfterFunc(publishTimeout, func() { l.count(destination, -1) }) // other schedules go first meanwhile
 	} else {
 		l.count(destination, -1)
 	}
@@ -299,7 +299,7 @@ func (c *columns) add(o outcome) {
 
 // lastAttempt returns after which attempt the relay gives up on a message that fails with err.
 func lastAttempt(err error) int32 {
-	const afterAnHour = 13
+	const afterAnHour = 13 // 34 to 68 minutes
 	switch {
 	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
 		return math.MaxInt32 // outages, full queues and missing permissions are temporary

@@ -10,7 +10,7 @@ import (
 // attempt gives the other queues another copy, so there are only about six in 30 seconds.
 type nackBackoff struct {
 	wait     time.Duration // the last one, without jitter
-	deadline time.Time     // for which an attempt was brought forward
+	deadline time.Time     // the deadline that has had its last attempt
 }
 
 const firstNackWait, longestNackWait = 300 * time.Millisecond, time.Minute
