@@ -14,7 +14,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/integration/rig"
 )
 
-// TestReplayIncomplete runs the command that Healthy names for a message with unreadable headers.
+// TestReplayIncomplete runs the command that the failure's reason names for a message with
+// unreadable headers.
 func TestReplayIncomplete(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
@@ -25,7 +26,9 @@ func TestReplayIncomplete(t *testing.T) {
 	require.NoError(t, channel(t, address).Publish("", "mailer", false, false, amqp.Publishing{MessageId: "m1", Headers: amqp.Table{"list": make([]any, 9000)}}))
 	rig.WaitForCount(t, address, "mailer.failed", 1)
 	connection := flags[4:] // without the geometry
-	advice := strings.Fields(strings.Split(c.Healthy().Error(), "`")[1])[1:]
+	listed := command(t, slices.Concat(flags, []string{"failed", "list", "mailer", "-o", "json"})...).out
+	rig.WaitForCount(t, address, "mailer.failed", 1)
+	advice := strings.Fields(strings.Split(listed, "`")[1])[1:]
 
 	r := command(t, slices.Concat(advice[:len(advice)-2], connection, []string{"mailer"})...)
 	assert.Equal(t, 1, r.code)
