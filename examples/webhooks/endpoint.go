@@ -56,7 +56,8 @@ func (e *endpoint) send(ctx context.Context, d *ladder.Delivery) error {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusTooManyRequests,
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return ladder.UnavailableFor(err, retryAfter(header.Get("Retry-After")))
+		// With a wait as long as MaxAge, the event would get no second attempt.
+		return ladder.UnavailableFor(err, min(retryAfter(header.Get("Retry-After")), 12*time.Hour))
 	}
 	if status >= 500 {
 		return err // one event can cause a 500, so retry it without holding back the others
@@ -91,7 +92,7 @@ func (e *endpoint) post(ctx context.Context, key string, body []byte) (status in
 }
 
 // retryAfter returns the wait in a Retry-After header, which has seconds or a date. It returns 0 if
-// the value is missing, malformed or in the past. UnavailableFor cuts a long wait to an hour.
+// the value is missing, malformed or in the past.
 func retryAfter(value string) time.Duration {
 	// A larger number becomes the largest of 32 bits, which cannot overflow a Duration.
 	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil || errors.Is(err, strconv.ErrRange) {
