@@ -169,7 +169,8 @@ func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:parallel
 		batch := slices.Repeat([]ladder.Message{{Destination: "work", Delay: time.Second, Publishing: msg}}, 30_000)
 		due, before, sent := time.Now().Add(time.Second).UnixMilli(), liveMegabytes(), 0
 		p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{}, slow{sent: func(m *confirm.Message) {
-			if sent++; sent%10_000 == 0 {
+			sent++
+			if sent%10_000 == 0 {
 				assert.Less(t, liveMegabytes()-before, 70, "at message %d", sent)
 				assert.Equal(t, due, m.Publishing.Headers[ladder.HeaderNotBefore], "each delay counts from the call")
 			}
