@@ -154,6 +154,7 @@ func TestRoutes(t *testing.T) {
 // JavaScript: set NODE_PATH to a directory that contains amqplib.
 func TestBroker(t *testing.T) {
 	t.Parallel()
+	testserver.Slow(t)
 	for _, lang := range languages {
 		if lang.name == "csharp" {
 			continue
