@@ -99,7 +99,7 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/**"
-            - "!${base-path}/internal/{session,confirm,entry,management,declare,link,suggest,wire,consume,holding,intake,journal,text,test}/**"
+            - "!${base-path}/internal/{session,confirm,entry,management,declare,connpool,suggest,wire,consume,holding,binder,journal,text,test}/**"
             - "!$test"
           deny: &upwards
             - pkg: github.com/rabbitladder/ladder
@@ -112,7 +112,7 @@ linters:
             - &await github.com/rabbitladder/ladder/internal/await$
             - &deadline github.com/rabbitladder/ladder/internal/deadline$
             - &redact github.com/rabbitladder/ladder/internal/redact$
-            - &rota github.com/rabbitladder/ladder/internal/rota$
+            - &stagger github.com/rabbitladder/ladder/internal/stagger$
             - &safe github.com/rabbitladder/ladder/internal/safe$
             - &table github.com/rabbitladder/ladder/internal/table$
             - &version github.com/rabbitladder/ladder/internal/version$
@@ -123,7 +123,7 @@ linters:
           allow: [&session github.com/rabbitladder/ladder/internal/session$, *await, *deadline, *redact, *safe, *table, *version]
         internal-calls:
           list-mode: lax
-          files: ["${base-path}/internal/{declare,link,suggest,wire}/**", "!$test"]
+          files: ["${base-path}/internal/{declare,connpool,suggest,wire}/**", "!$test"]
           deny: *upwards
           allow: [
             &confirm github.com/rabbitladder/ladder/internal/confirm$,
@@ -132,21 +132,21 @@ linters:
           ]
         internal-loops:
           list-mode: lax
-          files: ["${base-path}/internal/{consume,holding,intake,journal}/**", "!$test"]
+          files: ["${base-path}/internal/{consume,holding,binder,journal}/**", "!$test"]
           deny: *upwards
           allow: [
             github.com/rabbitladder/ladder/internal/declare$,
             github.com/rabbitladder/ladder/internal/gate$,
-            github.com/rabbitladder/ladder/internal/link$,
+            github.com/rabbitladder/ladder/internal/connpool$,
             &suggest github.com/rabbitladder/ladder/internal/suggest$,
             github.com/rabbitladder/ladder/internal/wire$,
-            *confirm, *entry, *session, *await, *deadline, *rota, *safe, *table, *version,
+            *confirm, *entry, *session, *await, *deadline, *stagger, *safe, *table, *version,
           ]
-        ops-site:
+        ops-broker:
           list-mode: lax
           files:
             - "${base-path}/ops/internal/**"
-            - "!${base-path}/ops/internal/{policy,reader,topic,export,survey,change,pace}/**"
+            - "!${base-path}/ops/internal/{policy,reader,topic,export,snapshot,change,backpressure}/**"
             - "!$test"
           deny: *upwards
           allow:
@@ -156,22 +156,22 @@ linters:
           list-mode: lax
           files: ["${base-path}/ops/internal/{policy,reader,topic}/**", "!$test"]
           deny: *upwards
-          allow: [&site github.com/rabbitladder/ladder/ops/internal/site$, *root, *internal]
-        ops-survey:
+          allow: [&broker github.com/rabbitladder/ladder/ops/internal/broker$, *root, *internal]
+        ops-snapshot:
           list-mode: lax
-          files: ["${base-path}/ops/internal/{export,survey}/**", "!$test"]
+          files: ["${base-path}/ops/internal/{export,snapshot}/**", "!$test"]
           deny: *upwards
           allow: [
             &policy github.com/rabbitladder/ladder/ops/internal/policy$,
             &reader github.com/rabbitladder/ladder/ops/internal/reader$,
             &topic github.com/rabbitladder/ladder/ops/internal/topic$,
-            *site, *root, *internal,
+            *broker, *root, *internal,
           ]
         ops-change:
           list-mode: lax
-          files: ["${base-path}/ops/internal/{change,pace}/**", "!$test"]
+          files: ["${base-path}/ops/internal/{change,backpressure}/**", "!$test"]
           deny: *upwards
-          allow: [github.com/rabbitladder/ladder/ops/internal/survey$, *policy, *reader, *topic, *site, *root, *internal]
+          allow: [github.com/rabbitladder/ladder/ops/internal/snapshot$, *policy, *reader, *topic, *broker, *root, *internal]
         beside-ops:
           list-mode: lax
           files: ["${base-path}/{middleware,internal/text}/**", "!${base-path}/internal/text/sheet/**", "!$test"]

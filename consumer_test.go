@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/middleware"
 )
 
@@ -69,14 +69,14 @@ func TestNothingGiven(t *testing.T) {
 	}
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connectionTo("amqp://localhost"), Queue: "q"})
 	require.NoError(t, err)
-	require.ErrorContains(t, c.Run(patience.Context(t), nil), "handler is nil")
+	require.ErrorContains(t, c.Run(testwait.Context(t), nil), "handler is nil")
 	require.ErrorContains(t, c.Healthy(), "is new")
 	for name, call := range map[string]func() error{
-		"Declare": func() error { return l.Declare(patience.Context(t), nil) },
-		"Verify":  func() error { return l.Verify(patience.Context(t), nil) },
-		"Bind":    func() error { return l.Bind(patience.Context(t), nil, "q", "a") },
-		"Unbind":  func() error { return l.Unbind(patience.Context(t), nil, "q", "a") },
-		"Remove":  func() error { return l.Remove(patience.Context(t), nil) },
+		"Declare": func() error { return l.Declare(testwait.Context(t), nil) },
+		"Verify":  func() error { return l.Verify(testwait.Context(t), nil) },
+		"Bind":    func() error { return l.Bind(testwait.Context(t), nil, "q", "a") },
+		"Unbind":  func() error { return l.Unbind(testwait.Context(t), nil, "q", "a") },
+		"Remove":  func() error { return l.Remove(testwait.Context(t), nil) },
 	} {
 		assert.ErrorContains(t, call(), "channel is nil", name)
 	}

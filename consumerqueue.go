@@ -9,8 +9,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/binder"
 	"github.com/rabbitladder/ladder/internal/declare"
-	"github.com/rabbitladder/ladder/internal/intake"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
 )
@@ -82,7 +82,7 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 			err = c.intake.Bind(ctx, on, c.config.Destinations)
 		}
 	}
-	if c.subscriber.WasReady() && session.Refused(err) || errors.Is(err, intake.ErrSwitching) {
+	if c.subscriber.WasReady() && session.Refused(err) || errors.Is(err, binder.ErrSwitching) {
 		c.intake.NoteBinding(err)
 		return nil // better to consume without some bindings than not at all
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // untilStopped returns a task that waits for its context, and then returns err.
@@ -43,7 +43,7 @@ func TestRunReturnsTheFirstRealError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, stop := context.WithCancel(patience.Context(t))
+			ctx, stop := context.WithCancel(testwait.Context(t))
 			defer stop()
 			started := make(chan bool, 2)
 			err := ladder.Run(ctx, untilStopped(started, c.other), untilStopped(started, context.Canceled), ladder.Task(func(context.Context) error {
@@ -76,7 +76,7 @@ func TestRunFailsIfItsDeadlinePassesWithoutABroker(t *testing.T) {
 
 func TestRunEndsWithItsLastTask(t *testing.T) {
 	t.Parallel()
-	ctx, stop := context.WithCancel(patience.Context(t))
+	ctx, stop := context.WithCancel(testwait.Context(t))
 	runs := 0
 	task := ladder.Task(func(context.Context) error { runs++; return nil })
 	require.NoError(t, ladder.Run(ctx, task))
@@ -102,7 +102,7 @@ func TestRunReportsAPortInUse(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = taken.Close() })
 	server := &http.Server{Addr: taken.Addr().String(), ReadHeaderTimeout: time.Minute}
-	err = ladder.Run(patience.Context(t), ladder.Server(server))
+	err = ladder.Run(testwait.Context(t), ladder.Server(server))
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
 	assert.ErrorContains(t, err, "web server at")
 }
@@ -116,7 +116,7 @@ func serviceAndExit(address string) {
 		fmt.Println("started")
 		<-ctx.Done()
 		fmt.Println("stopping")
-		time.Sleep(patience.Limit)
+		time.Sleep(testwait.Limit)
 		return nil
 	})}
 	if address != "none" {
@@ -154,7 +154,7 @@ func TestRunHandlesSignals(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			process := exec.CommandContext(patience.Context(t), os.Args[0])
+			process := exec.CommandContext(testwait.Context(t), os.Args[0])
 			process.Env, process.Stderr = append(os.Environ(), serviceVariable+"="+c.broker), os.Stderr
 			out, err := process.StdoutPipe()
 			require.NoError(t, err)

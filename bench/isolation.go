@@ -11,7 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/crowd"
+	"github.com/rabbitladder/ladder/internal/test/loadgen"
 )
 
 // A harm is a fault that could slow down the other callers of a publisher.
@@ -41,7 +41,7 @@ var harms = []harm{
 	{
 		name: "2 refused publishes a second", callers: 50, interval: 55 * time.Millisecond, delays: []time.Duration{time.Hour, 2 * time.Hour},
 		do: func(ctx context.Context, on *ground) (func() error, error) {
-			stop := crowd.Repeat(time.Second/2, func() {
+			stop := loadgen.Repeat(time.Second/2, func() {
 				_ = on.publisher.PublishDelayed(ctx, "forbidden", time.Hour, amqp.Publishing{}) // fails, as it should
 			})
 			return func() error { stop(); return nil }, nil
@@ -64,7 +64,7 @@ var harms = []harm{
 			if err := on.broker.SuspendQueue(ctx, on.vhost, on.ladder.Level(2)); err != nil {
 				return nil, err
 			}
-			stop := crowd.Repeat(time.Second/50, func() {
+			stop := loadgen.Repeat(time.Second/50, func() {
 				ctx, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
 				_ = on.publisher.PublishDelayed(ctx, destination, 4*time.Hour, amqp.Publishing{}) // times out
@@ -134,7 +134,7 @@ func (h harm) measure(ctx context.Context, broker *brokertest.Broker, vhost stri
 	}
 	defer func() { err = errors.Join(err, on.publisher.Close(context.WithoutCancel(ctx))) }()
 
-	others := crowd.Gather(h.callers, h.interval, func(i int) error {
+	others := loadgen.Gather(h.callers, h.interval, func(i int) error {
 		return on.publisher.PublishDelayed(ctx, destination, h.delays[i%len(h.delays)], stamped(time.Time{}, 0))
 	})
 	defer others.End()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderotel"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -183,7 +183,7 @@ func TestInspectionOfABrokerThatGoesAway(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(operator.Close)
 	o := newTelemetry(t, l)
-	inspection, err := ladderotel.RegisterInspection(operator, ladderotel.InspectionConfig{MeterProvider: o.provider, MinInterval: time.Nanosecond, Timeout: 20 * time.Second, Wait: patience.Limit})
+	inspection, err := ladderotel.RegisterInspection(operator, ladderotel.InspectionConfig{MeterProvider: o.provider, MinInterval: time.Nanosecond, Timeout: 20 * time.Second, Wait: testwait.Limit})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, inspection.Close()) })
 	up := func(want float64) series {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderotel"
 )
 
@@ -150,7 +150,7 @@ func (s series) names() []string {
 // until collects metrics until a condition holds.
 func (o *telemetry) until(t *testing.T, holds func(s series) bool) series {
 	t.Helper()
-	for deadline := time.Now().Add(2 * patience.Limit); ; time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * testwait.Limit); ; time.Sleep(50 * time.Millisecond) {
 		s := o.collect(t)
 		if holds(s) {
 			return s
@@ -165,11 +165,11 @@ func newPublisher(t *testing.T, l *ladder.Ladder, config ladder.PublisherConfig)
 	p, err := ladder.NewPublisher(l, config)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Limit)
 		defer cancel()
 		assert.NoError(t, p.Close(ctx))
 	})
-	require.NoError(t, p.Ping(patience.Context(t)))
+	require.NoError(t, p.Ping(testwait.Context(t)))
 	return p
 }
 
@@ -190,7 +190,7 @@ func run(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig, handler l
 	case <-c.Ready():
 	case <-ended:
 		require.Fail(t, "Run has ended")
-	case <-time.After(2 * patience.Limit):
+	case <-time.After(2 * testwait.Limit):
 		require.Fail(t, "the consumer is not ready")
 	}
 	return stop

@@ -15,7 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderotel"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/ops"
@@ -147,7 +147,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	proxy, through := brokertest.Proxied(t, target)
 	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: patient(observer, through)})
 	require.NoError(t, err)
-	require.NoError(t, p.Ping(patience.Context(t)))
+	require.NoError(t, p.Ping(testwait.Context(t)))
 	stop := run(t, l, ladder.ConsumerConfig{
 		Connection: patient(o.Observer, target), Queue: "work", Destinations: []string{"work"},
 		Retry: ladder.FixedSteps{50 * time.Millisecond, 50 * time.Millisecond},
@@ -167,11 +167,11 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	}
 	add(4, "nobody", 0, "is parked")
 	add(3, "work", 3*time.Second, "is handled later")
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 	for range 2 {
-		require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Expiration: "1"}), ladder.ErrInvalidMessage)
+		require.ErrorIs(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Expiration: "1"}), ladder.ErrInvalidMessage)
 	}
-	require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "work", 24*time.Hour, amqp.Publishing{}), ladder.ErrDelayTooLong)
+	require.ErrorIs(t, p.PublishDelayed(testwait.Context(t), "work", 24*time.Hour, amqp.Publishing{}), ladder.ErrDelayTooLong)
 	o.until(t, func(s series) bool {
 		handled := s["messaging.client.consumed.messages{ladder.outcome=handled,messaging.destination.name=work}"].value
 		failed := s["messaging.client.consumed.messages{ladder.outcome=failed,messaging.destination.name=work}"].value
@@ -185,12 +185,12 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	handled := 29.0
 	for delay, inTime := 5*time.Second, false; !inTime; delay *= 2 {
 		due := time.Now().Add(delay)
-		require.NoError(t, p.PublishAt(patience.Context(t), "work", due, amqp.Publishing{Body: []byte("is late")}))
-		require.NoError(t, broker.Pause(patience.Context(t)))
+		require.NoError(t, p.PublishAt(testwait.Context(t), "work", due, amqp.Publishing{Body: []byte("is late")}))
+		require.NoError(t, broker.Pause(testwait.Context(t)))
 		if inTime = time.Now().Before(due); inTime {
 			time.Sleep(time.Until(due.Add(late)))
 		}
-		require.NoError(t, broker.Resume(patience.Context(t)))
+		require.NoError(t, broker.Resume(testwait.Context(t)))
 		handled++
 		s = o.until(t, func(s series) bool {
 			return s["messaging.client.consumed.messages{ladder.outcome=handled,messaging.destination.name=work}"].value == handled
@@ -216,11 +216,11 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	assert.InDelta(t, 8, s["messaging.client.consumed.messages{ladder.outcome=retried,messaging.destination.name=work}"].value, 0)
 
 	// Nacked by a full level.
-	require.NoError(t, broker.SetPolicy(patience.Context(t), uri.Vhost, "limit", brokertest.Policy{
+	require.NoError(t, broker.SetPolicy(testwait.Context(t), uri.Vhost, "limit", brokertest.Policy{
 		Pattern: fmt.Sprintf(`level-%d$`, top), ApplyTo: "queues", Definition: map[string]any{"max-length": 2},
 	}))
 	waiting, nacked := 0, 0
-	for deadline := time.Now().Add(patience.Limit); nacked < 3; {
+	for deadline := time.Now().Add(testwait.Limit); nacked < 3; {
 		require.True(t, time.Now().Before(deadline))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		err := p.PublishDelayed(ctx, "work", long, amqp.Publishing{})
@@ -240,7 +240,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	assert.InDelta(t, 3, s["messaging.client.sent.messages{error.type=invalid,ladder.level=-1}"].value, 0)
 
 	// The state of the broker, by an inspection.
-	inspection, err := ladderotel.RegisterInspection(operator, ladderotel.InspectionConfig{MeterProvider: o.provider, MinInterval: time.Nanosecond, Wait: patience.Limit})
+	inspection, err := ladderotel.RegisterInspection(operator, ladderotel.InspectionConfig{MeterProvider: o.provider, MinInterval: time.Nanosecond, Wait: testwait.Limit})
 	require.NoError(t, err)
 	s = o.until(t, func(s series) bool {
 		inTop := s[fmt.Sprintf("ladder.level.messages{ladder.level=%d}", top)].value
@@ -259,7 +259,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	assert.Empty(t, o.collect(t).of("ladder.inspection.up", "ladder.waiting", "ladder.level."), "it is not reported any more")
 
 	// Blocked.
-	_, err = broker.Ctl(patience.Context(t), "set_vm_memory_high_watermark", "0")
+	_, err = broker.Ctl(testwait.Context(t), "set_vm_memory_high_watermark", "0")
 	require.NoError(t, err)
 	blocked := 0
 	o.until(t, func(s series) bool {
@@ -270,7 +270,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 		}
 		return blocked > 0 && s["ladder.blocked{}"].value == 1
 	})
-	_, err = broker.Ctl(patience.Context(t), "set_vm_memory_high_watermark", "0.9")
+	_, err = broker.Ctl(testwait.Context(t), "set_vm_memory_high_watermark", "0.9")
 	require.NoError(t, err)
 	s = o.until(t, func(s series) bool { return s["ladder.blocked{}"].value == 0 })
 	total := 0.0
@@ -305,7 +305,7 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	passive, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: observer}), Passive: true})
 	require.NoError(t, err)
 	for range 5 {
-		require.ErrorIs(t, passive.PublishDelayed(patience.Context(t), "work", long/2, amqp.Publishing{}), ladder.ErrUnroutable)
+		require.ErrorIs(t, passive.PublishDelayed(testwait.Context(t), "work", long/2, amqp.Publishing{}), ladder.ErrUnroutable)
 	}
 	s = o.collect(t)
 	assert.InDelta(t, 5, s[fmt.Sprintf("messaging.client.sent.messages{error.type=unroutable,ladder.level=%d}", top-1)].value, 0)
@@ -313,8 +313,8 @@ func TestFaultMetricsShowWhatHappens(t *testing.T) {
 	assert.Equal(t, b.expected(4, 1), sums(s))
 	assert.InDelta(t, b.hops, s["ladder.publish.hops{}"].sum, 0)
 	stop()
-	require.NoError(t, passive.Close(patience.Context(t)))
-	require.NoError(t, p.Close(patience.Context(t)))
+	require.NoError(t, passive.Close(testwait.Context(t)))
+	require.NoError(t, p.Close(testwait.Context(t)))
 	assert.Equal(t, b.expected(0, 1), sums(o.collect(t)))
 }
 
@@ -383,5 +383,5 @@ func total(s series, metric string) float64 {
 
 // patient returns a connection that survives a pause of the broker.
 func patient(o ladder.Observer, url string) *ladder.Connection {
-	return brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o, Heartbeat: patience.Limit})
+	return brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o, Heartbeat: testwait.Limit})
 }

@@ -20,7 +20,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderotel"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/ops"
@@ -29,7 +29,7 @@ import (
 // ended waits until n spans have ended, and returns them by the first word of their names.
 func (o *telemetry) ended(t *testing.T, n int) map[string]tracetest.SpanStubs {
 	t.Helper()
-	require.Eventually(t, func() bool { return len(o.spans.GetSpans()) >= n }, 2*patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(o.spans.GetSpans()) >= n }, 2*testwait.Limit, 10*time.Millisecond)
 	spans := o.spans.GetSpans()
 	require.Len(t, spans, n)
 	byName := map[string]tracetest.SpanStubs{}
@@ -72,7 +72,7 @@ func TestTraceAcrossADelay(t *testing.T) {
 	require.NoError(t, err)
 	bag, err := baggage.New(member)
 	require.NoError(t, err)
-	ctx, request := o.tracer.Tracer("test").Start(baggage.ContextWithBaggage(patience.Context(t), bag), "request")
+	ctx, request := o.tracer.Tracer("test").Start(baggage.ContextWithBaggage(testwait.Context(t), bag), "request")
 	require.NoError(t, p.PublishDelayed(ctx, "email.delivery", 1270*time.Millisecond, amqp.Publishing{MessageId: "m", Body: []byte("body")}))
 	request.End()
 
@@ -131,7 +131,7 @@ func TestTraceAcrossRetries(t *testing.T) {
 		}
 		return nil
 	}))
-	require.NoError(t, p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "email.delivery", Delay: 50 * time.Millisecond, Publishing: amqp.Publishing{MessageId: "m"}}}))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), []ladder.Message{{Destination: "email.delivery", Delay: 50 * time.Millisecond, Publishing: amqp.Publishing{MessageId: "m"}}}))
 
 	spans := o.ended(t, 5)
 	publish := spans["publish"][0]
@@ -152,7 +152,7 @@ func TestTraceAcrossRetries(t *testing.T) {
 	o.until(t, func(s series) bool {
 		return s["messaging.client.consumed.messages{ladder.outcome=failed,messaging.destination.name=mailer}"].value == 1
 	})
-	result, err := operator.ReplayFailed(patience.Context(t), "mailer", nil)
+	result, err := operator.ReplayFailed(testwait.Context(t), "mailer", nil)
 	require.NoError(t, err)
 	require.Equal(t, ops.Result{Done: 1, Unseen: result.Unseen}, result)
 	spans = o.ended(t, 6)

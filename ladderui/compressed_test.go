@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 func TestCompressedBodies(t *testing.T) {
@@ -35,7 +35,7 @@ func TestCompressedBodies(t *testing.T) {
 
 	_, text = s.ask(http.MethodPost, "message?queue=mailer.failed&id="+keys[0], url.Values{"body": {`{"to": "corrected"}`}})
 	require.Contains(t, text, "was corrected")
-	unpacked, err := gzip.NewReader(strings.NewReader(rig.Receive(t, s.arrived)))
+	unpacked, err := gzip.NewReader(strings.NewReader(fixture.Receive(t, s.arrived)))
 	require.NoError(t, err)
 	body, err := io.ReadAll(unpacked)
 	require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -94,12 +94,12 @@ func TestWebhooksThatMustNotGoOut(t *testing.T) {
 func TestFailedMessagesOfARenamedQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "mailr", Destinations: []string{"old"}}))
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "mailr", Destinations: []string{"old"}}))
 	s.store("mailr", 1, func(_ int, m *amqp.Publishing) { m.Body = []byte("a") })
 	_, err := s.channel().QueueDelete("mailr", false, false, false)
 	require.NoError(t, err)
 	var text string
-	patience.Poll(patience.Limit, func() bool { // the broker's statistics can still show an empty queue
+	testwait.Poll(testwait.Limit, func() bool { // the broker's statistics can still show an empty queue
 		_, text = s.ask(http.MethodGet, "messages?queue=mailr.failed", nil)
 		return strings.Contains(text, "Replay to…")
 	})

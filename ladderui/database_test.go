@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -41,7 +41,7 @@ func newTimerSite(tb testing.TB) *timerSite {
 	tb.Cleanup(s.pool.Close)
 	s.timers, err = timer.New(timer.Config{Schema: s.schema})
 	require.NoError(tb, err)
-	require.NoError(tb, s.timers.Migrate(patience.Context(tb), s.pool))
+	require.NoError(tb, s.timers.Migrate(testwait.Context(tb), s.pool))
 	tb.Cleanup(func() { s.exec(`DROP SCHEMA ladder CASCADE`) })
 	s.operator = unreachable(tb, ladder.Config{Unit: time.Minute, Levels: 3})
 	s.restart(s.pool)
@@ -68,7 +68,7 @@ func (s *timerSite) exec(statement string, args ...any) {
 func (s *timerSite) schedule(to string, keys ...string) {
 	s.Helper()
 	for _, key := range keys {
-		_, err := s.timers.Schedule(patience.Context(s), s.pool, timer.Timer{Destination: to, Key: key, Delay: 48 * time.Hour})
+		_, err := s.timers.Schedule(testwait.Context(s), s.pool, timer.Timer{Destination: to, Key: key, Delay: 48 * time.Hour})
 		require.NoError(s, err)
 	}
 }
@@ -82,7 +82,7 @@ func (s *timerSite) claimed(to, key string, attempts int, retryAt string) {
 
 func (s *timerSite) list(to string) []timer.Entry {
 	s.Helper()
-	entries, err := s.timers.List(patience.Context(s), s.pool, to, timer.ListOptions{})
+	entries, err := s.timers.List(testwait.Context(s), s.pool, to, timer.ListOptions{})
 	require.NoError(s, err)
 	return entries
 }

@@ -7,14 +7,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestFaultPageNamesAFullQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{
 		Queue: "orders", Destinations: []string{"order"},
 		Arguments: map[string]any{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"},
 	}))
@@ -31,7 +31,7 @@ func TestFaultPageShowsABlockedLevel(t *testing.T) {
 	ch := s.channel()
 	_, err := ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	require.NoError(t, s.operator.Ladder().Bind(patience.Context(t), ch, "orders", "order")) // the operator would isolate it
+	require.NoError(t, s.operator.Ladder().Bind(testwait.Context(t), ch, "orders", "order")) // the operator would isolate it
 	route, err := s.operator.Ladder().Route(1, "order")
 	require.NoError(t, err)
 	for range 41 {
@@ -41,7 +41,7 @@ func TestFaultPageShowsABlockedLevel(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, found, err := ch.Get(s.operator.Ladder().ParkingQueue(), false)
 		return err == nil && found
-	}, patience.Limit, 100*time.Millisecond)
+	}, testwait.Limit, 100*time.Millisecond)
 	page := s.open("", true)
 	page.sees("40 messages are held up")
 	page.sees("Delayed\n40\n40 of them stuck")

@@ -19,7 +19,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -80,7 +80,7 @@ func TestOneBadBodyAmongMany(t *testing.T) {
 			m.Body, m.Headers["tenant"] = []byte("\n{\"amount\":\n12,50}"), "Müller & Söhne"
 		}
 	})
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "audit", Destinations: []string{destination}}))
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "audit", Destinations: []string{destination}}))
 	page := s.open("", false)
 	page.click(`//a[@aria-label="5,000 failed in mailer"]`)
 	page.fill("Contains", "MÜLLER")
@@ -110,13 +110,13 @@ func TestFaultOutage(t *testing.T) {
 	broker := brokertest.Private(t)
 	s := newSiteOn(t, broker, nil)
 	page := s.open("", true)
-	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), destination, 6*time.Minute+time.Second, amqp.Publishing{}))
+	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), destination, 6*time.Minute+time.Second, amqp.Publishing{}))
 	published := time.Now()
 	page.sees("No problems found", "Delayed\n1\n")
-	require.NoError(t, broker.Stop(patience.Context(t)))
+	require.NoError(t, broker.Stop(testwait.Context(t)))
 	page.sees("This page is out of date")
 	time.Sleep(time.Until(published.Add(15 * time.Second))) // the outage; a shorter one is no finding
-	require.NoError(t, broker.Start(patience.Context(t)))
+	require.NoError(t, broker.Start(testwait.Context(t)))
 	page.until("This page is out of date", false)
 	page.reloadUntil("warning: broker-restarted")
 	page.click(`//button[.="Realign"]`)
@@ -175,7 +175,7 @@ func TestFaultLateMessage(t *testing.T) {
 	page.sees("mailer\tpaused") // the page shows why it has not come
 	page.click(`//td/button[.="Resume"]`)
 	s.arrives("late")
-	require.Eventually(t, func() bool { return s.late.last.Load() != nil }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return s.late.last.Load() != nil }, testwait.Limit, 10*time.Millisecond)
 	assert.Regexp(t, `queue=mailer .*message_id=order-17 .*=1h\d+m`, *s.late.last.Load())
 }
 
@@ -227,7 +227,7 @@ func TestListForAnAuditor(t *testing.T) {
 	require.Eventually(t, func() bool {
 		file, err = os.ReadFile(filepath.Join(folder, "mailer.failed.csv"))
 		return err == nil && len(file) > 0
-	}, patience.Limit, 50*time.Millisecond)
+	}, testwait.Limit, 50*time.Millisecond)
 
 	text, marked := strings.CutPrefix(string(file), "\ufeff")
 	require.True(t, marked, "Excel needs the mark for umlauts")

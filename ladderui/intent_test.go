@@ -15,7 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -37,7 +37,7 @@ func newAudit(t *testing.T, s *site, change func(*ladderui.Config)) *audit {
 	s.operator, err = ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: brokertest.For(t).Broker.ManagementURL()})
 	require.NoError(t, err)
 	t.Cleanup(s.operator.Close)
-	require.NoError(t, s.operator.Declare(patience.Context(t)))
+	require.NoError(t, s.operator.Declare(testwait.Context(t)))
 	a.journal = s.operator.JournalReader(time.Time{})
 	s.serve(s.operator.With(ops.Intent{By: "root"}), func(c *ladderui.Config) {
 		c.User = func(r *http.Request) string { return r.Header.Get("User") }
@@ -59,7 +59,7 @@ func (a *audit) click(path string, form url.Values, kind ops.ActionKind, count i
 
 func (a *audit) next() ops.Action {
 	a.Helper()
-	j, err := a.journal.Read(patience.Context(a))
+	j, err := a.journal.Read(testwait.Context(a))
 	require.NoError(a, err)
 	actions := j.Actions(ops.Query{})
 	a.seen++

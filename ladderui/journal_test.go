@@ -19,8 +19,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -31,7 +31,7 @@ func (s *site) withJournal() *ladder.Ladder {
 	l, err := ladder.New(ladder.Config{Name: "noted", Unit: 100 * time.Millisecond, Levels: 2, Journal: true})
 	require.NoError(s, err)
 	s.operator = s.operator.For(l)
-	require.NoError(s, s.operator.Declare(patience.Context(s)))
+	require.NoError(s, s.operator.Declare(testwait.Context(s)))
 	s.serve(s.operator, func(c *ladderui.Config) { c.User = func(*http.Request) string { return "ann" } })
 	return l
 }
@@ -121,8 +121,8 @@ func TestWhatHappenedToAMessageAndWhoReplayedIt(t *testing.T) {
 	s := newSite(t, nil)
 	l := s.withJournal()
 	var repaired atomic.Bool
-	rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.Patient(s.url), Queue: "billing", Retry: ladder.ExponentialBackoff{Initial: 100 * time.Millisecond, MaxAttempts: 2},
+	fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.Patient(s.url), Queue: "billing", Retry: ladder.ExponentialBackoff{Initial: 100 * time.Millisecond, MaxAttempts: 2},
 	}, func(context.Context, *ladder.Delivery) error {
 		if repaired.Load() {
 			return nil
@@ -131,13 +131,13 @@ func TestWhatHappenedToAMessageAndWhoReplayedIt(t *testing.T) {
 	})
 	const id = `order <17> & "18"`
 	require.NoError(t, s.channel().Publish("", "billing", false, false, amqp.Publishing{MessageId: id}))
-	rig.WaitForCount(t, s.url, "billing.failed", 1)
+	fixture.WaitForCount(t, s.url, "billing.failed", 1)
 	repaired.Store(true)
 	page := s.open("messages?queue=billing.failed", false)
 	page.click(`//summary[.="Details"]`)
 	page.click(`//tbody//button[.="Replay"]`)
 	page.sees("1 message replayed")
-	patience.Poll(stepLimit, func() bool {
+	testwait.Poll(stepLimit, func() bool {
 		_, text := s.ask(http.MethodGet, "history?id="+url.QueryEscape(id), nil)
 		return strings.Contains(text, "succeeded in")
 	})
@@ -153,7 +153,7 @@ func TestWhatHappenedToAMessageAndWhoReplayedIt(t *testing.T) {
 func TestQueueThatHoldsBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	rig.Start(t, s.withJournal(), ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "billing"},
+	fixture.Start(t, s.withJournal(), ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "billing"},
 		func(context.Context, *ladder.Delivery) error {
 			return ladder.UnavailableFor(errors.New("the bank is closed"), time.Hour)
 		})
@@ -185,7 +185,7 @@ func BenchmarkOverview(b *testing.B) {
 	var queues []string
 	for i := range 50 {
 		queues = append(queues, fmt.Sprint("queue-", i))
-		require.NoError(b, s.operator.Declare(patience.Context(b), ops.ConsumerObjects{Queue: queues[i], Destinations: queues[i:]}))
+		require.NoError(b, s.operator.Declare(testwait.Context(b), ops.ConsumerObjects{Queue: queues[i], Destinations: queues[i:]}))
 	}
 	for k, ch := 10, s.channel(); k < l.Config().Levels; k++ {
 		route, err := l.Route(time.Second<<k, queues[0])

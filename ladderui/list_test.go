@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // found returns the first group of each match of a pattern in a page.
@@ -88,7 +88,7 @@ func TestMessagesThatAreTooOldShareAGroup(t *testing.T) {
 	s := newSite(t, nil)
 	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 3})
 	require.NoError(t, err)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "codes", MaxAge: 10 * time.Minute},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "codes", MaxAge: 10 * time.Minute},
 		func(context.Context, *ladder.Delivery) error { return nil })
 	ch := s.channel()
 	for i := range n {
@@ -96,7 +96,7 @@ func TestMessagesThatAreTooOldShareAGroup(t *testing.T) {
 			ladder.HeaderFirstDue: christmas.Add(time.Duration(i) * time.Minute).UnixMilli(), ladder.HeaderFailureReason: "smtp: connection refused",
 		}}))
 	}
-	rig.WaitForCount(t, s.url, "codes.failed", n)
+	fixture.WaitForCount(t, s.url, "codes.failed", n)
 	_, list := s.ask(http.MethodGet, "messages?queue=codes.failed", nil)
 	assert.Len(t, slices.Compact(found(list, `group=(\w+)`)), 1)
 	assert.Contains(t, list, "too old: it was first due at …, and MaxAge is …; the last error: smtp: connection refused")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -34,8 +34,8 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	l, long := s.withJournal(), strings.Repeat("a", 200)
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: long}))
-	require.NoError(t, s.operator.With(ops.Intent{By: long, Note: long}).PauseFor(patience.Context(t), long, 48*time.Hour))
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: long}))
+	require.NoError(t, s.operator.With(ops.Intent{By: long, Note: long}).PauseFor(testwait.Context(t), long, 48*time.Hour))
 	s.store(long, 1, func(_ int, m *amqp.Publishing) { m.Body, m.Headers[ladder.HeaderFailureReason] = []byte(long), long })
 	s.note(3, func(i int) journal.Note {
 		return journal.Note{

@@ -23,8 +23,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) { brokertest.Main(m) }
 const queue, destination = "mailer", "email.welcome"
 
 // stepLimit limits one step in the browser, or one request. It can read thousands of messages.
-const stepLimit = 3 * patience.Limit
+const stepLimit = 3 * testwait.Limit
 
 // A site is a ladder with a consumer, and a service with the page under /admin/ladder/.
 type site struct {
@@ -166,7 +166,7 @@ func (s *site) channel() *amqp.Channel {
 
 func (s *site) until(holds func(*ops.Report) bool) {
 	s.Helper()
-	for ctx := patience.Context(s); ; time.Sleep(50 * time.Millisecond) {
+	for ctx := testwait.Context(s); ; time.Sleep(50 * time.Millisecond) {
 		report, err := s.operator.Glance(ctx)
 		require.NoError(s, err)
 		if holds(report) {
@@ -181,7 +181,7 @@ func (s *site) publish(to string, bodies ...string) {
 	for i, body := range bodies {
 		messages[i] = ladder.Message{Destination: to, Publishing: amqp.Publishing{Body: []byte(body)}}
 	}
-	require.NoError(s, s.publisher.PublishBatch(patience.Context(s), messages))
+	require.NoError(s, s.publisher.PublishBatch(testwait.Context(s), messages))
 }
 
 // arrives waits for messages in any order.
@@ -208,7 +208,7 @@ var browser struct {
 
 func startBrowser(tb testing.TB) (context.Context, error) {
 	tb.Helper()
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WSURLReadTimeout(patience.Limit))
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WSURLReadTimeout(testwait.Limit))
 	allocator, end := chromedp.NewExecAllocator(context.Background(), options...)
 	brokertest.AfterTests(tb, func() error {
 		end()
@@ -318,7 +318,7 @@ func (t *tab) until(text string, has bool) {
 // reloadUntil opens the start page again until it contains a text.
 func (t *tab) reloadUntil(text string) {
 	t.Helper()
-	for ctx := patience.Context(t); ; time.Sleep(500 * time.Millisecond) {
+	for ctx := testwait.Context(t); ; time.Sleep(500 * time.Millisecond) {
 		t.do(chromedp.Navigate(eval[string](t, `new URL("./", location).href`)))
 		all := eval[string](t, `document.body.innerText`)
 		if strings.Contains(all, text) {

@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -35,7 +35,7 @@ func plainly(markup string) string {
 // reasons waits until the overview's table of reasons has a text, and returns all of it.
 func (s *site) reasons(want string) (table string) {
 	s.Helper()
-	patience.Poll(stepLimit, func() bool {
+	testwait.Poll(stepLimit, func() bool {
 		_, page := s.ask(http.MethodGet, "", nil)
 		table = plainly(reasonsTable.FindString(page))
 		return strings.Contains(table, want)
@@ -62,7 +62,7 @@ func TestTheSameStateGivesTheSameOverview(t *testing.T) {
 		"no template mailer 10 2025-12-24 08:51:30 UTC"
 	for range 3 {
 		assert.Equal(t, want, s.reasons("no template"))
-		_, err := s.operator.First(700).ScanFailed(patience.Context(t), queue, func(*ladder.Delivery) bool { return true })
+		_, err := s.operator.First(700).ScanFailed(testwait.Context(t), queue, func(*ladder.Delivery) bool { return true })
 		require.NoError(t, err, "this can change the order of the queue")
 		s.serve(s.operator, nil) // another replica
 	}
@@ -84,13 +84,13 @@ func TestMessagesThatAReaderHoldsStillCount(t *testing.T) {
 	s := newSite(t, nil)
 	s.store(queue, 1001, func(int, *amqp.Publishing) {})
 	s.reasons("smtp: connection refused mailer 1,001")
-	require.True(t, patience.Poll(stepLimit, func() bool {
-		past, err := s.operator.Backlogs(patience.Context(t), 5*time.Minute, ladder.FailedQueue(queue))
+	require.True(t, testwait.Poll(stepLimit, func() bool {
+		past, err := s.operator.Backlogs(testwait.Context(t), 5*time.Minute, ladder.FailedQueue(queue))
 		require.NoError(t, err)
 		return slices.Contains(past[ladder.FailedQueue(queue)].Lengths, 1001)
 	}), "the statistics must have the messages")
 	read := 0
-	_, err := s.operator.ScanFailed(patience.Context(t), queue, func(*ladder.Delivery) bool {
+	_, err := s.operator.ScanFailed(testwait.Context(t), queue, func(*ladder.Delivery) bool {
 		read++
 		if read == 1001 {
 			_, page := s.ask(http.MethodGet, "", nil)
@@ -120,10 +120,10 @@ func TestGroupLinksOfEarlierVersionsWork(t *testing.T) {
 func TestHeaderNamesClusterAndVirtualHost(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	report, err := s.operator.Glance(patience.Context(t))
+	report, err := s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
 	require.NotEmpty(t, report.Broker.Cluster)
-	unmanaged, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: rig.Patient(s.url)})
+	unmanaged, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: fixture.Patient(s.url)})
 	require.NoError(t, err)
 	for _, operator := range []*ops.Operator{s.operator, unmanaged} {
 		s.serve(operator, nil)
@@ -139,20 +139,20 @@ func TestFaultWhenWillTheBacklogBeGone(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	const backlog, each = 6000, 50 * time.Millisecond // five minutes
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "invoices", Destinations: []string{"invoice"}}))
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "invoices", Destinations: []string{"invoice"}}))
 	s.publish("invoice", make([]string, backlog)...)
 	page := s.open("", true)
 	page.reloadUntil("invoices\tno consumer")
 	var handled atomic.Int64
 	began := time.Now()
-	rig.Start(t, s.operator.Ladder(), ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "invoices", Concurrency: 1},
+	fixture.Start(t, s.operator.Ladder(), ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "invoices", Concurrency: 1},
 		func(context.Context, *ladder.Delivery) error {
 			time.Sleep(each)
 			handled.Add(1)
 			return nil
 		})
 	var gone, expected time.Time
-	patience.Poll(stepLimit, func() bool { // the first estimates include the time without a consumer
+	testwait.Poll(stepLimit, func() bool { // the first estimates include the time without a consumer
 		page.sees("invoices is catching up. At this rate its backlog of") // by the script
 		gone = time.UnixMilli(eval[int64](page, `Date.parse(document.querySelector("#troubles time")?.dateTime.replace(" ", "T")) || 0`))
 		expected = began.Add(time.Since(began) * backlog / time.Duration(max(1, handled.Load())))

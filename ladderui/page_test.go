@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -54,7 +54,7 @@ func TestFailedMessages(t *testing.T) {
 	page.sees("1 message replayed.")
 	s.arrives(`{"customer":18}`)
 	// The broker's statistics can still count the last message.
-	patience.Poll(patience.Limit, func() bool {
+	testwait.Poll(testwait.Limit, func() bool {
 		_, overview := s.ask(http.MethodGet, "", nil)
 		return strings.Contains(overview, "no message has failed")
 	})
@@ -67,7 +67,7 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	s := newSite(t, nil)
 	page := s.open("", true)
 	page.sees("No problems found.", "Failed\n0\n", "Delayed\n0\n")
-	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), destination, 6*time.Minute, amqp.Publishing{}))
+	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), destination, 6*time.Minute, amqp.Publishing{}))
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
 	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nall due by") // by the script
@@ -131,7 +131,7 @@ func TestParkedMessagesOfASibling(t *testing.T) {
 	s.serve(s.operator.For(l), nil)
 	s.open("", false).sees("There is ladder.3x1m, with 2 parked: see ladder --unit 1m0s --levels 3 ui")
 
-	require.NoError(t, s.operator.For(l).Declare(patience.Context(t)))
+	require.NoError(t, s.operator.For(l).Declare(testwait.Context(t)))
 	s.serve(s.operator.For(l), nil)
 	page := s.open("", false)
 	page.sees("In ladder.3x1m: 2 parked, 0 waiting.", "ladder --unit 1m0s --levels 4 migrate --from-levels 3")

@@ -9,7 +9,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -23,7 +23,7 @@ func TestOneCustomersTimer(t *testing.T) {
 	due := time.Now().Add(72 * time.Hour)
 	for i := range 130 {
 		to := []string{destination, "invoice"}[i/60%2]
-		_, err := timers.Schedule(patience.Context(t), db, timer.Timer{Destination: to, Key: fmt.Sprintf("trial:Customer-%03d:end", i), At: due})
+		_, err := timers.Schedule(testwait.Context(t), db, timer.Timer{Destination: to, Key: fmt.Sprintf("trial:Customer-%03d:end", i), At: due})
 		require.NoError(t, err)
 	}
 	page := s.open("explain", true)
@@ -50,7 +50,7 @@ func TestOneCustomersTimer(t *testing.T) {
 	page.fill("New time", fmt.Sprint(year, "-12-24 9:00"))
 	page.click(`//button[.="Move"]`)
 	page.sees(fmt.Sprint("at ", year, "-12-24 09:00:00 +01:00."))
-	moved, err := timers.List(patience.Context(t), db, "invoice", timer.ListOptions{Contains: "077"})
+	moved, err := timers.List(testwait.Context(t), db, "invoice", timer.ListOptions{Contains: "077"})
 	require.NoError(t, err)
 	require.Len(t, moved, 1)
 	require.Equal(t, time.Date(year, 12, 24, 8, 0, 0, 0, time.UTC), moved[0].Due.UTC())
@@ -65,7 +65,7 @@ func TestTimersWithoutScripts(t *testing.T) {
 	s := newTimerSite(t)
 	timers, db := s.timers, s.pool
 	for _, key := range []string{"trial:1", "other\nline"} {
-		_, err := timers.Schedule(patience.Context(t), db, timer.Timer{Destination: destination, Key: key, At: time.Now().Add(time.Hour)})
+		_, err := timers.Schedule(testwait.Context(t), db, timer.Timer{Destination: destination, Key: key, At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
 	}
 	page := s.open("timers", false)
@@ -79,10 +79,10 @@ func TestTimersWithoutScripts(t *testing.T) {
 	page.fill("New time", "30d")
 	page.click(`//button[.="Move"]`)
 	page.sees("trial:1 is due in 30d")
-	left, err := timers.List(patience.Context(t), db, destination, timer.ListOptions{})
+	left, err := timers.List(testwait.Context(t), db, destination, timer.ListOptions{})
 	require.NoError(t, err)
 	require.Len(t, left, 1)
-	require.WithinDuration(t, time.Now().Add(30*24*time.Hour), left[0].Due, patience.Limit)
+	require.WithinDuration(t, time.Now().Add(30*24*time.Hour), left[0].Due, testwait.Limit)
 }
 
 func TestWhatIsDueTomorrow(t *testing.T) {

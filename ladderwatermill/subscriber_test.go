@@ -18,7 +18,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderwatermill"
 )
 
@@ -30,7 +30,7 @@ func receive[T any](t *testing.T, from <-chan T) T {
 	case value, open := <-from:
 		require.True(t, open, "the channel is closed")
 		return value
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		require.Fail(t, "nothing came")
 		panic("unreachable")
 	}
@@ -185,7 +185,7 @@ func (s *site) take(queue string) *ladder.Delivery {
 		var found bool
 		d, found, err = channel.Get(queue, true)
 		return err != nil || found
-	}, patience.Limit, 20*time.Millisecond)
+	}, testwait.Limit, 20*time.Millisecond)
 	require.NoError(s, err)
 	return s.ladder.ParseDelivery(d)
 }
@@ -370,7 +370,7 @@ func TestPassOn(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.VHost(t))
 	require.NoError(t, s.subscriber("", ladder.ConsumerConfig{}).SubscribeInitialize("produced"))
-	stop := s.route(ladder.ConsumerConfig{}, message.PassthroughHandler, middleware.Timeout(patience.Limit))
+	stop := s.route(ladder.ConsumerConfig{}, message.PassthroughHandler, middleware.Timeout(testwait.Limit))
 	defer stop()
 	m := message.NewMessage("m", nil)
 	delay.Message(m, delay.For(100*time.Millisecond))
@@ -384,7 +384,7 @@ func TestShutdownTimeout(t *testing.T) {
 	s := newSite(t, brokertest.VHost(t))
 	require.NoError(t, s.subscriber("", ladder.ConsumerConfig{}).SubscribeInitialize("produced"))
 	begun, release := make(chan context.Context, 1), make(chan struct{})
-	stop := s.route(ladder.ConsumerConfig{ShutdownTimeout: 2 * patience.Limit}, func(m *message.Message) ([]*message.Message, error) {
+	stop := s.route(ladder.ConsumerConfig{ShutdownTimeout: 2 * testwait.Limit}, func(m *message.Message) ([]*message.Message, error) {
 		begun <- m.Context()
 		<-release
 		return message.Messages{message.NewMessage("result", nil)}, m.Context().Err()

@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // A canary has an entry of its own, with the arguments of a consumer's. It differs in three ways:
@@ -33,14 +33,14 @@ func (c *canary) unboundDestination() string { return c.destination + "unbound" 
 // that over a quorum queue.
 func (c *canary) openEntry(ctx context.Context) pathOutcome {
 	l, name := c.site.Ladder, c.entryName()
-	if !site.HasEntries(l) {
+	if !broker.HasEntries(l) {
 		return pathOutcome{PathSkipped, "classic ladders, those of other formats and those with very long names have no entry queues"}
 	}
 	key, err := l.BindingKey(c.retryDestination())
 	if err != nil {
 		return pathOutcome{PathSkipped, err.Error()}
 	}
-	arguments := site.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
+	arguments := broker.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
 	arguments["x-dead-letter-exchange"], arguments["x-expires"] = name, c.expires().Milliseconds()
 	err = c.site.Connected(ctx, func(s *session.Session) error {
 		if err := c.addExchange(ctx, s, c.alternateName(), "fanout", "", nil); err != nil {
@@ -71,7 +71,7 @@ func (c *canary) addExchange(ctx context.Context, s *session.Session, name, kind
 // closeEntry deletes what exists of the entry. The exchanges go first: deleting a quorum queue while
 // it dead-letters can stop all dead-lettering on a node of RabbitMQ 4.3.
 func (c *canary) closeEntry(ctx context.Context, s *session.Session) error {
-	if c.entry == (pathOutcome{}) || !site.HasEntries(c.site.Ladder) {
+	if c.entry == (pathOutcome{}) || !broker.HasEntries(c.site.Ladder) {
 		return nil
 	}
 	err := s.Do(ctx, func(ch *amqp.Channel) error {

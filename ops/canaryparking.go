@@ -7,7 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // park tests that the parking queue takes a message that no queue is bound for. The broker's confirm
@@ -34,7 +34,7 @@ func (c *canary) parkOn(ctx context.Context, ch *amqp.Channel) (pathOutcome, err
 	withoutPolicy := pathOutcome{PathSkipped, "ladders of other formats park only after `ladder parking policy --apply`"}
 	state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 	switch {
-	case site.IsNotFound(err) && !c.site.Format.Parks:
+	case broker.IsNotFound(err) && !c.site.Format.Parks:
 		return withoutPolicy, nil
 	case err != nil:
 		return pathOutcome{}, err

@@ -10,9 +10,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
@@ -24,7 +24,7 @@ func (d *diagnosis) checkDeadLetterKeys() {
 	}
 	hasDestinations := map[string]bool{}
 	for _, w := range d.snapshot.Ways(d.ladder) {
-		hasDestinations[w.Destination] = hasDestinations[w.Destination] || !survey.IsForRetries(d.ladder, w.Key)
+		hasDestinations[w.Destination] = hasDestinations[w.Destination] || !snapshot.IsForRetries(d.ladder, w.Key)
 	}
 	for name, q := range routes.Queues {
 		exchange := routes.Exchanges[q.Exchange]
@@ -47,7 +47,7 @@ func (d *diagnosis) checkDeadLetterKeys() {
 // routesRetries tells whether a dead-letter exchange routes the keys that the ladder gives to the
 // retries and replays of a queue. It is also true for an exchange that routes nothing: a retry then
 // fares like any other message.
-func (d *diagnosis) routesRetries(e survey.DeadLetterExchange, queue string) bool {
+func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
 	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", Says: e.Policy}); p != nil && alternate == nil {
 		alternate = p.Definition[topic.AlternateExchange]
@@ -56,7 +56,7 @@ func (d *diagnosis) routesRetries(e survey.DeadLetterExchange, queue string) boo
 		return true
 	}
 	destinations := []string{d.ladder.RetryDestination(queue)}
-	if site.HasEntries(d.ladder) {
+	if broker.HasEntries(d.ladder) {
 		destinations = append(destinations, entry.Of(d.ladder.String(), queue).Address())
 	}
 	keys := []string{queue} // of a replay
@@ -69,7 +69,7 @@ func (d *diagnosis) routesRetries(e survey.DeadLetterExchange, queue string) boo
 }
 
 // whyKeysAreLost says why retries cannot carry a routing key that leads to a queue, or "".
-func (d *diagnosis) whyKeysAreLost(queue string, q survey.KeyedQueue) string {
+func (d *diagnosis) whyKeysAreLost(queue string, q snapshot.KeyedQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
@@ -104,7 +104,7 @@ func withoutWildcards(key, word string) string {
 
 // giveDeadLetterKey is the remedy. Only one policy applies to a queue, so the new one repeats that
 // of today.
-func (d *diagnosis) giveDeadLetterKey(queue string, q survey.KeyedQueue, e survey.DeadLetterExchange) string {
+func (d *diagnosis) giveDeadLetterKey(queue string, q snapshot.KeyedQueue, e snapshot.DeadLetterExchange) string {
 	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
 	if len(e.Bindings) == 0 || !d.snapshot.Policies.Seen() {
 		return advice + ". Add dead-letter-routing-key to its policy."

@@ -7,15 +7,15 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // checkEntries checks the entry queues and the bindings around them.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
-	ways := map[string][]survey.Way{}
+	ways := map[string][]snapshot.Way{}
 	for _, w := range s.Ways(d.ladder) {
 		if w.DestinationType == "queue" {
 			ways[w.Destination] = append(ways[w.Destination], w)
@@ -45,7 +45,7 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
 	for _, b := range d.snapshot.Bindings[d.ladder.DeliveryExchange()] {
-		if (b.Destination == name || b.Destination == bypass) && !survey.IsForRetries(d.ladder, b.Key) {
+		if (b.Destination == name || b.Destination == bypass) && !snapshot.IsForRetries(d.ladder, b.Key) {
 			destinations = append(destinations, d.destinationOf(&topic.Route{Key: b.Key, Words: topic.WordsOf(b.Key)}))
 		}
 	}
@@ -55,14 +55,14 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
 			"Restart the queue's consumer, or run "+commandline.For("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")
 	} else if len(destinations) > 0 {
-		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+site.Some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
+		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+broker.Some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
 			"Start the queue's consumer or node, then run `ladder parking replay`. If the queue is gone for good, run "+
 				commandline.For("unbind", append([]string{cmp.Or(queue, "QUEUE")}, destinations...)...)+".")
 	}
 }
 
 // checkDoubles finds messages that reach a queue both directly and through its entry.
-func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []survey.Way) {
+func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []snapshot.Way) {
 	var doubled []string
 	for _, w := range ways {
 		words := topic.WordsOf(w.Key)
@@ -75,12 +75,12 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []survey.
 		case topic.Overlap(words, topic.KeyWords(d.ladder, retries)):
 			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
 				"Bind each destination with `ladder bind`, then delete this binding.")
-		case !w.Isolated && slices.ContainsFunc(ways, func(other survey.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !survey.IsForRetries(d.ladder, w.Key):
+		case !w.Isolated && slices.ContainsFunc(ways, func(other snapshot.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !snapshot.IsForRetries(d.ladder, w.Key):
 			doubled = append(doubled, d.destinationOf(&topic.Route{Key: w.Key, Words: words}))
 		}
 	}
 	if len(doubled) > 0 {
-		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+site.Some(doubled)+" come twice: directly and through its entry queue. The second binding comes from an earlier version of ladder, from a call of Ladder.Bind, or from a consumer that stalled while an operator isolated the queue or undid that.",
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+broker.Some(doubled)+" come twice: directly and through its entry queue. The second binding comes from an earlier version of ladder, from a call of Ladder.Bind, or from a consumer that stalled while an operator isolated the queue or undid that.",
 			"If that program will keep binding the queue, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
 	}
 }

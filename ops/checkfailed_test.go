@@ -7,16 +7,16 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 func TestFailedQueueThatDoesNotRun(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	d := &diagnosis{ladder: l, snapshot: survey.NewSnapshot()}
-	d.snapshot.Failed.Queues = []survey.FailedQueue{{Queue: "mailer.failed"}}
-	d.snapshot.Queue["mailer.failed"] = management.Queue{Name: "mailer.failed", State: survey.NodeDown}
+	d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
+	d.snapshot.Failed.Queues = []snapshot.FailedQueue{{Queue: "mailer.failed"}}
+	d.snapshot.Queue["mailer.failed"] = management.Queue{Name: "mailer.failed", State: snapshot.NodeDown}
 	d.checkFailedMessages()
 	require.Len(t, d.findings, 1)
 	require.Equal(t, QueueNotRunning, d.findings[0].Code)
@@ -30,8 +30,8 @@ func TestAdviceQuotesTheFailedQueue(t *testing.T) {
 		"mailer.failed": "mailer", "it's $(x).failed": `'it'\''s $(x)'`, "-v.failed": "-- -v", ".failed": ".failed",
 		"payment.failed.failed": "payment.failed.failed",
 	} {
-		d := &diagnosis{ladder: l, snapshot: survey.NewSnapshot()}
-		d.snapshot.Failed.Queues = []survey.FailedQueue{{Queue: queue, Ready: 1}}
+		d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
+		d.snapshot.Failed.Queues = []snapshot.FailedQueue{{Queue: queue, Ready: 1}}
 		d.checkFailedMessages()
 		require.Len(t, d.findings, 1)
 		for _, verb := range []string{"list", "replay", "drop --note WHY"} {

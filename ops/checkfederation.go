@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
-	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // federationKeys are the keys with which a policy federates an object.
@@ -64,7 +64,7 @@ func (f *federated) describe() (Severity, string) {
 	say := func(names []string, format string) {
 		slices.Sort(names)
 		if len(names) > 0 {
-			sentences = append(sentences, fmt.Sprintf(format, site.Some(names)))
+			sentences = append(sentences, fmt.Sprintf(format, broker.Some(names)))
 		}
 	}
 	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")

@@ -9,7 +9,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 func TestFederationInEachFormat(t *testing.T) {
@@ -20,7 +20,7 @@ func TestFederationInEachFormat(t *testing.T) {
 	require.NoError(t, err)
 	for _, l := range []*ladder.Ladder{ours, ladder.NServiceBusV2(), celery} {
 		check := func(pattern string) []Finding {
-			d := &diagnosis{ladder: l, snapshot: survey.NewSnapshot()}
+			d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
 			for _, name := range []string{"orders", l.Level(3), l.DeliveryExchange()} {
 				d.snapshot.Exchange[name] = management.Exchange{Name: name}
 			}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // checkHolding finds holding queues whose messages do not reach their destinations on time.
@@ -26,7 +26,7 @@ func (d *diagnosis) checkHolding() {
 }
 
 // holdingNotes returns a note if only some of the holding queues can be used.
-func holdingNotes(l *ladder.Ladder, s *survey.Snapshot) []string {
+func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 	missing := len(l.HoldingQueues()) - len(s.PresentHolding(l).Bindings)
 	if !s.Managed || len(s.Holding.Queues) == 0 || missing == 0 {
 		return nil

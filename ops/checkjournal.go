@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/suggest"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // notesAreLost is the effect of a broken journal. No message is harmed, so all its findings are
@@ -44,20 +44,20 @@ func (d *diagnosis) checkJournalRuns() bool {
 	s, q := d.snapshot, d.snapshot.Journal.Queue
 	object := "stream " + q.Name
 	switch {
-	case survey.LacksMajority(q):
+	case snapshot.LacksMajority(q):
 		d.add(Warning, JournalDown, object, fmt.Sprintf("Only %d of its %d replicas run, which is no majority.", len(q.Online), len(q.Members))+notesAreLost,
-			"Start the nodes "+strings.Join(site.MissingFrom(q.Online, q.Members), ", ")+". If they run, read their logs.")
+			"Start the nodes "+strings.Join(broker.MissingFrom(q.Online, q.Members), ", ")+". If they run, read their logs.")
 		return false
 	case s.IsDown(q):
 		d.add(Warning, JournalDown, object, "It does not run."+notesAreLost, "Start all nodes. If they run, read their logs.")
 		return false
 	}
-	if lacking := site.MissingFrom(q.Members, s.Broker.Up); len(q.Members) > 0 && len(lacking) > 0 {
+	if lacking := broker.MissingFrom(q.Members, s.Broker.Up); len(q.Members) > 0 && len(lacking) > 0 {
 		var commands []string
 		for _, node := range lacking {
 			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica %s%s`", suggest.VHost("--vhost", s.Broker.VHost), suggest.Arguments(suggest.Quote, q.Name, node)))
 		}
-		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+site.Some(lacking)+". A reader of the journal fails if it can only connect there.",
+		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+broker.Some(lacking)+". A reader of the journal fails if it can only connect there.",
 			"Run "+strings.Join(commands, ", then ")+".")
 	}
 	return true

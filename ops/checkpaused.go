@@ -8,8 +8,8 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // checkPaused reports each paused queue, so that no pause is forgotten.
@@ -36,7 +36,7 @@ func (d *diagnosis) checkPaused() {
 const pauseGrace = time.Minute
 
 // aboutPause says what is known of a pause. Each sentence begins with a space.
-func aboutPause(p survey.Pause, now time.Time) string {
+func aboutPause(p snapshot.Pause, now time.Time) string {
 	const layout = "2006-01-02 15:04:05 MST"
 	moment := func(t time.Time) string { return t.UTC().Format(layout) + " (" + commandline.FromNow(t.Sub(now)) + ")" }
 	var about strings.Builder
@@ -65,7 +65,7 @@ func aboutPause(p survey.Pause, now time.Time) string {
 func pausedState(q management.Queue) string {
 	waiting := "Its number of messages is unknown"
 	if q.Ready != nil {
-		waiting = messages(*q.Ready + survey.OrZero(q.Unacknowledged))
+		waiting = messages(*q.Ready + snapshot.OrZero(q.Unacknowledged))
 	}
 	const why = " A consumer needs up to 20 seconds to notice a pause, and then finishes its messages. Consumers that use another library ignore a pause."
 	switch {
@@ -88,11 +88,11 @@ func (d *diagnosis) pauseRisks(q management.Queue) string {
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
 		if limit := s.Setting(q, key); limit != nil && !s.Rejects(q) {
-			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, site.Plain(limit))
+			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, broker.Plain(limit))
 		}
 	}
 	if expires := s.Setting(q, "expires"); expires != nil {
-		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", site.Plain(expires))
+		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", broker.Plain(expires))
 	}
 	return risks.String()
 }

@@ -6,14 +6,14 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 func TestAPauseIsOverdueAfterAMinute(t *testing.T) {
 	t.Parallel()
 	end := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
-	assert.Empty(t, aboutPause(survey.Pause{}, end))
-	assert.Equal(t, " The pause ends at 2026-05-04 12:00:00 UTC (in 1h).", aboutPause(survey.Pause{Until: end}, end.Add(-time.Hour)))
-	assert.NotContains(t, aboutPause(survey.Pause{Until: end}, end.Add(time.Minute)), "overdue")
-	assert.Contains(t, aboutPause(survey.Pause{Until: end}, end.Add(2*time.Minute)), "overdue: it should have ended at 2026-05-04 12:00:00 UTC (2m ago)")
+	assert.Empty(t, aboutPause(snapshot.Pause{}, end))
+	assert.Equal(t, " The pause ends at 2026-05-04 12:00:00 UTC (in 1h).", aboutPause(snapshot.Pause{Until: end}, end.Add(-time.Hour)))
+	assert.NotContains(t, aboutPause(snapshot.Pause{Until: end}, end.Add(time.Minute)), "overdue")
+	assert.Contains(t, aboutPause(snapshot.Pause{Until: end}, end.Add(2*time.Minute)), "overdue: it should have ended at 2026-05-04 12:00:00 UTC (2m ago)")
 }

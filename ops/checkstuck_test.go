@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // After a retry has passed on a part, the rest waits for minutes although the queue is empty.
@@ -27,12 +27,12 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		unseen   int
 	}{
 		"just retried":        {true, 30, 0, 0, 1},
-		"a few that stay":     {true, 2, survey.MediumStay, 1, 0},
-		"passing":             {true, 2, survey.HistoryStep, 0, 0},
+		"a few that stay":     {true, 2, snapshot.MediumStay, 1, 0},
+		"passing":             {true, 2, snapshot.HistoryStep, 0, 0},
 		"busy, with no limit": {false, 30, 0, 0, 0},
-		"was down":            {false, 2, survey.MediumStay, 0, 1},
+		"was down":            {false, 2, snapshot.MediumStay, 0, 1},
 	} {
-		s := survey.NewSnapshot()
+		s := snapshot.NewSnapshot()
 		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{Name: names.Queue(), DeadLettering: &c.held}, c.age
 		s.Bindings[names.Queue()] = []management.Binding{{Destination: "orders", DestinationType: "queue"}}
 		if c.limited {

@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // This file finds the failed queue for a name, and keeps operations out of consumers' queues.
@@ -75,7 +75,7 @@ func (o *Operator) useOf(ctx context.Context, queue string) (use queueUse, err e
 	if o.site.Management != nil {
 		use, err = o.askForUse(ctx, queue)
 	}
-	if o.site.Management == nil || err != nil && site.CanContinueWithoutAPI(ctx, err) {
+	if o.site.Management == nil || err != nil && broker.CanContinueWithoutAPI(ctx, err) {
 		err = o.site.Connected(ctx, func(s *session.Session) error {
 			facts, _ := declare.Learn(ctx, s, queue, map[string]any{})
 			use.lasting = facts.Arguments != nil && !facts.Temporary
@@ -107,11 +107,11 @@ func (o *Operator) askForUse(ctx context.Context, queue string) (use queueUse, e
 	if err != nil {
 		return use, err
 	}
-	s := survey.NewSnapshot()
+	s := snapshot.NewSnapshot()
 	if isFailedQueue(queue) {
 		q.Effective = nil // a policy for "^mailer" must not hide the messages of mailer.failed
 	} else {
-		_ = s.Take(ctx, &o.site, survey.LookAtOverview, survey.LookAtPolicies) // or the effective definition decides
+		_ = s.Take(ctx, &o.site, snapshot.LookAtOverview, snapshot.LookAtPolicies) // or the effective definition decides
 	}
 	if use = (queueUse{live: s.IsTemporary(q), lasting: !q.AutoDelete}); use.live {
 		return use, nil

@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/binder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/intake"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // isolateNewcomers isolates the queues that are not bound yet, if they can refuse messages or if
@@ -23,7 +23,7 @@ import (
 // only logs a failure, and leaves time for the binding.
 func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, queues ...string) {
 	queues = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), o.site.OwnsQueue)
-	if !site.HasEntries(o.site.Ladder) || len(queues) == 0 {
+	if !broker.HasEntries(o.site.Ladder) || len(queues) == 0 {
 		return
 	}
 	if o.site.Management == nil {
@@ -62,7 +62,7 @@ func (o *Operator) warnNotIsolated(ctx context.Context, queues []string, err err
 			program.Flags += "--management-url <URL> "
 		}
 		o.site.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
-			"queues", site.Some(queues), "error", err, suggest.Key, program.Command("isolate", queues...))
+			"queues", broker.Some(queues), "error", err, suggest.Key, program.Command("isolate", queues...))
 	}
 }
 
@@ -84,7 +84,7 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 	if len(unbound) == 0 {
 		return nil, nil, nil
 	}
-	s, err := survey.LookAtSettings(ctx, &o.site, unbound)
+	s, err := snapshot.LookAtSettings(ctx, &o.site, unbound)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -105,13 +105,13 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 func (o *Operator) rejectingByArguments(ctx context.Context, s *session.Session, queues []string) []string {
 	return slices.DeleteFunc(queues, func(queue string) bool {
 		facts, _ := declare.Learn(ctx, s, queue, declare.ConsumerArguments(string(ladder.Quorum), nil))
-		return !intake.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
+		return !binder.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
 	})
 }
 
 // isMarked reports whether the user can see that a queue is marked as isolated.
 func (o *Operator) isMarked(ctx context.Context, s *session.Session, queue string) bool {
-	if !site.HasEntries(o.site.Ladder) {
+	if !broker.HasEntries(o.site.Ladder) {
 		return false
 	}
 	marked, _ := entry.Of(o.site.Ladder.String(), queue).Isolated().Exists(ctx, s, false)

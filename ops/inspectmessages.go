@@ -6,9 +6,9 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // This file has the part of Inspect that reads messages, which Survey leaves out.
@@ -20,7 +20,7 @@ type parkedSamples map[string][]Parked
 const sampleSize = 5
 
 // sampleParked reads a sample of the parked messages, unless that can drop or hide them.
-func (o *Operator) sampleParked(ctx context.Context, s *survey.Snapshot, into parkedSamples) error {
+func (o *Operator) sampleParked(ctx context.Context, s *snapshot.Snapshot, into parkedSamples) error {
 	name := o.site.Ladder.ParkingQueue()
 	const what = "a sample of the parked messages: "
 	switch {
@@ -43,9 +43,9 @@ func (o *Operator) sampleParked(ctx context.Context, s *survey.Snapshot, into pa
 }
 
 // sampleSiblings reads a few parked messages of each sibling, where that is harmless.
-func (o *Operator) sampleSiblings(ctx context.Context, s *survey.Snapshot, into parkedSamples) {
+func (o *Operator) sampleSiblings(ctx context.Context, s *snapshot.Snapshot, into parkedSamples) {
 	for _, sibling := range s.Ladders.Siblings {
-		if sibling.Limited || survey.OrZero(sibling.Parked) == 0 {
+		if sibling.Limited || snapshot.OrZero(sibling.Parked) == 0 {
 			continue
 		}
 		queue := sibling.Ladder.ParkingQueue()
@@ -58,7 +58,7 @@ func (o *Operator) sampleSiblings(ctx context.Context, s *survey.Snapshot, into 
 
 // lookForEarlierMessages finds out whether a message still waits that was published before the
 // broker started. It reads only the first message of each level, which has been there longest.
-func (o *Operator) lookForEarlierMessages(ctx context.Context, s *survey.Snapshot) error {
+func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot.Snapshot) error {
 	if s.Broker.Started.IsZero() || !o.site.Format.Dated {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (o *Operator) lookForEarlierMessages(ctx context.Context, s *survey.Snapsho
 					latest := d.NotBefore.Add(-time.Duration(units-1) * o.site.Ladder.Config().Unit) // delays are rounded up to units
 					// With slack, a message waits longer than it must. Its timestamp can be from an
 					// earlier publish. So both must be before the start.
-					before := s.Broker.Started.Add(-site.StatisticsAge)
+					before := s.Broker.Started.Add(-broker.StatisticsAge)
 					s.Broker.Waited = latest.Before(before) && raw.Timestamp.Before(before)
 				}
 				return nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/ops/internal/notebook"
+	"github.com/rabbitladder/ladder/ops/internal/journalindex"
 )
 
 // A Journal is the notes of a ladder at one time; see [JournalReader]. It never changes, and is safe
@@ -28,7 +28,7 @@ type Journal struct {
 	// Skipped is the number of notes that this version does not understand.
 	Skipped int `json:"skipped"`
 
-	view      *notebook.View
+	view      *journalindex.View
 	since     time.Time
 	allowance time.Duration
 }
@@ -102,7 +102,7 @@ type Note struct {
 	Program string `json:"program"`
 }
 
-func noteOf(e *notebook.Entry) Note {
+func noteOf(e *journalindex.Entry) Note {
 	return Note{
 		Time: instant(e.Time), Kind: NoteKind(e.Kind), Queue: e.Queue, Destination: e.Destination, MessageID: string(e.ID), Attempt: e.Attempt,
 		Reason: e.Reason(), Cause: e.Cause(), Due: instant(e.Due), Next: instant(e.Next), By: e.By, Program: e.Program,
@@ -122,7 +122,7 @@ func (j *Journal) Retries(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
 		overdue := j.At.Add(-j.allowance).UnixMilli()
 		waiting := j.selected(q, j.view.Waiting(j.At.UnixMilli()))
-		for e := range j.view.Sorted(waiting, func(e *notebook.Entry) int64 { return e.Next }) {
+		for e := range j.view.Sorted(waiting, func(e *journalindex.Entry) int64 { return e.Next }) {
 			n := noteOf(e)
 			n.Overdue = e.Next+int64(e.Slack*float64(e.Next-e.Time)) < overdue
 			if !yield(n) {
@@ -135,7 +135,7 @@ func (j *Journal) Retries(q Query) iter.Seq[Note] {
 // History yields the notes about messages, the oldest first.
 func (j *Journal) History(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
-		for e := range j.view.Sorted(j.selected(q, j.view.All()), func(e *notebook.Entry) int64 { return e.Time }) {
+		for e := range j.view.Sorted(j.selected(q, j.view.All()), func(e *journalindex.Entry) int64 { return e.Time }) {
 			if !yield(noteOf(e)) {
 				return
 			}
@@ -191,9 +191,9 @@ func (j *Journal) Actions(q Query) []Action {
 
 // events returns the last notes of the holds or actions whose last note has this kind, in the order
 // in which they began.
-func (j *Journal) events(kind journal.Kind) []notebook.Event {
-	all := slices.DeleteFunc(slices.Collect(maps.Values(j.view.Events)), func(e notebook.Event) bool { return e.Kind != kind })
-	slices.SortFunc(all, func(a, b notebook.Event) int {
+func (j *Journal) events(kind journal.Kind) []journalindex.Event {
+	all := slices.DeleteFunc(slices.Collect(maps.Values(j.view.Events)), func(e journalindex.Event) bool { return e.Kind != kind })
+	slices.SortFunc(all, func(a, b journalindex.Event) int {
 		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Ref, b.Ref))
 	})
 	return all

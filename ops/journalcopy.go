@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
-	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // CopyJournal copies this ladder's notes into the journal of another ladder, which can be on another
@@ -27,13 +27,13 @@ func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, 
 		return 0, fmt.Errorf("%w: the ladder to copy the journal to is nil", ladder.ErrInvalidConfig)
 	}
 	c, err := change.NewJournalCopy(ctx, &to.site)
-	if errors.Is(err, site.ErrNoStream) {
+	if errors.Is(err, broker.ErrNoStream) {
 		return 0, noJournal(to.site.Ladder)
 	}
 	if err != nil {
 		return 0, err
 	}
-	if err = c.From(ctx, &o.site); errors.Is(err, site.ErrNoStream) {
+	if err = c.From(ctx, &o.site); errors.Is(err, broker.ErrNoStream) {
 		err = noJournal(o.site.Ladder)
 	}
 	return c.Copied, err

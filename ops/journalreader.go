@@ -10,8 +10,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/ops/internal/notebook"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/journalindex"
 )
 
 // ErrNoJournal means that the ladder has no journal on the broker; see [ladder.Config].Journal.
@@ -25,12 +25,12 @@ func (o *Operator) HasJournal(ctx context.Context) (bool, error) { return o.site
 // A JournalReader reads the journal, and keeps its notes in memory: about 70 bytes for each. It is
 // safe for concurrent use. It has no connection between two calls, and need not be closed.
 type JournalReader struct {
-	site      *site.Site
+	site      *broker.Site
 	since     time.Time
 	allowance time.Duration
 
 	turn    chan struct{} // holds a token during a Read, and guards the rest
-	book    notebook.Notebook
+	book    journalindex.Notebook
 	last    *lastRead // nil before the first
 	trimmed bool      // the stream has deleted notes that the reader would have read
 }
@@ -65,8 +65,8 @@ func (r *JournalReader) Read(ctx context.Context) (*Journal, error) {
 	}
 	began := time.Now()
 	err := r.site.ReadJournal(ctx, func(from *journal.Reader) error { return r.catchUp(ctx, from) })
-	if errors.Is(err, site.ErrNoStream) {
-		r.book, r.last = notebook.Notebook{}, nil
+	if errors.Is(err, broker.ErrNoStream) {
+		r.book, r.last = journalindex.Notebook{}, nil
 		return nil, noJournal(r.site.Ladder)
 	}
 	if err != nil {
@@ -77,7 +77,7 @@ func (r *JournalReader) Read(ctx context.Context) (*Journal, error) {
 
 func noJournal(l *ladder.Ladder) error {
 	return fmt.Errorf("%w for %s: set Journal: true in the ladder.Config of its consumers; if they are passive, also run `ladder %sdeclare`",
-		ErrNoJournal, l, site.JournalFlags(l))
+		ErrNoJournal, l, broker.JournalFlags(l))
 }
 
 var errOtherStream = errors.New("the stream was declared anew")
@@ -99,7 +99,7 @@ func (r *JournalReader) catchUp(ctx context.Context, from *journal.Reader) error
 			return err
 		}
 	}
-	r.book, r.last = notebook.Notebook{}, nil
+	r.book, r.last = journalindex.Notebook{}, nil
 	return r.read(ctx, from, span)
 }
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
-	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // Cleaned names the objects that [Operator.Clean] has deleted.
@@ -54,7 +54,7 @@ func (d *diagnosis) checkLeftovers() {
 	}
 	if len(names) > 0 {
 		d.add(Warning, Leftovers, "ladder "+d.ladder.String(),
-			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", site.Some(names)),
+			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", broker.Some(names)),
 			"If those queues are gone for good, run `ladder clean`. It deletes no messages.")
 	}
 }

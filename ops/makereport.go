@@ -10,25 +10,25 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/jsontime"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
 // report diagnoses a snapshot, and makes its report.
-func (o *Operator) report(s *survey.Snapshot) *Report {
+func (o *Operator) report(s *snapshot.Snapshot) *Report {
 	r := o.reportWith(s, diagnose(o.site.Ladder, s, o.config.Destinations, o.config.Allowance))
 	r.Notes = append(legacyNotes(s), holdingNotes(o.site.Ladder, s)...)
 	return r
 }
 
 // reportWith makes the report of a snapshot and a verdict on it.
-func (o *Operator) reportWith(s *survey.Snapshot, v verdict) *Report {
+func (o *Operator) reportWith(s *snapshot.Snapshot, v verdict) *Report {
 	r := &Report{
 		Ladder: o.site.Ladder.String(), VHost: o.site.VHost, Taken: s.At,
 		Broker:       Broker{Version: s.Broker.Version, Cluster: s.Broker.Cluster, FeatureFlags: s.Broker.Flags},
 		Parking:      Parking{Queue: o.site.Ladder.ParkingQueue()},
 		Siblings:     each(s.Ladders.Siblings, reportSibling),
-		FailedQueues: each(s.Failed.Queues, func(q survey.FailedQueue) FailedQueue { return FailedQueue(q) }),
+		FailedQueues: each(s.Failed.Queues, func(q snapshot.FailedQueue) FailedQueue { return FailedQueue(q) }),
 		Queues:       o.reportQueues(s),
 		Journal:      reportJournal(s),
 		Findings:     v.findings,
@@ -42,7 +42,7 @@ func (o *Operator) reportWith(s *survey.Snapshot, v verdict) *Report {
 	for k := range o.site.Ladder.Config().Levels {
 		level := o.reportLevel(s, v, k)
 		r.Levels = append(r.Levels, level)
-		r.Waiting += survey.OrZero(level.Ready) + level.Unacknowledged + survey.OrZero(level.DeadLettering)
+		r.Waiting += snapshot.OrZero(level.Ready) + level.Unacknowledged + snapshot.OrZero(level.DeadLettering)
 		r.Stuck += level.Stuck
 	}
 	for _, name := range s.Holding.Queues {
@@ -61,7 +61,7 @@ func (o *Operator) reportWith(s *survey.Snapshot, v verdict) *Report {
 	return r
 }
 
-func (o *Operator) reportLevel(s *survey.Snapshot, v verdict, k int) Level {
+func (o *Operator) reportLevel(s *snapshot.Snapshot, v verdict, k int) Level {
 	name := o.site.Ladder.Level(k)
 	q := s.Queue[name]
 	level := Level{
@@ -78,7 +78,7 @@ func (o *Operator) reportLevel(s *survey.Snapshot, v verdict, k int) Level {
 	return level
 }
 
-func reportHolding(s *survey.Snapshot, v verdict, name string) HoldingQueue {
+func reportHolding(s *snapshot.Snapshot, v verdict, name string) HoldingQueue {
 	q := s.Queue[name]
 	h := HoldingQueue{
 		Queue: name, Messages: q.Messages, Delayed: q.Delayed,
@@ -91,7 +91,7 @@ func reportHolding(s *survey.Snapshot, v verdict, name string) HoldingQueue {
 	return h
 }
 
-func reportEntries(s *survey.Snapshot) (all []Entry) {
+func reportEntries(s *snapshot.Snapshot) (all []Entry) {
 	for _, names := range s.Occupied() {
 		e := Entry{Queue: names.Queue(), Target: s.OwnerOf(names), Messages: s.Entries.Queues[names].Held(), Stuck: s.IsStuck(names)}
 		if age := s.Entries.BacklogAge[names]; e.Stuck && age > 0 {
@@ -102,7 +102,7 @@ func reportEntries(s *survey.Snapshot) (all []Entry) {
 	return all
 }
 
-func (o *Operator) reportDestinations(s *survey.Snapshot) []Destination {
+func (o *Operator) reportDestinations(s *snapshot.Snapshot) []Destination {
 	if !s.Managed {
 		return nil
 	}
@@ -121,7 +121,7 @@ func (o *Operator) reportDestinations(s *survey.Snapshot) []Destination {
 	return all
 }
 
-func (o *Operator) reportQueues(s *survey.Snapshot) []ConsumerQueue {
+func (o *Operator) reportQueues(s *snapshot.Snapshot) []ConsumerQueue {
 	return each(s.Consumers.Queues, func(q management.Queue) ConsumerQueue {
 		pause, paused := s.Consumers.Paused[entry.Of(o.site.Ladder.String(), q.Name)]
 		return ConsumerQueue{
@@ -131,7 +131,7 @@ func (o *Operator) reportQueues(s *survey.Snapshot) []ConsumerQueue {
 	})
 }
 
-func reportJournal(s *survey.Snapshot) *JournalStream {
+func reportJournal(s *snapshot.Snapshot) *JournalStream {
 	if !s.Journal.Exists() {
 		return nil
 	}
@@ -141,7 +141,7 @@ func reportJournal(s *survey.Snapshot) *JournalStream {
 	return j
 }
 
-func reportSibling(s survey.Sibling) Sibling {
+func reportSibling(s snapshot.Sibling) Sibling {
 	parking := Parking{Queue: s.Ladder.ParkingQueue(), Exists: !s.Orphan, Ready: s.Parked, Limited: s.Limited}
 	return Sibling{Name: s.Ladder.String(), Ladder: s.Ladder, Parking: parking, Waiting: s.Waiting}
 }

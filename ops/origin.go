@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // This file finds where a failed message comes from, and what it was like there.
@@ -38,7 +38,7 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 		stored = stored && queue == ladder.FailedQueue(named)
 		// Messages that expire in a delay queue have not failed. They go to a queue in use.
 		failed := isFailedQueue(in) || death["reason"] == "rejected" || death["reason"] == "delivery_limit"
-		if i == 0 && failed && !slices.Contains(site.QueueNames(topology), queue) {
+		if i == 0 && failed && !slices.Contains(broker.QueueNames(topology), queue) {
 			last = queue
 		}
 	}

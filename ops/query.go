@@ -9,7 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/ops/internal/notebook"
+	"github.com/rabbitladder/ladder/ops/internal/journalindex"
 )
 
 // A Query selects notes of a [Journal]. Its zero value selects all.
@@ -24,13 +24,13 @@ type Query struct {
 }
 
 // selected yields the entries that a query selects.
-func (j *Journal) selected(q Query, entries iter.Seq[*notebook.Entry]) iter.Seq[*notebook.Entry] {
+func (j *Journal) selected(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
 	ids := map[string]bool{}
 	for _, id := range q.MessageIDs {
 		ids[journal.Text(id)] = true
 	}
 	searches := slices.ContainsFunc(q.Filters, func(f Filter) bool { return f.Text != "" || f.Except != "" })
-	return func(yield func(*notebook.Entry) bool) {
+	return func(yield func(*journalindex.Entry) bool) {
 		for e := range entries {
 			at := time.UnixMilli(e.Time)
 			if len(ids) > 0 && !ids[string(e.ID)] || at.Before(j.since) || !q.hasQueue(e.Queue) || !q.covers(at) {

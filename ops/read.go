@@ -12,9 +12,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // A Result counts the messages that an operation has read.
@@ -60,13 +60,13 @@ func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue st
 	if err == nil {
 		return nil
 	}
-	if _, refused := site.Refusal(err); refused {
+	if _, refused := broker.Refusal(err); refused {
 		err = session.Explain(err)
 	}
 	if errors.Is(err, ladder.ErrTopologyMissing) && !o.site.Format.Parks && queue == o.site.Ladder.ParkingQueue() {
 		return fmt.Errorf("ladder: %s has no parking queue; `ladder parking policy` can add one: %w", o.site.Ladder, err)
 	}
-	return site.During(ctx, "read "+queue, err)
+	return broker.During(ctx, "read "+queue, err)
 }
 
 // drop deletes the messages of a queue for which look returns chosen. look also returns the
@@ -118,24 +118,24 @@ var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read
 
 // requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
 func (o *Operator) requireReadable(ctx context.Context, with *session.Session, queue string) error {
-	s := &survey.Snapshot{Broker: survey.Broker{Version: with.Version()}}
+	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: with.Version()}}
 	if o.site.Management == nil || version.Before(s.Broker.Version, 4, 3, 0) {
 		return nil
 	}
 	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = survey.LookAtPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
+		_ = snapshot.LookAtPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
 	}
 	switch {
 	case s.DelaysReturns(q):
 		advice := `override its argument with a policy that sets this key to "disabled"`
-		for _, p := range s.PolicyValues(q, survey.DelayedRetryType) {
+		for _, p := range s.PolicyValues(q, snapshot.DelayedRetryType) {
 			advice = "change " + p.Source + " so that it does not apply to the queue"
 		}
-		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, survey.DelayedRetryType, advice)
+		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
 	case err == nil || errors.Is(err, management.ErrNotFound):
 		return ctx.Err()
-	case site.CanContinueWithoutAPI(ctx, err):
+	case broker.CanContinueWithoutAPI(ctx, err):
 		o.site.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides messages that are put back, reading the queue anyway", "queue", queue, "error", err)
 		return nil
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/wire"
-	"github.com/rabbitladder/ladder/ops/internal/pace"
+	"github.com/rabbitladder/ladder/ops/internal/backpressure"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/site"
 )
 
 // ErrNoRoom means that messages were not replayed because their queue would drop or reject some, or
@@ -41,13 +41,13 @@ var ErrNoRoom = errors.New("ladder: the queue has no room")
 type replay struct {
 	from      *Operator
 	publisher *ladder.Publisher
-	gate      *pace.Gate
-	exchanges site.ReplayExchanges
+	gate      *backpressure.Gate
+	exchanges broker.ReplayExchanges
 	progress  func(Result) // can be nil
 	strict    bool         // as for settleAll
 	result    Result
 	nacked    int // how many of result.Kept a queue has refused
-	reported  map[pace.FullError]bool
+	reported  map[backpressure.FullError]bool
 }
 
 // A replayed message has the queues that it will reach.
@@ -58,11 +58,11 @@ type replayed struct {
 
 // replaying calls f with a replay into a ladder, and returns its result.
 func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) error) (result Result, err error) {
-	if o.rate != 0 && (o.rate < pace.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
-		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, pace.LeastRate)
+	if o.rate != 0 && (o.rate < backpressure.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
+		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, backpressure.LeastRate)
 	}
-	p := &replay{from: o, gate: &pace.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[pace.FullError]bool{}}
-	p.exchanges = site.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
+	p := &replay{from: o, gate: &backpressure.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[backpressure.FullError]bool{}}
+	p.exchanges = broker.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
 		p.gate.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}
 	if p.publisher, err = to.publisher(ctx); err != nil {
@@ -110,9 +110,9 @@ func (p *replay) read(ctx context.Context, queue string, prepare func(amqp.Deliv
 
 // sendPaced sends messages in the portions that the gate lets through.
 func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*replayed) error {
-	loads := make([]pace.Load, len(going))
+	loads := make([]backpressure.Load, len(going))
 	for i, m := range going {
-		loads[i] = pace.LoadOf(m.Delivery, m.queues)
+		loads[i] = backpressure.LoadOf(m.Delivery, m.queues)
 	}
 	for len(going) > 0 {
 		n, err := p.gate.Admit(ctx, loads, r.Left())
@@ -145,7 +145,7 @@ func (p *replay) follow(ctx context.Context, failed int) error {
 
 // refuse keeps a message that the gate has refused. It returns an error that ends the replay.
 func (p *replay) refuse(r *reader.Reader, m *replayed, err error) error {
-	full, isFull := errors.AsType[pace.FullError](err)
+	full, isFull := errors.AsType[backpressure.FullError](err)
 	switch {
 	case isFull && p.reported[full]:
 		p.result.Kept++
@@ -184,12 +184,12 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 		}
 	}
 	sent := time.Now() // before a handler can get them
-	errs := site.Internals.Republish(ctx, p.publisher, messages)
+	errs := broker.Internals.Republish(ctx, p.publisher, messages)
 	defer p.note(messages, errs, sent)
 	for i, m := range messages {
 		if m.Way == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && isCrowded(m.Delivery) {
 			m.Bare = true
-			errs[i] = site.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
+			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
 			p.nacked++ // the gate must see that the queue has stopped growing

@@ -12,15 +12,15 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // publisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
 // where other publishers keep trying. It uses only the levels, where messages can be moved again.
 func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
-	p, err := ladder.NewPublisher(site.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{
+	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{
 		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
 		MaxMessageBytes: math.MaxInt, // only the broker limits what other programs have stored
 	})
@@ -31,7 +31,7 @@ func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
 	defer cancel()
 	if err := p.Ping(connecting); err != nil {
 		_ = p.Close(connecting)
-		return nil, site.CutOff(ctx, err)
+		return nil, broker.CutOff(ctx, err)
 	}
 	return p, nil
 }
@@ -77,7 +77,7 @@ func isOfMessage(err error) bool {
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
 // resolve returns the destination to publish a message to, or [ErrUnbound].
-func resolve(bound *survey.Reach, destination string, d *ladder.Delivery) (string, error) {
+func resolve(bound *snapshot.Reach, destination string, d *ladder.Delivery) (string, error) {
 	destination, ok := bound.Resolve(destination, d)
 	if !ok {
 		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)

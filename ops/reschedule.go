@@ -12,16 +12,16 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // A rescheduling republishes waiting messages, each with the rest of its delay.
 type rescheduling struct {
 	from, to  *Operator
-	bound     *survey.Reach // of the other ladder; nil within one ladder
+	bound     *snapshot.Reach // of the other ladder; nil within one ladder
 	progress  func(Result)
 	publisher *ladder.Publisher
 	holding   []string // the holding queues that exist
@@ -85,7 +85,7 @@ func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader,
 		}
 		going = append(going, next)
 	}
-	failure := settleAll(queue, going, site.Internals.Republish(ctx, r.publisher, going), &r.result, true)
+	failure := settleAll(queue, going, broker.Internals.Republish(ctx, r.publisher, going), &r.result, true)
 	if r.progress != nil {
 		r.progress(r.result)
 	}

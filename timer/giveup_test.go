@@ -10,7 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -36,19 +36,19 @@ func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
 		ids[key] = s.schedule(timer.Timer{Destination: "mail", Key: key, At: time.Now().Add(-time.Hour), Body: []byte("too large")}).MessageID
 	}
 	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
-	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, testwait.Limit, 10*time.Millisecond)
 	require.Contains(t, logged.WaitFor(t, "unsendable"), "level=ERROR")
 	observer := s.measured()
 	require.EqualValues(t, 3, observer.unsendable.Load())
 	require.Less(t, observer.lastOverdue(), 30*time.Minute)
 	plain := newWatcher()
 	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
-	require.Eventually(t, func() bool { return plain.lastOverdue() > 59*time.Minute }, patience.Limit, 10*time.Millisecond, "nothing else tells this observer")
+	require.Eventually(t, func() bool { return plain.lastOverdue() > 59*time.Minute }, testwait.Limit, 10*time.Millisecond, "nothing else tells this observer")
 
 	n, err := s.timers.Resend(t.Context(), s.pool, "mail", "")
 	require.NoError(t, err)
 	require.Equal(t, 3, n)
-	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, testwait.Limit, 10*time.Millisecond)
 	require.Equal(t, timer.Cancelled, s.cancel("mail", "cancelled"), "neither attempt has reached the broker")
 	corrected := s.schedule(timer.Timer{Destination: "mail", Key: "corrected", Body: []byte("small")})
 	require.Equal(t, corrected.MessageID, inbox.wait(t, 2)[1].MessageId)
@@ -88,7 +88,7 @@ func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
 	s.setClock("2021-06-01T08:00Z")
 	require.Equal(t, "healthy", string(s.start(timer.RelayConfig{}).wait(t, 1)[0].Body))
 	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
-	require.Eventually(t, func() bool { return len(unsendable()) == 1 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(unsendable()) == 1 }, testwait.Limit, 10*time.Millisecond)
 	require.Contains(t, unsendable()[0].Error, "headers")
 	require.Len(t, s.schedules(timer.ListOptions{}), 4)
 	require.Equal(t, "past", s.schedules(timer.ListOptions{Stopped: true})[0].Key)

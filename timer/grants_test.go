@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -49,7 +49,7 @@ func TestGrantsSuffice(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []timer.ScheduleName{{Destination: "mail", Key: "job:old"}}, synced.Ended)
 	require.Equal(t, "job:new", inbox.wait(t, 2)[1].Headers["recurring-key"])
-	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, testwait.Limit, 10*time.Millisecond)
 }
 
 // The grants in docs/upgrade.md are enough for a user who had rights only on the table of timers.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -155,7 +155,7 @@ func (m *mailbox) all() []arrival {
 // wait waits for n messages and returns all so far.
 func (m *mailbox) wait(tb testing.TB, n int) []arrival {
 	tb.Helper()
-	require.Eventually(tb, func() bool { return len(m.all()) >= n }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(tb, func() bool { return len(m.all()) >= n }, testwait.Limit, 5*time.Millisecond)
 	return m.all()
 }
 
@@ -171,7 +171,7 @@ const (
 // message must not arrive before it is due.
 func (s *site) expect(m *mailbox, fates map[string]fate, due map[string]time.Time) {
 	s.Helper()
-	require.Eventually(s, func() bool { return s.count("timers")+s.count("outbox") == 0 }, 2*patience.Limit, 100*time.Millisecond,
+	require.Eventually(s, func() bool { return s.count("timers")+s.count("outbox") == 0 }, 2*testwait.Limit, 100*time.Millisecond,
 		brokertest.LostOrEarly+"timers are left")
 	last := s.schedule(timer.Timer{Destination: "mail"}).MessageID
 	came := map[string]time.Time{}
@@ -182,7 +182,7 @@ func (s *site) expect(m *mailbox, fates map[string]fate, due map[string]time.Tim
 			}
 		}
 		return !came[last].IsZero()
-	}, patience.Limit, 100*time.Millisecond)
+	}, testwait.Limit, 100*time.Millisecond)
 	for id, fate := range fates {
 		at, ok := came[id]
 		if ok && fate == undelivered {
@@ -214,7 +214,7 @@ func consume(tb testing.TB, url string, handler ladder.Handler) {
 	})
 	select {
 	case <-consumer.Ready():
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		tb.Fatal("the consumer is not ready")
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -63,7 +63,7 @@ func (s *site) blockedBy(tx pgx.Tx, do func() error) (finish func()) {
 		var blocked bool
 		const query = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid)))`
 		return s.pool.QueryRow(s.Context(), query, tx.Conn().PgConn().PID()).Scan(&blocked) == nil && blocked
-	}, patience.Limit, 5*time.Millisecond)
+	}, testwait.Limit, 5*time.Millisecond)
 	return func() {
 		s.Helper()
 		require.NoError(s, tx.Commit(s.Context()))

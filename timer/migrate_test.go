@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -47,14 +47,14 @@ func (s *site) inSchema(script string) string { return strings.ReplaceAll(script
 
 func (s *site) run(script string) {
 	s.Helper()
-	_, err := s.pool.Exec(patience.Context(s), s.inSchema(script))
+	_, err := s.pool.Exec(testwait.Context(s), s.inSchema(script))
 	require.NoError(s, err)
 }
 
 func (s *site) ask(db timer.DB, query string) string {
 	s.Helper()
 	var answer string
-	require.NoError(s, db.QueryRow(patience.Context(s), s.inSchema(`SELECT (`+query+`)::text`)).Scan(&answer))
+	require.NoError(s, db.QueryRow(testwait.Context(s), s.inSchema(`SELECT (`+query+`)::text`)).Scan(&answer))
 	return answer
 }
 
@@ -64,13 +64,13 @@ func (s *site) open(script string) pgx.Tx {
 	tx, err := s.pool.Begin(s.Context())
 	require.NoError(s, err)
 	s.Cleanup(func() { _ = tx.Rollback(context.Background()) })
-	_, err = tx.Exec(patience.Context(s), s.inSchema(script))
+	_, err = tx.Exec(testwait.Context(s), s.inSchema(script))
 	require.NoError(s, err)
 	return tx
 }
 
 func (s *site) migrate(r timer.Release, db timer.DB) error {
-	return r.Migrate(patience.Context(s), s.timers, db)
+	return r.Migrate(testwait.Context(s), s.timers, db)
 }
 
 func (s *site) requireVersion(version int) {
@@ -84,7 +84,7 @@ func (s *site) awaitLock(table string) {
 	s.Helper()
 	require.Eventually(s, func() bool {
 		return s.ask(s.pool, `SELECT count(*) FROM pg_locks WHERE NOT granted AND relation = '`+table+`'::regclass`) != "0"
-	}, patience.Limit, 5*time.Millisecond)
+	}, testwait.Limit, 5*time.Millisecond)
 }
 
 // upgrades are the ways in which users call Migrate.
@@ -148,7 +148,7 @@ func TestMigrationUpgradesStatementByStatement(t *testing.T) {
 	next := timer.ThisRelease().With("ladder.outbox", `ALTER TABLE ladder.outbox ADD IF NOT EXISTS note text;`)
 	for _, release := range []timer.Release{next, next, timer.ThisRelease()} {
 		for statement := range strings.SplitSeq(release.Migration(s.timers), ";\n") {
-			_, err := s.pool.Exec(patience.Context(t), statement)
+			_, err := s.pool.Exec(testwait.Context(t), statement)
 			require.NoError(t, err, statement)
 		}
 		s.requireVersion(len(next))
@@ -246,7 +246,7 @@ func TestUpgradeYieldsToTransactions(t *testing.T) {
 		s.awaitLock("ladder.outbox")
 		// The upgrade holds the table timers, so it and the long transaction wait for each other.
 		for _, db := range []timer.DB{long, s.pool} {
-			_, err := s.timers.Schedule(patience.Context(s), db, timer.Timer{Destination: "mail"})
+			_, err := s.timers.Schedule(testwait.Context(s), db, timer.Timer{Destination: "mail"})
 			require.NoError(s, err)
 		}
 		s.requireVersion(1)
@@ -290,7 +290,7 @@ func TestTimersFlowDuringAnUpgrade(t *testing.T) {
 		fates[scheduled.MessageID] = delivered
 		require.Equal(t, timer.Cancelled, s.cancel("mail", s.schedule(timer.Timer{Destination: "mail", Delay: time.Hour}).Key))
 	}
-	for ctx := patience.Context(t); len(mail.all()) == 0; work() {
+	for ctx := testwait.Context(t); len(mail.all()) == 0; work() {
 		require.NoError(t, ctx.Err())
 	}
 	done := make(chan error, 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -99,7 +99,7 @@ func TestOutboxKeepsTheOrderOfATransaction(t *testing.T) {
 		case d := <-deliveries:
 			require.Equal(t, strconv.Itoa(next[d.ContentType]), string(d.Body), "transaction %s", d.ContentType)
 			next[d.ContentType]++
-		case <-time.After(patience.Limit):
+		case <-time.After(testwait.Limit):
 			t.Fatal(brokertest.LostOrEarly + "messages are missing")
 		}
 	}
@@ -234,7 +234,7 @@ func BenchmarkOutbox(b *testing.B) {
 			counter, before := new(sentCounter), cpuTime(b)
 			b.ResetTimer()
 			s.relay(publisher, timer.RelayConfig{Observer: counter})
-			require.Eventually(b, func() bool { return counter.sent.Load() >= int64(b.N) }, patience.Limit, 5*time.Millisecond)
+			require.Eventually(b, func() bool { return counter.sent.Load() >= int64(b.N) }, testwait.Limit, 5*time.Millisecond)
 			b.StopTimer()
 			b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
 		})

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -54,7 +54,7 @@ func TestAFullPoolHoldsUpNoTimer(t *testing.T) {
 	t.Cleanup(func() { require.EqualValues(t, 1, open.Load(), "Run closes the reserve") })
 	full.relay(newPublisher(t, broker), timer.RelayConfig{})
 	inbox.wait(t, 2)
-	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, testwait.Limit, 10*time.Millisecond)
 	require.EqualValues(t, 2, open.Load(), "the reserve is one connection, with the pool's hooks")
 }
 

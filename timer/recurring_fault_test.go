@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -81,7 +81,7 @@ func TestFaultSchedulesSurviveEverything(t *testing.T) {
 	s.run(fmt.Sprintf(setSpeed, slow))
 	until := func(condition, otherwise string) {
 		t.Helper()
-		require.Eventually(t, func() bool { return s.ask(s.pool, condition) == "true" }, 3*patience.Limit, 100*time.Millisecond, otherwise)
+		require.Eventually(t, func() bool { return s.ask(s.pool, condition) == "true" }, 3*testwait.Limit, 100*time.Millisecond, otherwise)
 	}
 	until(`SELECT min(next) > '2021-03-28T04:30Z' FROM ladder.recurring`, "schedules have stopped")
 	for _, at := range []string{"2021-03-31T12:00Z", "2021-05-02T12:00Z", "2021-05-31T12:00Z"} {
@@ -118,12 +118,12 @@ func awaitAllRuns(s *site, broker *brokertest.Broker) {
 	}
 	for before, now := -1, s.count("effects"); now > before; before, now = now, s.count("effects") {
 		s.Log("runs so far:", now)
-		if patience.Poll(3*patience.Limit, complete) {
+		if testwait.Poll(3*testwait.Limit, complete) {
 			return
 		}
 	}
-	s.Log(broker.Ctl(patience.Context(s), "list_queues", "name", "messages", "messages_ready", "messages_unacknowledged", "consumers"))
-	s.Log(broker.Log(patience.Context(s)))
+	s.Log(broker.Ctl(testwait.Context(s), "list_queues", "name", "messages", "messages_ready", "messages_unacknowledged", "consumers"))
+	s.Log(broker.Log(testwait.Context(s)))
 	s.Fatalf("%sruns are missing, and the outbox has %d: %.2000s", brokertest.LostOrEarly, s.count("outbox"),
 		s.ask(s.pool, `ARRAY(SELECT gap FROM (`+gaps+`) AS gap ORDER BY next)`))
 }

@@ -21,8 +21,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -76,7 +76,7 @@ func (s clockSite) pass(at string) {
 	require.Eventually(s, func() bool {
 		return s.ask(s.pool, `EXISTS (SELECT FROM ladder.recurring WHERE next <= now() AND NOT paused)
 			OR EXISTS (SELECT FROM ladder.outbox) OR EXISTS (SELECT FROM ladder.timers)`) == "false"
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 }
 
 // spans returns the body and span of each run that the relay has sent.
@@ -85,7 +85,7 @@ func (s clockSite) spans(inbox *mailbox) (spans []string) {
 	last := s.schedule(timer.Timer{Destination: "mail"}).MessageID
 	require.Eventually(s, func() bool {
 		return slices.ContainsFunc(inbox.all(), func(a arrival) bool { return a.MessageId == last })
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 	seen := map[string]bool{} // a jump of the clock makes the relay repeat a message
 	for _, a := range inbox.all() {
 		if from, until, ok := timer.Span(&a.Delivery); ok && !seen[a.MessageId] {
@@ -192,7 +192,7 @@ func TestRepeatDuringARunDoesNotDoubleIt(t *testing.T) {
 	pid := relay.Conn().PgConn().PID()
 	require.Eventually(t, func() bool {
 		return s.ask(s.pool, fmt.Sprintf(`SELECT count(*) FROM pg_stat_activity WHERE %d = ANY (pg_blocking_pids(pid))`, pid)) == "1"
-	}, patience.Limit, 5*time.Millisecond)
+	}, testwait.Limit, 5*time.Millisecond)
 	s.setClock("2021-06-01T08:00:01Z")
 	require.NoError(t, relay.Commit(t.Context()))
 	require.NoError(t, group.Wait())
@@ -243,7 +243,7 @@ func (s *site) measured() *stops {
 	observer := &stops{watcher: newWatcher()}
 	observer.paused.Store(-1)
 	s.relay(newPublisher(s, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: observer})
-	require.Eventually(s, func() bool { return observer.paused.Load() >= 0 }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(s, func() bool { return observer.paused.Load() >= 0 }, testwait.Limit, 5*time.Millisecond)
 	return observer
 }
 
@@ -268,7 +268,7 @@ func TestSkipLateDropsOnlyRunsThatAreTooLate(t *testing.T) {
 	}, s.spans(inbox))
 	require.Equal(t, "06-01 11:00 UTC", s.next("all"))
 	require.Contains(t, logged.WaitFor(t, "SkipLate"), "schedules=3")
-	require.Eventually(t, func() bool { return observer.skipped.Load() == 3 }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return observer.skipped.Load() == 3 }, testwait.Limit, 5*time.Millisecond)
 }
 
 func TestPauseResumeAndRunNow(t *testing.T) {
@@ -291,7 +291,7 @@ func TestPauseResumeAndRunNow(t *testing.T) {
 	require.Less(t, observer.lastOverdue(), time.Hour)
 	plain := newWatcher()
 	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
-	require.Eventually(t, func() bool { return plain.lastOverdue() > 48*time.Hour }, patience.Limit, 10*time.Millisecond, "nothing else tells this observer")
+	require.Eventually(t, func() bool { return plain.lastOverdue() > 48*time.Hour }, testwait.Limit, 10*time.Millisecond, "nothing else tells this observer")
 
 	require.True(t, s.do(s.timers.RunNow, "a"))
 	s.pass("2021-06-03T12:00Z")
@@ -432,7 +432,7 @@ func TestMigrationAgainDoesNotWaitForSchedules(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.open(`LOCK ladder.recurring IN ROW EXCLUSIVE MODE`)
-	_, err := s.pool.Exec(patience.Context(t), s.timers.Migration())
+	_, err := s.pool.Exec(testwait.Context(t), s.timers.Migration())
 	require.NoError(t, err)
 }
 

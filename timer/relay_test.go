@@ -18,8 +18,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -39,7 +39,7 @@ func TestRelayPublishesWhatIsDue(t *testing.T) {
 	require.Equal(t, "7", got.Headers["tenant"])
 	require.Equal(t, scheduled.MessageID, got.MessageId)
 	require.False(t, got.at.Before(scheduled.Due))
-	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, testwait.Limit, 5*time.Millisecond)
 	require.Zero(t, s.count("timers"))
 }
 
@@ -149,7 +149,7 @@ func TestFullQueueGivesItsNeighbourOneCopyForEachAttempt(t *testing.T) {
 	require.NoError(t, newLadder(t).Bind(t.Context(), bindFullQueue(t, url), "full", "mail"))
 	s.schedule(timer.Timer{Destination: "mail"})
 	s.relay(publisher, timer.RelayConfig{})
-	require.Eventually(t, func() bool { return len(inbox.all()) >= 3 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(inbox.all()) >= 3 }, testwait.Limit, 10*time.Millisecond)
 	copies := len(inbox.all())
 	entry := s.list("mail", timer.ListOptions{})[0]
 	require.LessOrEqual(t, copies, entry.Attempts)
@@ -178,15 +178,15 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 		err := s.pool.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM `+s.schema+`.outbox
 			WHERE attempts = 2 AND retry_at - now() BETWEEN '1 s' AND '2 s')`).Scan(&longer)
 		return err == nil && longer
-	}, patience.Limit, 50*time.Millisecond, "after the first attempt it is one second, and after the next it is two")
+	}, testwait.Limit, 50*time.Millisecond, "after the first attempt it is one second, and after the next it is two")
 	entry := slices.MaxFunc(s.list("full", timer.ListOptions{Limit: 10_000}), func(a, b timer.Entry) int { return cmp.Compare(a.Attempts, b.Attempts) })
 	require.Greater(t, entry.Attempts, 1)
 	require.Equal(t, timer.TooLate, s.cancel("full", entry.Key))
 	require.True(t, observer.look(func() bool { return observer.sent["full"] == 0 && observer.sent["mail"] > 10 }))
 	require.Eventually(t, func() bool { // a busy broker may not answer the last attempt in time
 		return observer.look(func() bool { return errors.Is(observer.failed["full"], ladder.ErrNacked) })
-	}, patience.Limit, 50*time.Millisecond)
-	require.True(t, patience.Poll(patience.Limit, func() bool {
+	}, testwait.Limit, 50*time.Millisecond)
+	require.True(t, testwait.Poll(testwait.Limit, func() bool {
 		return slices.ContainsFunc(s.list("full", timer.ListOptions{Limit: 10_000}), func(e timer.Entry) bool {
 			return e.Attempts > 1 && strings.Contains(e.Error, ladder.ErrNacked.Error())
 		})
@@ -204,7 +204,7 @@ func TestRefusedTimersWaitLongerAndHoldUpNobody(t *testing.T) {
 	_, err = ch.QueueDeclare("full", true, false, false, false, nil)
 	require.NoError(t, err)
 	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
-	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, patience.Limit, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, testwait.Limit, 50*time.Millisecond)
 	require.True(t, observer.look(func() bool { return observer.sent["full"] >= refused }))
 }
 
@@ -254,7 +254,7 @@ func TestTimersStayCancellableWhileTheBrokerIsAway(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		return publisher.Ping(ctx) != nil
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 	cancelled := s.schedule(timer.Timer{Destination: "mail", Key: "cancelled"}).MessageID
 	kept := s.schedule(timer.Timer{Destination: "mail", Key: "kept"}).MessageID
 	time.Sleep(time.Second) // the relay has seen them
@@ -276,7 +276,7 @@ func TestRunSaysWhatIsWrong(t *testing.T) {
 		require.NoError(t, err)
 		return relay.Run(ctx)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Limit)
 	defer cancel()
 
 	without, err := timer.New(timer.Config{Schema: "no_such"})
@@ -314,7 +314,7 @@ func TestOverdueTimersAreReported(t *testing.T) {
 	go func() { ended <- relay.Run(ctx) }()
 	require.Eventually(t, func() bool {
 		return observer.look(func() bool { return observer.overdue > 59*time.Minute })
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 	cancel()
 	require.NoError(t, <-ended)
 	require.Equal(t, 1, s.count("timers"))
@@ -372,7 +372,7 @@ func TestRelayReadsNothingFromAReadOnlyServer(t *testing.T) {
 	s.makeReadOnly()
 	observer := newWatcher()
 	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: observer}) // without a broker it only reads
-	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return observer.look(func() bool { return observer.reports > 0 }) }, testwait.Limit, 10*time.Millisecond)
 	s.schedule(timer.Timer{Destination: "mail"})
 }
 
@@ -383,5 +383,5 @@ func TestHandledMessagesAreForgottenAfterAMonth(t *testing.T) {
 		SELECT 'mailer', days::text, now() - days * interval '1 day' FROM generate_series(1, 40) AS days`)
 	require.NoError(t, err)
 	s.relay(newPublisher(t, brokertest.VHost(t)), timer.RelayConfig{})
-	require.Eventually(t, func() bool { return s.count("handled") == 29 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return s.count("handled") == 29 }, testwait.Limit, 10*time.Millisecond)
 }

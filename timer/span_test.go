@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/timer"
 	"github.com/rabbitladder/ladder/timer/timertest"
@@ -135,7 +135,7 @@ func TestSpansLoseTheirGapsWithMigrate(t *testing.T) {
 	s.change("a", onThe1st)
 	s.pass("2021-04-20T00:00Z")
 	s.requireVersion(2)
-	require.NoError(t, s.timers.Migrate(patience.Context(t), s.pool))
+	require.NoError(t, s.timers.Migrate(testwait.Context(t), s.pool))
 	s.change("a", onThe15th)
 	s.pass("2021-05-15T00:00Z")
 	require.ElementsMatch(t, []string{
@@ -149,11 +149,11 @@ func TestMigrationDoesNotDeadlockWithARelay(t *testing.T) {
 	relay := s.open(`SELECT FROM ladder.recurring FOR UPDATE`)
 	var group errgroup.Group
 	group.Go(func() error {
-		_, err := s.pool.Exec(patience.Context(t), s.timers.Migration())
+		_, err := s.pool.Exec(testwait.Context(t), s.timers.Migration())
 		return err
 	})
 	s.awaitLock("ladder.recurring")
-	_, err := relay.Exec(patience.Context(t), s.inSchema(`DELETE FROM ladder.outbox`))
+	_, err := relay.Exec(testwait.Context(t), s.inSchema(`DELETE FROM ladder.outbox`))
 	require.NoError(t, err)
 	require.NoError(t, relay.Commit(t.Context()))
 	require.NoError(t, group.Wait())

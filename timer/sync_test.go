@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -36,7 +36,7 @@ func numberedJobs(n int) (all []timer.Recurring) {
 // sync returns the lists of the changed and the ended schedules.
 func (s *site) sync(db timer.DB, prefix string, schedules []timer.Recurring) string {
 	s.Helper()
-	synced, err := s.timers.SyncSchedules(patience.Context(s), db, prefix, schedules)
+	synced, err := s.timers.SyncSchedules(testwait.Context(s), db, prefix, schedules)
 	require.NoError(s, err)
 	return fmt.Sprint(synced.Changed, synced.Ended)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // TestReplayIncomplete runs the command that the failure's reason names for a message with
@@ -19,15 +19,15 @@ import (
 func TestReplayIncomplete(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
-	c, err := ladder.NewConsumer(rig.Small(t), ladder.ConsumerConfig{Connection: rig.ConnectionTo(address), Queue: "mailer"})
+	c, err := ladder.NewConsumer(fixture.Small(t), ladder.ConsumerConfig{Connection: fixture.ConnectionTo(address), Queue: "mailer"})
 	require.NoError(t, err)
 	handled := make(chan string, 1)
-	rig.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error { handled <- d.MessageId; return nil })
+	fixture.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error { handled <- d.MessageId; return nil })
 	require.NoError(t, channel(t, address).Publish("", "mailer", false, false, amqp.Publishing{MessageId: "m1", Headers: amqp.Table{"list": make([]any, 9000)}}))
-	rig.WaitForCount(t, address, "mailer.failed", 1)
+	fixture.WaitForCount(t, address, "mailer.failed", 1)
 	connection := flags[4:] // without the geometry
 	listed := command(t, slices.Concat(flags, []string{"failed", "list", "mailer", "-o", "json"})...).out
-	rig.WaitForCount(t, address, "mailer.failed", 1)
+	fixture.WaitForCount(t, address, "mailer.failed", 1)
 	advice := strings.Fields(strings.Split(listed, "`")[1])[1:]
 
 	r := command(t, slices.Concat(advice[:len(advice)-2], connection, []string{"mailer"})...)
@@ -35,5 +35,5 @@ func TestReplayIncomplete(t *testing.T) {
 	assert.Contains(t, r.out+r.err, "--incomplete")
 	r = command(t, slices.Concat(advice, connection)...)
 	require.Zero(t, r.code, r.err)
-	assert.Equal(t, "m1", rig.Receive(t, handled))
+	assert.Equal(t, "m1", fixture.Receive(t, handled))
 }

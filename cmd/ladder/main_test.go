@@ -19,7 +19,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) {
@@ -41,7 +41,7 @@ func run(ctx context.Context, arguments []string, with streams) int {
 
 // limit is how long a test waits for a command. On a busy machine, a broker can need more than a
 // minute to declare the 25 levels of a ladder.
-const limit = 5 * patience.Limit
+const limit = 5 * testwait.Limit
 
 // patient makes a command wait that long for the broker or the database.
 var patient = "--timeout=" + limit.String()
@@ -67,10 +67,10 @@ func commandWith(t *testing.T, input string, arguments ...string) ran {
 	return ran{code, out.String(), failure.String()}
 }
 
-// eventually waits until a condition holds; see patience.Poll.
+// eventually waits until a condition holds; see testwait.Poll.
 func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
-	require.True(t, patience.Poll(limit, condition), "it has not come to be in time")
+	require.True(t, testwait.Poll(limit, condition), "it has not come to be in time")
 }
 
 func TestExplain(t *testing.T) {

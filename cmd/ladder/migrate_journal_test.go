@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -50,17 +50,17 @@ func TestFaultMigrateAJournal(t *testing.T) {
 
 	// consume starts a consumer, and returns a function that reads its ladder's journal.
 	consume := func(name string, handler ladder.Handler) (read func() *ops.Journal, stop func() error) {
-		l := rig.MustLadder(t, ladder.Config{Name: name, Unit: 100 * time.Millisecond, Levels: 13, Journal: true})
-		o, err := ops.New(ops.Config{Ladder: l, Connection: rig.Patient(address)})
+		l := fixture.MustLadder(t, ladder.Config{Name: name, Unit: 100 * time.Millisecond, Levels: 13, Journal: true})
+		o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.Patient(address)})
 		require.NoError(t, err)
 		t.Cleanup(o.Close)
 		reader := o.JournalReader(time.Time{})
-		config := ladder.ConsumerConfig{Connection: rig.Patient(address), Queue: "inbox", Retry: ladder.FixedSteps{time.Minute}}
+		config := ladder.ConsumerConfig{Connection: fixture.Patient(address), Queue: "inbox", Retry: ladder.FixedSteps{time.Minute}}
 		return func() *ops.Journal {
 			j, err := reader.Read(t.Context())
 			require.NoError(t, err)
 			return j
-		}, rig.Start(t, l, config, handler)
+		}, fixture.Start(t, l, config, handler)
 	}
 	retries := func(j *ops.Journal) []ops.Note { return slices.Collect(j.Retries(ops.Query{})) }
 	readOld, stop := consume("old", func(context.Context, *ladder.Delivery) error { return errors.New("busy") })
@@ -95,7 +95,7 @@ func TestFaultMigrateAJournal(t *testing.T) {
 	})
 	assert.Equal(t, waiting, retries(readNew()))
 	close(listed)
-	require.True(t, patience.Poll(time.Minute+patience.Limit, func() bool { return len(slices.Collect(readNew().History(ops.Query{}))) == 2 }))
+	require.True(t, testwait.Poll(time.Minute+testwait.Limit, func() bool { return len(slices.Collect(readNew().History(ops.Query{}))) == 2 }))
 	assert.Empty(t, retries(readNew()))
 	assert.Contains(t, migrate("--switched", "--yes").err, "nothing is left to do")
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -59,7 +59,7 @@ func (s *site) bind(t *testing.T, queue, pattern string) {
 func (s *site) take(t *testing.T, queue string) amqp.Delivery {
 	t.Helper()
 	var message amqp.Delivery
-	require.True(t, patience.Poll(patience.Limit, func() bool {
+	require.True(t, testwait.Poll(testwait.Limit, func() bool {
 		got, found, err := s.ch.Get(queue, true)
 		require.NoError(t, err)
 		message = got
@@ -87,7 +87,7 @@ func next[T any](t *testing.T, values <-chan T) T {
 	var value T
 	select {
 	case value = <-values:
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		t.Fatal("nothing has arrived")
 	}
 	return value

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // docs: begin
@@ -96,7 +96,7 @@ func TestDelayedMessageReachesTheExchange(t *testing.T) {
 	s.consume(t, config, toShop.handle)
 	publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.rabbit})
 	require.NoError(t, err)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	defer func() { assert.NoError(t, publisher.Close(ctx)) }()
 
 	const delay = 500 * time.Millisecond
@@ -115,7 +115,7 @@ func TestDelayedMessageReachesTheExchange(t *testing.T) {
 func TestForwarderReportsAMissingExchangeAndReconnects(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	toShop, _ := forwarding(s.rabbit, s.url)
 	d := &ladder.Delivery{Destination: "order.reminder"}
 	require.ErrorContains(t, toShop.handle(ctx, d), "not confirmed")

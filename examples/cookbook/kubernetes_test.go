@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // docs: begin
@@ -41,5 +41,5 @@ func TestReadinessProbe(t *testing.T) {
 	}
 	assert.Equal(t, http.StatusServiceUnavailable, status())
 	start(t, consumer, func(context.Context, *ladder.Delivery) error { return nil })
-	assert.True(t, patience.Poll(patience.Limit, func() bool { return status() == http.StatusOK }))
+	assert.True(t, testwait.Poll(testwait.Limit, func() bool { return status() == http.StatusOK }))
 }

@@ -20,8 +20,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -162,7 +162,7 @@ func TestBroker(t *testing.T) {
 		t.Run(lang.name, func(t *testing.T) {
 			t.Parallel()
 			lang.requireInstalled(t)
-			if lang.name == "js" && exec.CommandContext(patience.Context(t), "node", "-e", `require("amqplib")`).Run() != nil {
+			if lang.name == "js" && exec.CommandContext(testwait.Context(t), "node", "-e", `require("amqplib")`).Run() != nil {
 				t.Skip("amqplib is not in NODE_PATH")
 			}
 			testBroker(t, lang)
@@ -206,13 +206,13 @@ func testBroker(t *testing.T, lang language) {
 		case d := <-arrivals:
 			require.Contains(t, delays, d.Destination)
 			// The header is not too early, and the message does not come before it.
-			assert.WithinRange(t, d.NotBefore, start.Add(delays[d.Destination]), start.Add(patience.Limit))
+			assert.WithinRange(t, d.NotBefore, start.Add(delays[d.Destination]), start.Add(testwait.Limit))
 			assert.GreaterOrEqual(t, d.Lateness, time.Duration(0), brokertest.LostOrEarly+d.Destination)
 			assert.Equal(t, "hello", string(d.Body))
 			assert.Equal(t, amqp.Persistent, d.DeliveryMode)
 			assert.NotEmpty(t, d.MessageId)
 			delete(delays, d.Destination)
-		case <-patience.Context(t).Done():
+		case <-testwait.Context(t).Done():
 			t.Fatalf("%sstill waiting for %v", brokertest.LostOrEarly, delays)
 		}
 	}
@@ -228,7 +228,7 @@ func writerURL(t *testing.T, url string) string {
 	uri, err := amqp.ParseURI(url)
 	require.NoError(t, err)
 	broker, user := brokertest.For(t).Broker, "writer-"+rand.Text()
-	require.NoError(t, broker.AddUser(patience.Context(t), user, "secret", uri.Vhost, "^$", `^ladder\.\w+\.(level-\d\d|delivery)$`, "^$"))
+	require.NoError(t, broker.AddUser(testwait.Context(t), user, "secret", uri.Vhost, "^$", `^ladder\.\w+\.(level-\d\d|delivery)$`, "^$"))
 	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.WithoutCancel(t.Context()), user)) })
 	return broker.UserURL(user, "secret", uri.Vhost)
 }
@@ -250,7 +250,7 @@ func consume(t *testing.T, l *ladder.Ladder, url string, destinations ...string)
 	t.Cleanup(func() { assert.NoError(t, <-ended) })
 	select {
 	case <-consumer.Ready():
-	case <-patience.Context(t).Done():
+	case <-testwait.Context(t).Done():
 		t.Fatal("the consumer did not get ready")
 	}
 	return arrivals

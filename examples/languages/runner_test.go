@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A language says how to run one code block of the page.
@@ -190,7 +190,7 @@ func (lang language) publish(t *testing.T, calls []call, args ...string) []answe
 func execute(t *testing.T, dir, input string, command []string) string {
 	t.Helper()
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(patience.Context(t), command[0], command[1:]...)
+	cmd := exec.CommandContext(testwait.Context(t), command[0], command[1:]...)
 	cmd.Dir, cmd.Stdin, cmd.Stderr = dir, strings.NewReader(input), &stderr
 	output, err := cmd.Output()
 	require.NoError(t, err, "%s: %s%s", command[0], output, &stderr)

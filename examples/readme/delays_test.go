@@ -11,7 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // The code of docs/delays.md.
@@ -51,7 +51,7 @@ func runMailer(ctx context.Context, url string, handle ladder.Handler) error {
 func TestDelay(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	ctx, stop := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, stop := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer stop()
 	start, got := time.Now(), ""
 	require.NoError(t, runMailer(ctx, url, func(_ context.Context, d *ladder.Delivery) error {

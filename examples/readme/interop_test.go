@@ -12,7 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/middleware"
 )
 
@@ -63,7 +63,7 @@ func consumeFromCelery(ctx context.Context, url string, handler ladder.Handler) 
 func TestInteropCode(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer cancel()
 	conn, err := amqp.Dial(url)
 	require.NoError(t, err)
@@ -121,5 +121,5 @@ func waitForConsumer(t *testing.T, conn *amqp.Connection, queue string) {
 		require.NoError(t, err)
 		state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && state.Consumers == 1
-	}, 3*patience.Limit, 20*time.Millisecond)
+	}, 3*testwait.Limit, 20*time.Millisecond)
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/middleware"
 	"github.com/rabbitladder/ladder/ops"
@@ -78,7 +78,7 @@ func TestConsumeOrders(t *testing.T) {
 	conn, err := amqp.Dial(url)
 	require.NoError(t, err)
 	defer func() { _ = conn.Close() }()
-	ctx, stop := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, stop := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer stop()
 	ended := make(chan error, 1)
 	go func() { ended <- consumeOrders(ctx, url) }()
@@ -197,7 +197,7 @@ func TestHandlerOfRetries(t *testing.T) {
 func TestPassiveConsumerAndReplay(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer cancel()
 	l, err := ladder.New(ladder.Config{Unit: 10 * time.Millisecond, Levels: 8})
 	require.NoError(t, err)
@@ -254,7 +254,7 @@ func TestPassiveConsumerAndReplay(t *testing.T) {
 func TestDeliveryLimit(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer cancel()
 	l, err := ladder.New(ladder.Config{Unit: 10 * time.Millisecond, Levels: 8})
 	require.NoError(t, err)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -47,7 +47,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
 		select {
 		case message := <-failed:
 			attempts[string(message.Body)] = l.ParseDelivery(message).Attempt
-		case <-time.After(patience.Limit):
+		case <-time.After(testwait.Limit):
 			t.Fatalf("%sonly these have failed: %v", brokertest.LostOrEarly, attempts)
 		}
 	}
@@ -70,7 +70,7 @@ func fill(t *testing.T, url string, ch *amqp.Channel) {
 	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(string(readme))
 	require.NotNil(t, program)
 	require.Contains(t, program[1], `"amqp://localhost"`)
-	python := exec.CommandContext(patience.Context(t), "/usr/bin/python3")
+	python := exec.CommandContext(testwait.Context(t), "/usr/bin/python3")
 	python.Stdin = strings.NewReader(strings.Replace(program[1], "amqp://localhost", url, 1))
 	output, err := python.CombinedOutput()
 	require.NoError(t, err, "%s", output)

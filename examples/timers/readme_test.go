@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/timer"
 	"github.com/rabbitladder/ladder/timer/timertest"
@@ -62,7 +62,7 @@ func runReminders(ctx context.Context, pool *pgxpool.Pool, url string, handle la
 // TestSetUp runs the first code of docs/timers.md, and moves its timer to the present.
 func TestSetUp(t *testing.T) {
 	t.Parallel()
-	ctx, stop := context.WithTimeout(t.Context(), 3*patience.Limit)
+	ctx, stop := context.WithTimeout(t.Context(), 3*testwait.Limit)
 	defer stop()
 	pool, err := pgxpool.New(ctx, postgrestest.Private(t).URL())
 	require.NoError(t, err)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/link"
+	"github.com/rabbitladder/ladder/internal/connpool"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -16,7 +16,7 @@ import (
 var errDue = errors.New("it is time to come back to the shared connection")
 
 // workAndComeBack is work, but replaces a stint on the consumer's own connection after a while.
-func (c *Subscriber) workAndComeBack(ctx context.Context, via *link.Consumer, st *stint, start <-chan struct{}) (*subscription, error) {
+func (c *Subscriber) workAndComeBack(ctx context.Context, via *connpool.Consumer, st *stint, start <-chan struct{}) (*subscription, error) {
 	for {
 		staying, end := context.WithCancel(ctx)
 		approached := make(chan *session.Session, 1)

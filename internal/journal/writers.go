@@ -4,14 +4,14 @@ import (
 	"context"
 	"sync"
 
-	"github.com/rabbitladder/ladder/internal/link"
+	"github.com/rabbitladder/ladder/internal/connpool"
 )
 
 // Writers lets the consumers of one Connection share a writer for each stream. Its zero value is
 // ready to use.
 type Writers struct {
 	mu     sync.Mutex
-	shared map[Key]*link.Shared[*Writer]
+	shared map[Key]*connpool.Shared[*Writer]
 }
 
 // A Key identifies a shared writer.
@@ -25,10 +25,10 @@ func (all *Writers) Join(key Key, config WriterConfig) (w *Writer, leave func(co
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.shared == nil {
-		all.shared = map[Key]*link.Shared[*Writer]{}
+		all.shared = map[Key]*connpool.Shared[*Writer]{}
 	}
 	if all.shared[key] == nil {
-		all.shared[key] = new(link.Shared[*Writer])
+		all.shared[key] = new(connpool.Shared[*Writer])
 	}
 	shared := all.shared[key]
 	return shared.Join(func() *Writer { return NewWriter(config) }), shared.Leave

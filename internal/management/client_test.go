@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/management"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func newClient(tb testing.TB, address string) *management.Client {
@@ -51,20 +51,20 @@ func TestAnAPIThatDoesNotAnswer(t *testing.T) {
 	c, err := management.New(management.Config{URL: server.URL, Timeout: 50 * time.Millisecond})
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
-	_, err = c.Overview(patience.Context(t))
+	_, err = c.Overview(testwait.Context(t))
 	require.ErrorIs(t, err, management.ErrUnreachable)
 	require.ErrorContains(t, err, "no answer within 50ms")
-	_, err = newClient(t, server.URL).FeatureFlags(patience.Context(t))
+	_, err = newClient(t, server.URL).FeatureFlags(testwait.Context(t))
 	require.ErrorIs(t, err, management.ErrUnreachable)
 	require.ErrorContains(t, err, "not RabbitMQ's")
 
-	ctx, cancel := context.WithCancel(patience.Context(t))
+	ctx, cancel := context.WithCancel(testwait.Context(t))
 	cancel()
 	_, err = c.Overview(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 
 	closed := newClient(t, "http://127.0.0.1:1")
-	_, err = closed.Overview(patience.Context(t))
+	_, err = closed.Overview(testwait.Context(t))
 	require.ErrorIs(t, err, management.ErrUnreachable)
 }
 
@@ -84,7 +84,7 @@ func TestAnAPIThatDoesNotAnswerIsAskedOnce(t *testing.T) {
 	t.Cleanup(c.Close)
 	const requests = 20
 	for range requests {
-		_, err = c.Overview(patience.Context(t))
+		_, err = c.Overview(testwait.Context(t))
 		require.ErrorIs(t, err, management.ErrUnreachable)
 		require.ErrorContains(t, err, "no answer within 1s")
 	}
@@ -114,9 +114,9 @@ func TestRedirectionsAreNotFollowed(t *testing.T) {
 	server := httptest.NewServer(http.RedirectHandler(other.URL+"/secret", http.StatusFound))
 	t.Cleanup(server.Close)
 	c := newClient(t, server.URL)
-	_, err := c.Overview(patience.Context(t))
+	_, err := c.Overview(testwait.Context(t))
 	require.ErrorContains(t, err, "302 Found: it redirects to "+other.URL+",")
-	require.Error(t, c.DeletePolicy(patience.Context(t), "/", "p"))
+	require.Error(t, c.DeletePolicy(testwait.Context(t), "/", "p"))
 	assert.False(t, followed.Load())
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 const smallestFrame, usualFrame = 4096, 128 << 10
@@ -86,7 +86,7 @@ func get(tb testing.TB, header []byte, frameSize int, guarded bool) (amqp.Delive
 			}
 		}
 	}()
-	require.NoError(tb, client.SetDeadline(time.Now().Add(patience.Limit)))
+	require.NoError(tb, client.SetDeadline(time.Now().Add(testwait.Limit)))
 	g, socket := newGuard(client), client
 	if guarded {
 		socket = g

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestProxyStallsAtAFrame(t *testing.T) {
@@ -18,7 +18,7 @@ func TestProxyStallsAtAFrame(t *testing.T) {
 	p := echoProxy(t)
 	stalled := p.StallAt("bind")
 	conn := connect(t, p)
-	got, err := echo(t, conn, before, patience.Limit)
+	got, err := echo(t, conn, before, testwait.Limit)
 	require.NoError(t, err)
 	require.Equal(t, before, got)
 
@@ -26,15 +26,15 @@ func TestProxyStallsAtAFrame(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
 	select {
 	case <-stalled:
-	case <-patience.Context(t).Done():
+	case <-testwait.Context(t).Done():
 		require.Fail(t, "the proxy has not stalled")
 	}
 	p.Pass()
-	got, err = receive(t, conn, len(frame), patience.Limit)
+	got, err = receive(t, conn, len(frame), testwait.Limit)
 	require.NoError(t, err)
 	require.Equal(t, frame, got)
 
-	got, err = echo(t, conn, frame, patience.Limit)
+	got, err = echo(t, conn, frame, testwait.Limit)
 	require.NoError(t, err, "it stalls only once")
 	require.Equal(t, frame, got)
 }

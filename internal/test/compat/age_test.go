@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // beforeAge is the last release without the headers of a message's age.
@@ -27,7 +27,7 @@ func TestDataAgeWithAnEarlierRelease(t *testing.T) {
 	s := newSite(t)
 	s.configure(t, map[string]any{"levels": 4})
 	s.succeed(t, oldCommand, "declare", "--consumer", "mailer=welcome")
-	l, ch := rig.MustLadder(t, ladder.Config{Levels: 4}), rig.OpenChannel(t, s.url)
+	l, ch := fixture.MustLadder(t, ladder.Config{Levels: 4}), fixture.OpenChannel(t, s.url)
 	published := time.Now().Add(-2 * time.Hour).Truncate(time.Second)
 	publish := func(body string) {
 		require.NoError(t, ch.Publish("", "mailer", false, false, amqp.Publishing{Body: []byte(body), Timestamp: published, Expiration: "86400000"}))
@@ -36,7 +36,7 @@ func TestDataAgeWithAnEarlierRelease(t *testing.T) {
 	// consume handles one message with this version. The consumer then stops.
 	consume := func(maxAge time.Duration, result error) {
 		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-			Connection: rig.Patient(s.url), Queue: "mailer", MaxAge: maxAge, Retry: ladder.FixedSteps{3 * time.Second},
+			Connection: fixture.Patient(s.url), Queue: "mailer", MaxAge: maxAge, Retry: ladder.FixedSteps{3 * time.Second},
 		})
 		require.NoError(t, err)
 		ctx, stop := context.WithCancel(t.Context())
@@ -56,10 +56,10 @@ func TestDataAgeWithAnEarlierRelease(t *testing.T) {
 	// The release's replay starts the age again.
 	publish("too old")
 	consume(time.Hour, nil)
-	rig.WaitForCount(t, s.url, "mailer.failed", 1)
+	fixture.WaitForCount(t, s.url, "mailer.failed", 1)
 	replayed := time.Now().Truncate(time.Millisecond)
 	s.succeed(t, oldCommand, "failed", "replay", "mailer")
-	d := rig.Receive(t, handled)
+	d := fixture.Receive(t, handled)
 	require.NotNil(t, d)
 	assert.WithinRange(t, d.FirstDue, replayed, time.Now())
 	assert.Zero(t, d.Expires)
@@ -72,14 +72,14 @@ func TestDataAgeWithAnEarlierRelease(t *testing.T) {
 	require.NoError(t, err)
 	nextRetry := func() *ladder.Delivery {
 		for {
-			if raw := rig.Receive(t, copies); string(raw.Body) == "retried" {
+			if raw := fixture.Receive(t, copies); string(raw.Body) == "retried" {
 				return l.ParseDelivery(raw)
 			}
 		}
 	}
 	publish("retried")
 	consume(0, errors.New("busy"))
-	rig.Receive(t, handled)
+	fixture.Receive(t, handled)
 	ours := nextRetry()
 	assert.WithinDuration(t, published, ours.FirstDue, 0)
 	assert.WithinDuration(t, published.Add(24*time.Hour), ours.Expires, 0)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // allParts are the configurations in testdata/stored.
@@ -76,7 +76,7 @@ func handOver(t *testing.T, parts []string, trees ...tree) error {
 	}
 	s := newSite(t)
 	if later { // a pause needs names that withoutHolding forbids
-		s.secondUserURL = rig.AsUser(t, s.url, ".*", ".*", ".*")
+		s.secondUserURL = fixture.AsUser(t, s.url, ".*", ".*", ".*")
 	} else {
 		s = s.withoutHolding(t)
 	}

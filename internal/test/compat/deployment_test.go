@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // beforeEntries is the last release without entry queues.
@@ -133,7 +133,7 @@ func TestDataOriginSurvivesAnEarlierRelease(t *testing.T) {
 	}}))
 	s.start(t, old)
 
-	for deadline := time.After(patience.Limit); ; {
+	for deadline := time.After(testwait.Limit); ; {
 		select {
 		case raw := <-copies:
 			if raw.MessageId == "17" {
@@ -149,7 +149,7 @@ func TestDataOriginSurvivesAnEarlierRelease(t *testing.T) {
 
 // awaitLines waits until got has enough lines for each wanted message, or until it times out.
 func awaitLines(want []string, got func() []string) {
-	patience.Poll(2*patience.Limit, func() bool {
+	testwait.Poll(2*testwait.Limit, func() bool {
 		all := got()
 		return len(all) >= len(want) && !lostOrEarly(want, all)
 	})
@@ -165,7 +165,7 @@ type service struct {
 func (s site) deploy(t *testing.T, program string) service {
 	t.Helper()
 	running := s.start(t, program)
-	require.Eventually(t, func() bool { return len(running.lines()) > 200 }, 2*patience.Limit, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return len(running.lines()) > 200 }, 2*testwait.Limit, 50*time.Millisecond)
 	return running
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // earliest is the first commit whose data must open. Its programs need not compile, and it has no
@@ -52,7 +52,7 @@ func TestDataOfTheEarliestDefaultLadder(t *testing.T) {
 		out, _ := s.run(t, command, "inspect")
 		assert.Regexp(c, `in ladder.20x1s: waiting 2, parked 1\n.*\n +1 parked +unbound-default`, out)
 		assert.Contains(c, out, "run `ladder migrate --from-levels 20`")
-	}, 3*patience.Limit, time.Second)
+	}, 3*testwait.Limit, time.Second)
 
 	assert.Contains(t, s.succeed(t, command, "migrate", "--from-levels", "20", "--switched", "--yes"), "ladder.20x1s is removed")
 	s.open(t, "default")

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
@@ -29,10 +29,10 @@ func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
 			require.NoError(t, err)
 			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{s.url}})})
 			require.NoError(t, err)
-			defer func() { assert.NoError(t, p.Close(patience.Context(t))) }()
+			defer func() { assert.NoError(t, p.Close(testwait.Context(t))) }()
 			awaitHolding := inside.Of(l).AwaitHolding
-			require.Eventually(t, func() bool { return awaitHolding(t.Context(), p) == nil }, 3*patience.Limit, 20*time.Millisecond)
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "welcome", 1500*time.Millisecond, amqp.Publishing{Body: []byte("held")}))
+			require.Eventually(t, func() bool { return awaitHolding(t.Context(), p) == nil }, 3*testwait.Limit, 20*time.Millisecond)
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "welcome", 1500*time.Millisecond, amqp.Publishing{Body: []byte("held")}))
 
 			out, err := s.run(t, program)
 			require.NoError(t, err)
@@ -53,7 +53,7 @@ func (s site) withoutHolding(t *testing.T) site {
 	uri, err := amqp.ParseURI(s.url)
 	require.NoError(t, err)
 	const allowed = `^(?!.*\.(hold-|echo))`
-	require.NoError(t, broker.AddUser(patience.Context(t), s.schema, "secret", uri.Vhost, allowed, allowed, allowed))
+	require.NoError(t, broker.AddUser(testwait.Context(t), s.schema, "secret", uri.Vhost, allowed, allowed, allowed))
 	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), s.schema)) })
 	s.url = broker.UserURL(s.schema, "secret", uri.Vhost)
 	return s

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -56,11 +56,11 @@ func TestDataJournalWithAnEarlierRelease(t *testing.T) {
 	s.configure(t, map[string]any{"levels": 4, "timeout": "1m"})
 	s.succeed(t, command, "declare", "--journal", "--consumer", "mailer=welcome")
 
-	l := rig.MustLadder(t, ladder.Config{Levels: 4, Journal: true})
+	l := fixture.MustLadder(t, ladder.Config{Levels: 4, Journal: true})
 	var mu sync.Mutex
 	var ours []string
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "mailer", Retry: ladder.FixedSteps{time.Second, time.Second}}
-	stop := rig.Start(t, l, config, func(_ context.Context, d *ladder.Delivery) error {
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "mailer", Retry: ladder.FixedSteps{time.Second, time.Second}}
+	stop := fixture.Start(t, l, config, func(_ context.Context, d *ladder.Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
 		ours = append(ours, fmt.Sprintf("mailer: received %q for %s, attempt %d", d.Body, d.Destination, d.Attempt))
@@ -82,7 +82,7 @@ func TestDataJournalWithAnEarlierRelease(t *testing.T) {
 		defer mu.Unlock()
 		return slices.Concat(ours, old.lines())
 	}
-	patience.Poll(patience.Limit, func() bool { return len(handled()) >= len(want) })
+	testwait.Poll(testwait.Limit, func() bool { return len(handled()) >= len(want) })
 	require.ElementsMatch(t, want, handled(), brokertest.LostOrEarly)
 	old.stop()
 
@@ -95,7 +95,7 @@ func TestDataJournalWithAnEarlierRelease(t *testing.T) {
 		j, err := r.Read(t.Context())
 		require.NoError(c, err)
 		assert.Equal(c, len(ours), attemptsIn(j))
-	}, patience.Limit, 200*time.Millisecond)
+	}, testwait.Limit, 200*time.Millisecond)
 	require.NoError(t, stop())
 
 	// The release sees no fault and leaves the stream, which this version then deletes.

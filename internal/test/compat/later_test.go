@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -64,7 +64,7 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 	t.Parallel()
 	old, current := lastRelease(t).program(t, "service/later"), workingTree(t).program(t, "service/later")
 	shareQueue(t, old, current, func(s site, attempts int) {
-		o, err := ops.New(ops.Config{Ladder: rig.MustLadder(t, ladder.Config{Levels: 4}), Connection: rig.Patient(s.url)})
+		o, err := ops.New(ops.Config{Ladder: fixture.MustLadder(t, ladder.Config{Levels: 4}), Connection: fixture.Patient(s.url)})
 		require.NoError(t, err)
 		defer o.Close()
 		r := o.JournalReader(time.Time{})
@@ -74,7 +74,7 @@ func TestDataSharedWithTheLastRelease(t *testing.T) {
 			assert.Equal(c, attempts, attemptsIn(j))
 			assert.Empty(c, slices.Collect(j.Retries(ops.Query{})))
 			assert.Zero(c, j.Skipped)
-		}, patience.Limit, 500*time.Millisecond)
+		}, testwait.Limit, 500*time.Millisecond)
 	})
 }
 
@@ -88,8 +88,8 @@ func TestSpansContinueBetweenRelaysOfBothVersions(t *testing.T) {
 	timers, pool := s.timers(t)
 	var mu sync.Mutex
 	spans, runs := map[string][2]time.Time{}, map[string]int{} // by identifier, and by body
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "billing", Destinations: []string{"bill"}}
-	rig.Start(t, rig.MustLadder(t, ladder.Config{Levels: 4}), config, func(_ context.Context, d *ladder.Delivery) error {
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "billing", Destinations: []string{"bill"}}
+	fixture.Start(t, fixture.MustLadder(t, ladder.Config{Levels: 4}), config, func(_ context.Context, d *ladder.Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if from, until, _ := timer.Span(d); from.Before(until) {
@@ -109,7 +109,7 @@ func TestSpansContinueBetweenRelaysOfBothVersions(t *testing.T) {
 			for i, span := range sorted[1:] {
 				assert.WithinDuration(c, sorted[i][1], span[0], 0, brokertest.LostOrEarly+"a gap or an overlap")
 			}
-		}, patience.Limit, 100*time.Millisecond)
+		}, testwait.Limit, 100*time.Millisecond)
 	}
 
 	repeat("@every 2s", "old")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -66,7 +66,7 @@ func TestTimersOfAReleaseFlowBeforeAndAfterMigrate(t *testing.T) {
 			}
 		}
 		assert.GreaterOrEqual(t, len(runs), 2, "the run that was due, and the added one")
-	}, 2*patience.Limit, 200*time.Millisecond)
+	}, 2*testwait.Limit, 200*time.Millisecond)
 }
 
 // crontabOnly is the last release that reads nothing but crontab(5).
@@ -105,14 +105,14 @@ func TestAnOlderRelayReportsSchedulesThatItCannotRead(t *testing.T) {
 
 	require.Eventually(t, func() bool {
 		return len(runs()) > 0 && len(lines("ERROR timer relay: cannot read a schedule, and does not run it: upgrade")) == len(newer)
-	}, patience.Limit, 100*time.Millisecond)
+	}, testwait.Limit, 100*time.Millisecond)
 	require.Equal(t, []string{fmt.Sprint("run", len(newer))}, runs())
 	// The old relay's metric comes from the same query as this report.
 	out, _ := s.run(t, command, "inspect", "--levels", "4")
 	require.Contains(t, out, "A timer or schedule is overdue by")
 
 	s.relay(t)
-	require.Eventually(t, func() bool { return len(runs()) == len(newer)+1 }, patience.Limit, 100*time.Millisecond, brokertest.LostOrEarly+"runs")
+	require.Eventually(t, func() bool { return len(runs()) == len(newer)+1 }, testwait.Limit, 100*time.Millisecond, brokertest.LostOrEarly+"runs")
 }
 
 func (s site) timers(t *testing.T) (*timer.Timers, *pgxpool.Pool) {

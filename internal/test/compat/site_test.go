@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A site is where programs store data: a virtual host, a schema and a working directory.
@@ -33,7 +33,7 @@ func newSite(t *testing.T) site {
 		database: postgrestest.URL(t), schema: "compat_" + strings.ToLower(rand.Text()), dir: t.TempDir(),
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Limit)
 		defer cancel()
 		conn, err := pgx.Connect(ctx, s.database)
 		require.NoError(t, err)
@@ -47,7 +47,7 @@ func newSite(t *testing.T) site {
 // run is like execute. The program finds the site in the variables that the ladder command reads.
 func (s site) run(t *testing.T, program string, args ...string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*patience.Limit) // a program waits several times
+	ctx, cancel := context.WithTimeout(t.Context(), 5*testwait.Limit) // a program waits several times
 	defer cancel()
 	return execute(ctx, s.dir, s.environment(), program, args...)
 }

@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -36,7 +36,7 @@ func (r *run) count(matches func(*account, *record) bool) (n int) {
 // drain lets the replicas work until they have finished all messages, or none for maxWait.
 func (r *run) drain() {
 	for left := r.unfinished(); left > 0; left = r.unfinished() {
-		progressed := patience.Poll(maxWait, func() bool {
+		progressed := testwait.Poll(maxWait, func() bool {
 			r.collect(failedQueue, deadQueue)
 			return r.unfinished() < left
 		})
@@ -61,7 +61,7 @@ func (r *run) finish(ctx context.Context) {
 	}
 	all = append(all, final...)
 	missing := func(_ *account, m *record) bool { return m.missing() }
-	patience.Poll(patience.Limit, func() bool { // the checks report the messages that don't appear
+	testwait.Poll(testwait.Limit, func() bool { // the checks report the messages that don't appear
 		r.collect(final...)
 		return r.count(missing) == 0 && !slices.ContainsFunc(all, r.hasMessages)
 	})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // beginFault records a planned fault, which lasts until the returned function is called.
@@ -109,7 +109,7 @@ func (r *run) breakNetwork(e event, mustNotice bool, begin func(*brokertest.Faul
 	defer r.restoreNetwork(p)
 	begin(p.proxy)
 	time.Sleep(e.lasts)
-	if mustNotice && !patience.Poll(maxWait, func() bool { return p.consumer.Healthy() != nil }) {
+	if mustNotice && !testwait.Poll(maxWait, func() bool { return p.consumer.Healthy() != nil }) {
 		return fmt.Errorf("%s stays healthy without a broker", p.name)
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // seedsPerBroker limits the seeds that run at once. More ladders on a small machine can stop
@@ -43,7 +43,7 @@ func TestFaultLedger(t *testing.T) {
 		t.Run("broker", func(t *testing.T) {
 			broker := &sharedBroker{Broker: brokertest.Private(t)}
 			t.Log(broker)
-			rig.LogQueuesOnFailure(t, broker.Broker)
+			fixture.LogQueuesOnFailure(t, broker.Broker)
 			// A restart affects all virtual hosts, so only seeds with the same one run together.
 			for _, restart := range []feature{killBroker, stopBroker, noRestart} {
 				group := slices.DeleteFunc(slices.Clone(batch), func(s *scenario) bool { return s.restart() != restart })
@@ -109,7 +109,7 @@ func runTogether(t *testing.T, broker *sharedBroker, restart feature, scenarios 
 	require.NoError(t, err, "restarting the broker")
 
 	concurrently(runs, (*run).drain)
-	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && rig.Release(t, broker.Broker) {
+	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && fixture.Release(t, broker.Broker) {
 		concurrently(runs, (*run).drain)
 	}
 	concurrently(runs, func(r *run) { r.finish(ctx) })

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // heartbeat is short enough for the longer stalls to end a connection.
@@ -25,7 +25,7 @@ type observer struct {
 
 // connection returns a new Connection with an observer.
 func (r *run) connection(name, url string) *ladder.Connection {
-	c, o := rig.Patient(url), observer{name: name, account: r.account}
+	c, o := fixture.Patient(url), observer{name: name, account: r.account}
 	c.Name, c.Heartbeat, c.Observer, c.Logger = name, heartbeat, o, slog.New(slog.NewTextHandler(o, nil))
 	return c
 }

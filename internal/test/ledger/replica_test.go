@@ -10,7 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A replica stands for a process that consumes the work queue, and the neighbour's if there is one.
@@ -170,7 +170,7 @@ func (r *run) watchHealth(ctx context.Context, p *replica) {
 
 func (r *run) awaitHealth() {
 	for _, p := range r.replicas {
-		if !patience.Poll(maxWait, func() bool { return r.health(p) == nil }) {
+		if !testwait.Poll(maxWait, func() bool { return r.health(p) == nil }) {
 			r.violate(stepFailed, "%s does not recover: %v", p.name, r.health(p))
 		}
 	}

@@ -12,13 +12,13 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 const (
 	// maxWait limits each wait, which can include a restart of the broker on a loaded machine.
-	maxWait       = 3 * patience.Limit
+	maxWait       = 3 * testwait.Limit
 	publisherName = "publisher"
 	kindHeader    = "kind"
 )
@@ -244,7 +244,7 @@ func (r *run) publishToExchange(ctx context.Context, p amqp.Publishing) error {
 // broker. Only one goroutine may call it at a time.
 func (r *run) channel() (*amqp.Channel, error) {
 	if r.plain == nil || r.plain.IsClosed() {
-		conn, err := amqp.DialConfig(r.url, amqp.Config{Heartbeat: patience.Limit})
+		conn, err := amqp.DialConfig(r.url, amqp.Config{Heartbeat: testwait.Limit})
 		if err != nil {
 			return nil, err
 		}
@@ -275,7 +275,7 @@ func (r *run) try(ctx context.Context, step string, do func(context.Context) err
 
 // retry repeats a step until it succeeds, for at most maxWait.
 func (r *run) retry(ctx context.Context, step string, do func(context.Context) error) (err error) {
-	patience.Poll(maxWait, func() bool {
+	testwait.Poll(maxWait, func() bool {
 		err = r.try(ctx, step, do)
 		return err == nil
 	})

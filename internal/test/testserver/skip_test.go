@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // sampleVariable tells TestSkips that it runs as a sample in a child process, and as which one.
@@ -42,7 +42,7 @@ func TestSkips(t *testing.T) {
 				t.Skip("the warning goes to the terminal")
 			}
 			line := c.variable + ` "$0" -test.skip='TestServers|TestUnknown' ` + c.arguments + "; exit $?"
-			child := exec.CommandContext(patience.Context(t), "bash", "-c", line, os.Args[0])
+			child := exec.CommandContext(testwait.Context(t), "bash", "-c", line, os.Args[0])
 			child.Env = append(os.Environ(), "CI=", "LADDER_TESTS=", sampleVariable+"="+c.kind)
 			output, err := child.CombinedOutput()
 			require.Equal(t, c.fails, err != nil, "%v: %s", err, output)

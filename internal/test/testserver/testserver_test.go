@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -28,7 +28,7 @@ func TestServersEndWithTheirProcess(t *testing.T) {
 	t.Parallel()
 	testserver.Slow(t)
 	t.Attr("needs", "broker")
-	victim := exec.CommandContext(patience.Context(t), os.Args[0], "-test.run=^TestServersEndWithTheirProcess$")
+	victim := exec.CommandContext(testwait.Context(t), os.Args[0], "-test.run=^TestServersEndWithTheirProcess$")
 	victim.Env = append(os.Environ(), variable+"=yes")
 	stdout, err := victim.StdoutPipe()
 	require.NoError(t, err)

@@ -18,15 +18,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
-	"github.com/rabbitladder/ladder/ops/internal/site"
-	"github.com/rabbitladder/ladder/ops/internal/survey"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // A Cleanup deletes the leftovers of queues that are gone. RabbitMQ cannot delete a quorum queue
 // "if empty", and its statistics lag. So a Cleanup unbinds the entries, waits for the statistics,
 // and deletes only the objects that are leftovers before and after that.
 type Cleanup struct {
-	*site.Site
+	*broker.Site
 	Queues, Exchanges []string // those that Run has deleted
 
 	fenced map[string][]management.Binding // the bindings that it has removed, by entry queue
@@ -69,8 +69,8 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	return c.Connected(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
 }
 
-func (c *Cleanup) look(ctx context.Context) (*survey.Snapshot, error) {
-	s, err := survey.Look(ctx, c.Site)
+func (c *Cleanup) look(ctx context.Context) (*snapshot.Snapshot, error) {
+	s, err := snapshot.Look(ctx, c.Site)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (c *Cleanup) look(ctx context.Context) (*survey.Snapshot, error) {
 
 // inlets returns the bindings of the delivery exchange to entries, by entry queue. The bypass of an
 // interrupted switch leads to its entry, too.
-func (c *Cleanup) inlets(s *survey.Snapshot) map[string][]management.Binding {
+func (c *Cleanup) inlets(s *snapshot.Snapshot) map[string][]management.Binding {
 	inlets := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
 		if b.DestinationType == string(ladder.ToQueue) {
@@ -92,7 +92,7 @@ func (c *Cleanup) inlets(s *survey.Snapshot) map[string][]management.Binding {
 }
 
 // fence unbinds the entries. The ladder then parks their retries, as the entries did.
-func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *survey.Snapshot) error {
+func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
 	inlets := c.inlets(before)
 	for _, e := range before.Leftovers.Entries {
 		name := e.Names.Queue()
@@ -104,7 +104,7 @@ func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *survey.
 		c.fenced[name] = inlets[name]
 		for _, b := range inlets[name] {
 			if err := s.Do(ctx, func(ch *amqp.Channel) error { return unbind(ch, b) }); err != nil {
-				return site.During(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
+				return broker.During(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 			}
 		}
 	}
@@ -139,8 +139,8 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 // for a hash. One listing serves such entries for a second, because there can be many.
 func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
-		_, err := site.DepthOf(ctx, s, queue)
-		refused, _ := site.Refusal(err)
+		_, err := broker.DepthOf(ctx, s, queue)
+		refused, _ := broker.Refusal(err)
 		return err == nil || refused != nil && refused.Code == amqp.ResourceLocked, nil
 	}
 	if time.Since(c.listedAt) > time.Second {
@@ -158,8 +158,8 @@ func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Na
 
 func (c *Cleanup) unfence(ctx context.Context, s *session.Session, name string) error {
 	for _, b := range c.fenced[name] {
-		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !site.IsNotFound(err) {
-			return site.During(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
+		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !broker.IsNotFound(err) {
+			return broker.During(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 		}
 	}
 	delete(c.fenced, name)
@@ -170,7 +170,7 @@ func (c *Cleanup) unfenceAll(ctx context.Context) error {
 	if len(c.fenced) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), c.Session.DialTimeout+site.StatisticsAge)
+	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), c.Session.DialTimeout+broker.StatisticsAge)
 	defer cancel()
 	return c.Connected(ctx, func(s *session.Session) error {
 		for name := range c.fenced {
@@ -182,7 +182,7 @@ func (c *Cleanup) unfenceAll(ctx context.Context) error {
 	})
 }
 
-func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before, after *survey.Snapshot) error {
+func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before, after *snapshot.Snapshot) error {
 	inlets := c.inlets(after)
 	for _, e := range after.Leftovers.Entries {
 		name := e.Names.Queue()
@@ -207,13 +207,13 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 // deleteEntry deletes an entry, and its failed queue unless that is "". It begins with the only
 // step that the broker refuses for an entry in use. The entry queue goes last, so that the next run
 // finds what a failure has left.
-func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e survey.LeftEntry, failed string) error {
+func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
-	if refused, ok := site.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
+	if refused, ok := broker.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
 		return c.unfence(ctx, s, name) // it leads to a queue again
 	} else if err != nil {
-		return site.During(ctx, "delete exchange "+name, session.Explain(err))
+		return broker.During(ctx, "delete exchange "+name, session.Explain(err))
 	}
 	delete(c.fenced, name) // without its exchange, the entry would keep its messages
 	if slices.Contains(e.Exchanges, name) {
@@ -238,7 +238,7 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e survey.
 func (c *Cleanup) deleteExchanges(ctx context.Context, s *session.Session, names []string) error {
 	for _, name := range names {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) }); err != nil {
-			return site.During(ctx, "delete exchange "+name, session.Explain(err))
+			return broker.During(ctx, "delete exchange "+name, session.Explain(err))
 		}
 		c.Exchanges = append(c.Exchanges, name)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // copyWindow is how many batches wait for their confirms together.
@@ -25,7 +25,7 @@ type JournalCopy struct {
 	// Copied is the number of batches that the journal has confirmed.
 	Copied int
 
-	to    *site.Site
+	to    *broker.Site
 	seed  maphash.Seed
 	known map[uint64]struct{} // the hashes of the journal's batches
 
@@ -35,8 +35,8 @@ type JournalCopy struct {
 	pending  []*amqp.DeferredConfirmation
 }
 
-// NewJournalCopy reads the batches that a journal has. The error can be [site.ErrNoStream].
-func NewJournalCopy(ctx context.Context, to *site.Site) (*JournalCopy, error) {
+// NewJournalCopy reads the batches that a journal has. The error can be [broker.ErrNoStream].
+func NewJournalCopy(ctx context.Context, to *broker.Site) (*JournalCopy, error) {
 	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, patience: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
 	return c, eachBatch(ctx, to, func(body []byte) error {
 		c.learn(body)
@@ -44,7 +44,7 @@ func NewJournalCopy(ctx context.Context, to *site.Site) (*JournalCopy, error) {
 	})
 }
 
-func eachBatch(ctx context.Context, at *site.Site, f func(body []byte) error) error {
+func eachBatch(ctx context.Context, at *broker.Site, f func(body []byte) error) error {
 	return at.ReadJournal(ctx, func(r *journal.Reader) error {
 		span, err := r.Span(ctx, time.Time{})
 		if err != nil {
@@ -63,8 +63,8 @@ func (c *JournalCopy) learn(body []byte) bool {
 
 var errNotWritten = errors.New("the batch was not written")
 
-// From copies the batches of another journal, in their order. The error can be [site.ErrNoStream].
-func (c *JournalCopy) From(ctx context.Context, from *site.Site) error {
+// From copies the batches of another journal, in their order. The error can be [broker.ErrNoStream].
+func (c *JournalCopy) From(ctx context.Context, from *broker.Site) error {
 	return c.to.Connected(ctx, func(on *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { on.Drop(ctx.Err()) }) // ends a write that is stuck
 		defer stop()

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // A Pause sets the marks of a pause. Those of a pause for a time are auto-delete, so they last as
@@ -20,7 +20,7 @@ import (
 // can be repeated, and an interruption leaves a pause without an end. Only setMark has a moment in
 // which it leaves none.
 type Pause struct {
-	*site.Site
+	*broker.Site
 	Names    entry.Names
 	By, Note string
 	For      time.Duration // 0 means no end
@@ -144,7 +144,7 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 }
 
 // Resume deletes the objects of a pause.
-func Resume(ctx context.Context, at *site.Site, names entry.Names) error {
+func Resume(ctx context.Context, at *broker.Site, names entry.Names) error {
 	return at.Connected(ctx, func(s *session.Session) error {
 		for _, mark := range []entry.Mark{names.Paused(), names.PauseHint()} {
 			if err := mark.Clear(ctx, s); err != nil {
@@ -167,7 +167,7 @@ func stamp(argument string, t time.Time) amqp.Table {
 
 func step(ctx context.Context, s *session.Session, what string, call func(*amqp.Channel) error) error {
 	if err := s.Do(ctx, call); err != nil {
-		return site.During(ctx, what, session.Explain(err))
+		return broker.During(ctx, what, session.Explain(err))
 	}
 	return nil
 }

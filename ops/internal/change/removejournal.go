@@ -7,12 +7,12 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/management"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // RemoveJournal deletes the journal of a ladder that was just removed, if it has one. The stream
 // goes first, because AMQP finds it by its exchange.
-func RemoveJournal(ctx context.Context, at *site.Site) error {
+func RemoveJournal(ctx context.Context, at *broker.Site) error {
 	name, configured := []string{at.Ladder.JournalStream()}, at.Ladder.Config().Journal
 	switch exists, err := at.HasJournal(ctx); {
 	case errors.Is(err, ladder.ErrAccessRefused) && !configured:
@@ -28,7 +28,7 @@ func RemoveJournal(ctx context.Context, at *site.Site) error {
 }
 
 // hasUnboundExchange tells whether the management API shows the exchange of a deleted stream.
-func hasUnboundExchange(ctx context.Context, at *site.Site) bool {
+func hasUnboundExchange(ctx context.Context, at *broker.Site) bool {
 	if at.Management == nil {
 		return false
 	}

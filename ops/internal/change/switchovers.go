@@ -16,7 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // Switchovers moves the destinations of many queues. A [switchover] waits for most of its time, so
@@ -26,7 +26,7 @@ import (
 // for their calls, and only one new switchover stands in line with those that have begun. The slower
 // the broker is, the fewer queues are marked at a time.
 type Switchovers struct {
-	*site.Site
+	*broker.Site
 	On       *session.Session
 	Isolate  bool           // the direction
 	Progress func(done int) // is called after each queue
@@ -46,14 +46,14 @@ const mostLoad = 256
 type outcome struct {
 	queue   string
 	load    int
-	crowded bool // more than site.AtOnce could overlap when it began
+	crowded bool // more than broker.AtOnce could overlap when it began
 	err     error
 }
 
 // Run switches the queues, and returns how many it has begun. After an error or the end of ctx, it
 // begins no more. Those that have begun get ten more seconds when ctx ends.
 func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, err error) {
-	all.turns = make(chan struct{}, site.AtOnce)
+	all.turns = make(chan struct{}, broker.AtOnce)
 	first, err := all.list(ctx)
 	if err != nil {
 		return 0, err
@@ -68,7 +68,7 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 	running, load, done, failed, crowded := 0, 0, 0, 0, true
 	for running > 0 || err == nil && len(waiting) > 0 {
 		var turn chan<- struct{}
-		if err == nil && len(waiting) > 0 && len(ended) == 0 && (running < site.AtOnce || crowded && load < mostLoad) {
+		if err == nil && len(waiting) > 0 && len(ended) == 0 && (running < broker.AtOnce || crowded && load < mostLoad) {
 			turn = all.turns
 		}
 		select {
@@ -106,7 +106,7 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 
 // lacksRoom tells whether the broker has refused a queue because it allows no more.
 func lacksRoom(err error) bool {
-	refused, ok := site.Refusal(err)
+	refused, ok := broker.Refusal(err)
 	return ok && strings.Contains(refused.Reason, "queue limit")
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/ops/internal/site"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
@@ -39,7 +39,7 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 
 var (
 	// ownObject matches the name of a ladder of this library's format, and a dot.
-	ownObject = regexp.MustCompile(site.AnyGeometry)
+	ownObject = regexp.MustCompile(broker.AnyGeometry)
 	// foreignUnroutable matches the exchange of a parking policy.
 	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
 	// foreignPause matches the marks of a pause in a ladder of another format.

@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -35,8 +35,8 @@ func forEachQueueType(t *testing.T, singleActive bool, test func(*testing.T, pla
 	for _, kind := range []ladder.QueueType{ladder.Classic, ladder.Quorum} {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
-			conn := rig.OpenConnection(t, brokertest.For(t).URL)
-			q := plainQueue{t: t, name: "plain-" + rand.Text(), kind: kind, conn: conn, channel: rig.ChannelOn(t, conn)}
+			conn := fixture.OpenConnection(t, brokertest.For(t).URL)
+			q := plainQueue{t: t, name: "plain-" + rand.Text(), kind: kind, conn: conn, channel: fixture.ChannelOn(t, conn)}
 			// A consumer's arguments have a delivery limit, without which a requeue can go to the end.
 			arguments := declare.ConsumerArguments(string(kind), amqp.Table{declare.SingleActive: singleActive})
 			_, err := q.channel.QueueDeclare(q.name, true, false, false, false, arguments)
@@ -52,7 +52,7 @@ func (q plainQueue) publish(bodies ...string) {
 	for _, body := range bodies {
 		confirm, err := q.channel.PublishWithDeferredConfirm("", q.name, false, false, amqp.Publishing{Body: []byte(body)})
 		require.NoError(q.t, err)
-		rig.Receive(q.t, confirm.Done())
+		fixture.Receive(q.t, confirm.Done())
 		require.True(q.t, confirm.Acked())
 	}
 }
@@ -63,7 +63,7 @@ func (q plainQueue) waitFor(ready, consumers int) {
 		got, err := q.channel.QueueDeclarePassive(q.name, true, false, false, false, nil)
 		require.NoError(t, err)
 		assert.Equal(t, amqp.Queue{Name: q.name, Messages: ready, Consumers: consumers}, got)
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 }
 
 const plainTag = "plain"
@@ -76,7 +76,7 @@ type plainConsumer struct {
 
 func (q plainQueue) consume(prefetch int) plainConsumer {
 	q.t.Helper()
-	ch := rig.ChannelOn(q.t, q.conn)
+	ch := fixture.ChannelOn(q.t, q.conn)
 	require.NoError(q.t, ch.Qos(prefetch, 0, false))
 	deliveries, err := ch.Consume(q.name, plainTag, false, false, false, false, nil)
 	require.NoError(q.t, err)
@@ -85,7 +85,7 @@ func (q plainQueue) consume(prefetch int) plainConsumer {
 
 func (c plainConsumer) expect(body string) amqp.Delivery {
 	c.t.Helper()
-	d := rig.Receive(c.t, c.deliveries)
+	d := fixture.Receive(c.t, c.deliveries)
 	require.Equal(c.t, body, string(d.Body))
 	return d
 }
@@ -194,13 +194,13 @@ func TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset(t *testing.T) {
 
 func TestBrokerRefusesMissingObjectsAndExchangesInUse(t *testing.T) {
 	t.Parallel()
-	conn, name := rig.OpenConnection(t, brokertest.For(t).URL), "plain-"+rand.Text()
-	_, err := rig.ChannelOn(t, conn).QueueDeclarePassive(name, true, false, false, false, nil)
+	conn, name := fixture.OpenConnection(t, brokertest.For(t).URL), "plain-"+rand.Text()
+	_, err := fixture.ChannelOn(t, conn).QueueDeclarePassive(name, true, false, false, false, nil)
 	require.ErrorContains(t, err, "NOT_FOUND - no queue '"+name+"'")
-	err = rig.ChannelOn(t, conn).ExchangeDeclarePassive(name, amqp.ExchangeFanout, true, false, true, false, nil)
+	err = fixture.ChannelOn(t, conn).ExchangeDeclarePassive(name, amqp.ExchangeFanout, true, false, true, false, nil)
 	require.ErrorContains(t, err, "NOT_FOUND - no exchange '"+name+"'")
 
-	ch := rig.ChannelOn(t, conn)
+	ch := fixture.ChannelOn(t, conn)
 	require.NoError(t, ch.ExchangeDelete(name, true, false), "a missing exchange is unused")
 	require.NoError(t, ch.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, true, false, nil))
 	require.NoError(t, ch.ExchangeBind(name, "", name, false, nil))

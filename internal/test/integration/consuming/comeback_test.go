@@ -15,20 +15,20 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestConsumersComeBackToTheSharedConnection(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("fleeting", true, false, false, false, amqp.Table{"x-expires": 3_600_000})
 	require.NoError(t, err)
 	proxy, through := counting(t, url)
-	var log rig.LockedBuffer
-	connection := rig.Patient(through)
+	var log fixture.LockedBuffer
+	connection := fixture.Patient(through)
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -46,24 +46,24 @@ func TestConsumersComeBackToTheSharedConnection(t *testing.T) {
 		config.Connection, config.FailedQueue = connection, "failed"
 		c, err := ladder.NewConsumer(l, config)
 		require.NoError(t, err)
-		rig.Internals.Subscriber(c).SetFirstStay(2 * time.Second)
-		rig.Internals.Subscriber(c).SetPauseInterval(50 * time.Millisecond)
-		rig.Internals.IntakeOf(c).SetRenewal(50 * time.Millisecond)
+		fixture.Internals.Subscriber(c).SetFirstStay(2 * time.Second)
+		fixture.Internals.Subscriber(c).SetPauseInterval(50 * time.Millisecond)
+		fixture.Internals.IntakeOf(c).SetRenewal(50 * time.Millisecond)
 		consumers = append(consumers, c)
 	}
 	var mu sync.Mutex
 	handled := map[string][]int{}
-	rig.StartAtOnce(t, func(ctx context.Context, d *ladder.Delivery) error {
+	fixture.StartAtOnce(t, func(ctx context.Context, d *ladder.Delivery) error {
 		time.Sleep(20 * time.Millisecond)
 		mu.Lock()
 		defer mu.Unlock()
 		assert.NoError(t, ctx.Err(), "the handler's connection stays open")
-		handled[d.Queue] = append(handled[d.Queue], rig.NumberOf(d))
+		handled[d.Queue] = append(handled[d.Queue], fixture.NumberOf(d))
 		return nil
 	}, consumers...)
 	logged := func(text string, times int) {
 		t.Helper()
-		require.Eventually(t, func() bool { return strings.Count(log.String(), text) >= times }, patience.Limit, 5*time.Millisecond, text)
+		require.Eventually(t, func() bool { return strings.Count(log.String(), text) >= times }, testwait.Limit, 5*time.Millisecond, text)
 	}
 	healthy := func() bool {
 		for _, c := range consumers {
@@ -73,14 +73,14 @@ func TestConsumersComeBackToTheSharedConnection(t *testing.T) {
 		}
 		return true
 	}
-	o, err := ops.New(ops.Config{Ladder: l, Connection: rig.Patient(url)})
+	o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.Patient(url)})
 	require.NoError(t, err)
-	require.NoError(t, o.Pause(patience.Context(t), "paused"))
+	require.NoError(t, o.Pause(testwait.Context(t), "paused"))
 	logged("queue is paused", 1)
 
 	proxy.SpoilAt(l.RetryDestination("busy"))
 	logged("not consuming", len(consumers))
-	require.Eventually(t, healthy, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, healthy, testwait.Limit, 5*time.Millisecond)
 	require.NotContains(t, log.String(), "leaves the shared connection", "one fault moves nobody")
 
 	proxy.SpoilAt(l.RetryDestination("busy"))
@@ -105,7 +105,7 @@ func TestConsumersComeBackToTheSharedConnection(t *testing.T) {
 		assert.ElementsMatch(c, sent, handled["busy"])
 		assert.ElementsMatch(c, sent, handled["fleeting"])
 		assert.Equal(c, sent, handled["single"])
-	}, patience.Limit, 20*time.Millisecond)
+	}, testwait.Limit, 20*time.Millisecond)
 	assert.True(t, healthy())
 	assert.NotContains(t, log.String(), "queue is resumed")
 }

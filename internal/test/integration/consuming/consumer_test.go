@@ -16,29 +16,29 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestConsumerHandlesWhatIsDue(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	const messages = 200
 	got := make(chan *ladder.Delivery, messages)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"a", "b.c"}},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"a", "b.c"}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			got <- d
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	var batch []ladder.Message
 	for i := range messages {
 		batch = append(batch, ladder.Message{
-			Destination: []string{"a", "b.c"}[i%2], Delay: time.Duration(i) * time.Millisecond, Publishing: amqp.Publishing{Body: rig.Body(i)},
+			Destination: []string{"a", "b.c"}[i%2], Delay: time.Duration(i) * time.Millisecond, Publishing: amqp.Publishing{Body: fixture.Body(i)},
 		})
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 	seen := map[string]bool{}
 	for range messages {
 		select {
@@ -47,23 +47,23 @@ func TestConsumerHandlesWhatIsDue(t *testing.T) {
 			assert.GreaterOrEqual(t, d.Lateness, time.Duration(0), brokertest.LostOrEarly)
 			assert.Contains(t, []string{"a", "b.c"}, d.Destination)
 			assert.NotContains(t, d.Headers, "x-death")
-		case <-time.After(patience.Limit):
+		case <-time.After(testwait.Limit):
 			require.Fail(t, "lost", brokertest.LostOrEarly)
 		}
 	}
 	assert.Len(t, seen, messages)
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 }
 
 func TestConsumerPutsBackWhatFails(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	const failures = 30 // more than RabbitMQ 4's default delivery limit
 	var calls atomic.Int64
 	done := make(chan struct{})
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.ExponentialBackoff{Initial: time.Millisecond, Max: 20 * time.Millisecond, MaxAttempts: -1}},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.ExponentialBackoff{Initial: time.Millisecond, Max: 20 * time.Millisecond, MaxAttempts: -1}},
 		func(context.Context, *ladder.Delivery) error {
 			switch n := calls.Add(1); {
 			case n > failures:
@@ -74,48 +74,48 @@ func TestConsumerPutsBackWhatFails(t *testing.T) {
 			}
 			return errors.New("a handler's error")
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	select {
 	case <-done:
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		require.Fail(t, "lost", brokertest.LostOrEarly+"after %d calls", calls.Load())
 	}
 	require.NoError(t, stop())
 	assert.Equal(t, int64(failures+1), calls.Load())
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 }
 
 func TestConsumerSettlesItself(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	errs := make(chan error, 3)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			errs <- d.Ack(true)
 			errs <- d.Nack(true, false)
 			errs <- d.Reject(false)
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	for range 3 {
-		require.ErrorIs(t, rig.Receive(t, errs), ladder.ErrSettledByRun)
+		require.ErrorIs(t, fixture.Receive(t, errs), ladder.ErrSettledByRun)
 	}
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 }
 
 func TestConsumerConcurrency(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	const concurrency = 4
 	var working, most atomic.Int64
 	full := make(chan struct{})
 	var once sync.Once
 	var handled atomic.Int64
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: concurrency, Prefetch: 100},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: concurrency, Prefetch: 100},
 		func(ctx context.Context, _ *ladder.Delivery) error {
 			if n := working.Add(1); n > most.Load() {
 				most.Store(n)
@@ -131,19 +131,19 @@ func TestConsumerConcurrency(t *testing.T) {
 			handled.Add(1)
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
-	require.Eventually(t, func() bool { return handled.Load() == 20 }, patience.Limit, 10*time.Millisecond)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), fixture.Make20(t)))
+	require.Eventually(t, func() bool { return handled.Load() == 20 }, testwait.Limit, 10*time.Millisecond)
 	assert.LessOrEqual(t, most.Load(), int64(concurrency))
 }
 
 func TestConsumerDrainsOnShutdown(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	begun, release := make(chan struct{}, 20), make(chan struct{})
 	var handled atomic.Int64
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 3, Prefetch: 10},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 3, Prefetch: 10},
 		func(ctx context.Context, _ *ladder.Delivery) error {
 			begun <- struct{}{}
 			<-release
@@ -151,24 +151,24 @@ func TestConsumerDrainsOnShutdown(t *testing.T) {
 			handled.Add(1)
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), fixture.Make20(t)))
 	for range 3 {
-		rig.Receive(t, begun)
+		fixture.Receive(t, begun)
 	}
 	result := make(chan error, 1)
 	go func() { result <- stop() }()
 	// The others are requeued while three handlers are still running.
-	rig.WaitForCount(t, url, "work", 17)
+	fixture.WaitForCount(t, url, "work", 17)
 	select {
 	case err := <-result:
 		require.Fail(t, "Run did not wait for its handlers", "%v", err)
 	default:
 	}
 	close(release)
-	require.NoError(t, rig.Receive(t, result))
+	require.NoError(t, fixture.Receive(t, result))
 	assert.Equal(t, int64(3), handled.Load())
-	rig.WaitForCount(t, url, "work", 17)
+	fixture.WaitForCount(t, url, "work", 17)
 }
 
 // TestConsumerStopsAfterItsAcknowledgements has many handlers return at the same time during the
@@ -177,22 +177,22 @@ func TestConsumerDrainsOnShutdown(t *testing.T) {
 func TestConsumerStopsAfterItsAcknowledgements(t *testing.T) {
 	t.Parallel()
 	const messages = 1000
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	release := make(chan struct{})
 	var begun atomic.Int64
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: messages, Prefetch: messages},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: messages, Prefetch: messages},
 		func(context.Context, *ladder.Delivery) error {
 			begun.Add(1)
 			<-release
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishBatch(patience.Context(t), slices.Repeat([]ladder.Message{{Destination: "work"}}, messages)))
-	require.Eventually(t, func() bool { return begun.Load() == messages }, patience.Limit, 5*time.Millisecond)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), slices.Repeat([]ladder.Message{{Destination: "work"}}, messages)))
+	require.Eventually(t, func() bool { return begun.Load() == messages }, testwait.Limit, 5*time.Millisecond)
 	time.AfterFunc(200*time.Millisecond, func() { close(release) }) // probably after the cancel
 	require.NoError(t, stop())
 	for range 5 { // unacknowledged messages return to the queue after a moment
-		assert.Zero(t, rig.MessageCount(t, url, "work"))
+		assert.Zero(t, fixture.MessageCount(t, url, "work"))
 		time.Sleep(50 * time.Millisecond)
 	}
 }
@@ -201,61 +201,61 @@ func TestConsumerStopsAfterItsAcknowledgements(t *testing.T) {
 func TestConsumerLosesItsConnection(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, direct := rig.Small(t), brokertest.VHost(t)
+	l, direct := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	type call struct {
 		body string
 		ctx  context.Context
 	}
 	calls, release := make(chan call, 10), make(chan struct{})
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, Concurrency: 2, Prefetch: 2},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, Concurrency: 2, Prefetch: 2},
 		func(ctx context.Context, d *ladder.Delivery) error {
 			calls <- call{string(d.Body), ctx}
 			<-release
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(direct)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Body: []byte("first")}))
-	first := rig.Receive(t, calls)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(direct)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte("first")}))
+	first := fixture.Receive(t, calls)
 	proxy.Cut()
 	<-first.ctx.Done() // that the session was lost
-	again := rig.Receive(t, calls)
+	again := fixture.Receive(t, calls)
 	assert.Equal(t, "first", again.body, "the broker gives it to someone else")
 	require.NoError(t, again.ctx.Err())
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Body: []byte("second")}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte("second")}))
 	// The late acknowledgement of the first call must not count for the second message.
 	close(release)
-	assert.Equal(t, "second", rig.Receive(t, calls).body)
-	rig.WaitForCount(t, direct, "work", 0)
+	assert.Equal(t, "second", fixture.Receive(t, calls).body)
+	fixture.WaitForCount(t, direct, "work", 0)
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, direct, "work"))
+	assert.Zero(t, fixture.MessageCount(t, direct, "work"))
 }
 
 // TestConsumerWaitsForHandlersOfALostSession ends Run's context when there is no connection.
 func TestConsumerWaitsForHandlersOfALostSession(t *testing.T) {
 	t.Parallel()
-	for name, timeout := range map[string]time.Duration{"in time": patience.Limit, "too late": 200 * time.Millisecond} {
+	for name, timeout := range map[string]time.Duration{"in time": testwait.Limit, "too late": 200 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, direct := rig.Small(t), brokertest.VHost(t)
+			l, direct := fixture.Small(t), brokertest.VHost(t)
 			proxy, through := brokertest.Proxied(t, direct)
 			begun, release, ended := make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
-			stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: timeout},
+			stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: timeout},
 				func(context.Context, *ladder.Delivery) error {
 					begun <- struct{}{}
 					<-release
 					close(ended)
 					return nil
 				})
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(direct)})
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-			rig.Receive(t, begun)
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(direct)})
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+			fixture.Receive(t, begun)
 			proxy.Refuse()
 			proxy.Cut()
 			result := make(chan error, 1)
 			go func() { result <- stop() }()
-			if timeout < patience.Limit {
-				require.ErrorIs(t, rig.Receive(t, result), ladder.ErrShutdownTimeout)
+			if timeout < testwait.Limit {
+				require.ErrorIs(t, fixture.Receive(t, result), ladder.ErrShutdownTimeout)
 				close(release)
 				return
 			}
@@ -265,7 +265,7 @@ func TestConsumerWaitsForHandlersOfALostSession(t *testing.T) {
 			case <-time.After(300 * time.Millisecond): // nothing may happen meanwhile
 			}
 			close(release)
-			require.NoError(t, rig.Receive(t, result))
+			require.NoError(t, fixture.Receive(t, result))
 			select {
 			case <-ended:
 			default:
@@ -283,11 +283,11 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 	for name, obeys := range map[string]bool{"obeys": true, "goes on": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.Small(t), brokertest.VHost(t)
+			l, url := fixture.Small(t), brokertest.VHost(t)
 			begun, ended, release := make(chan struct{}), make(chan error, 1), make(chan struct{})
 			defer close(release)
-			var o rig.Handled
-			stop := rig.Start(t, l, ladder.ConsumerConfig{
+			var o fixture.Handled
+			stop := fixture.Start(t, l, ladder.ConsumerConfig{
 				Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: time.Second,
 			}, func(ctx context.Context, _ *ladder.Delivery) error {
 				close(begun)
@@ -298,17 +298,17 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 				}
 				return ctx.Err()
 			})
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-			rig.Receive(t, begun)
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+			fixture.Receive(t, begun)
 			if obeys {
 				require.NoError(t, stop())
 				assert.Equal(t, ladder.OutcomeRequeued, o.List()[0].Outcome)
 			} else {
 				require.ErrorIs(t, stop(), ladder.ErrShutdownTimeout)
 			}
-			require.ErrorIs(t, rig.Receive(t, ended), ladder.ErrShutdownTimeout)
-			rig.WaitForCount(t, url, "work", 1)
+			require.ErrorIs(t, fixture.Receive(t, ended), ladder.ErrShutdownTimeout)
+			fixture.WaitForCount(t, url, "work", 1)
 			assert.Equal(t, 1, attemptInQueue(t, l, url), "an attempt that was interrupted is not counted")
 		})
 	}
@@ -318,8 +318,8 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 // had ended it.
 func TestConsumerHandlerWithTheProgramsContext(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}})
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	begun, ended := make(chan struct{}), make(chan error, 1)
@@ -330,20 +330,20 @@ func TestConsumerHandlerWithTheProgramsContext(t *testing.T) {
 			return fmt.Errorf("a query: %w", ctx.Err())
 		})
 	}()
-	rig.Receive(t, c.Ready())
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	rig.Receive(t, begun)
+	fixture.Receive(t, c.Ready())
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	fixture.Receive(t, begun)
 	cancel()
-	require.NoError(t, rig.Receive(t, ended))
-	rig.WaitForCount(t, url, "work", 1)
+	require.NoError(t, fixture.Receive(t, ended))
+	fixture.WaitForCount(t, url, "work", 1)
 	assert.Equal(t, 1, attemptInQueue(t, l, url), "an attempt that the shutdown has ended is not counted")
 }
 
 // attemptInQueue returns the attempt of the message in the queue work.
 func attemptInQueue(t *testing.T, l *ladder.Ladder, url string) int {
 	t.Helper()
-	d, found, err := rig.OpenChannel(t, url).Get("work", true)
+	d, found, err := fixture.OpenChannel(t, url).Get("work", true)
 	require.NoError(t, err)
 	require.True(t, found)
 	return l.ParseDelivery(d).Attempt
@@ -352,13 +352,13 @@ func attemptInQueue(t *testing.T, l *ladder.Ladder, url string) int {
 func TestConsumerRunErrors(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
-	l := rig.Small(t)
+	l := fixture.Small(t)
 	nothing := func(context.Context, *ladder.Delivery) error { return nil }
 
 	t.Run("twice", func(t *testing.T) {
 		t.Parallel()
 		url := brokertest.VHost(t)
-		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work"})
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work"})
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -367,7 +367,7 @@ func TestConsumerRunErrors(t *testing.T) {
 	})
 	t.Run("wrong password", func(t *testing.T) {
 		t.Parallel()
-		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost)), Queue: "work"})
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost)), Queue: "work"})
 		require.NoError(t, err)
 		err = c.Run(t.Context(), nothing)
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
@@ -375,7 +375,7 @@ func TestConsumerRunErrors(t *testing.T) {
 	})
 	t.Run("passive without a queue", func(t *testing.T) {
 		t.Parallel()
-		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(brokertest.VHost(t)), Queue: "none", Passive: true})
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(brokertest.VHost(t)), Queue: "none", Passive: true})
 		require.NoError(t, err)
 		require.ErrorIs(t, c.Run(t.Context(), nothing), ladder.ErrTopologyMissing)
 	})
@@ -386,40 +386,40 @@ func TestConsumerRunErrors(t *testing.T) {
 func TestConsumerDeclaresAgain(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	got := make(chan string, 10)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			got <- string(d.Body)
 			return nil
 		})
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDelete("work", false, false, false)
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		if ch.IsClosed() {
-			ch = rig.OpenChannel(t, url)
+			ch = fixture.OpenChannel(t, url)
 		}
 		q, err := ch.QueueDeclarePassive("work", true, false, false, false, nil)
 		return err == nil && q.Consumers > 0
-	}, patience.Limit, 20*time.Millisecond)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Body: []byte("again")}))
+	}, testwait.Limit, 20*time.Millisecond)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte("again")}))
 	select {
 	case b := <-got:
 		assert.Equal(t, "again", b)
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		require.Fail(t, "the consumer stopped")
 	}
 }
 
 func TestConsumerClassicQueueWithArguments(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", QueueArguments: map[string]any{"x-queue-type": "classic", "x-expires": 60 * 24 * 3600 * 1000},
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.ConnectionTo(url), Queue: "work", QueueArguments: map[string]any{"x-queue-type": "classic", "x-expires": 60 * 24 * 3600 * 1000},
 	}, func(context.Context, *ladder.Delivery) error { return nil })
 	// An int is sent unchanged, not truncated to 32 bits.
-	_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "classic", "x-expires": int64(60 * 24 * 3600 * 1000)})
+	_, err := fixture.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "classic", "x-expires": int64(60 * 24 * 3600 * 1000)})
 	require.NoError(t, err)
 }

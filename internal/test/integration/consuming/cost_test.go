@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -45,17 +45,17 @@ func counting(t *testing.T, url string) (proxy *brokertest.FaultProxy, through s
 func startCost(t *testing.T, l *ladder.Ladder, url string, configs ...ladder.ConsumerConfig) brokertest.Traffic {
 	t.Helper()
 	proxy, through := counting(t, url)
-	connection := rig.Patient(through)
+	connection := fixture.Patient(through)
 	var consumers []*ladder.Consumer
 	for _, config := range configs {
 		config.Connection = connection
 		c, err := ladder.NewConsumer(l, config)
 		require.NoError(t, err)
-		rig.Internals.Subscriber(c).SetPauseInterval(time.Hour)
-		rig.Internals.IntakeOf(c).SetRenewal(time.Hour)
+		fixture.Internals.Subscriber(c).SetPauseInterval(time.Hour)
+		fixture.Internals.IntakeOf(c).SetRenewal(time.Hour)
 		consumers = append(consumers, c)
 	}
-	stop := rig.StartAtOnce(t, doNothing, consumers...)
+	stop := fixture.StartAtOnce(t, doNothing, consumers...)
 	cost := proxy.Traffic()
 	require.NoError(t, stop())
 	return cost
@@ -66,13 +66,13 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 	start := func(t *testing.T, l *ladder.Ladder, url string) brokertest.Traffic {
 		t.Helper()
 		proxy, through := counting(t, url)
-		p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.Patient(through)})
-		require.NoError(t, p.PublishDelayed(rig.Unhurried(t), "work", l.Config().Unit, amqp.Publishing{}))
+		p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.Patient(through)})
+		require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), "work", l.Config().Unit, amqp.Publishing{}))
 		return proxy.Traffic()
 	}
 	t.Run("first and second start", func(t *testing.T) {
 		t.Parallel()
-		l, url := rig.MustLadder(t, ladder.Config{QueueType: ladder.Classic}), brokertest.VHost(t)
+		l, url := fixture.MustLadder(t, ladder.Config{QueueType: ladder.Classic}), brokertest.VHost(t)
 		for range 2 {
 			cost := start(t, l, url)
 			assert.LessOrEqual(t, cost.Answers, 7)
@@ -82,7 +82,7 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 	t.Run("ladder of an early version", func(t *testing.T) {
 		t.Parallel()
 		l, url := twoLevels(t), brokertest.VHost(t)
-		rig.Declare(t, rig.Internals.LegacyChain(l), url)
+		fixture.Declare(t, fixture.Internals.LegacyChain(l), url)
 		cost := start(t, l, url)
 		assert.LessOrEqual(t, cost.Answers, 9)
 		assert.Equal(t, 1, cost.Refusals)
@@ -94,14 +94,14 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 	work := ladder.ConsumerConfig{Queue: "work", Destinations: numbered("work-", 40)}
 	operator := func(t *testing.T, l *ladder.Ladder, url string) *ops.Operator {
 		t.Helper()
-		o, err := ops.New(ops.Config{Ladder: l, Connection: rig.Patient(url)})
+		o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.Patient(url)})
 		require.NoError(t, err)
 		return o
 	}
 	foreign := func(arguments amqp.Table) func(*testing.T, *ladder.Ladder, string) {
 		return func(t *testing.T, _ *ladder.Ladder, url string) {
 			t.Helper()
-			_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, arguments)
+			_, err := fixture.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, arguments)
 			require.NoError(t, err)
 		}
 	}
@@ -117,7 +117,7 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 		"temporary queue":         {config: ladder.ConsumerConfig{Queue: "work", QueueArguments: map[string]any{"x-expires": 3_600_000}}, refusals: 1},
 		"passive": {ladder.ConsumerConfig{Queue: "work", Passive: true}, func(t *testing.T, l *ladder.Ladder, url string) {
 			t.Helper()
-			require.NoError(t, operator(t, l, url).Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "work"}))
+			require.NoError(t, operator(t, l, url).Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "work"}))
 		}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
-	ch, all := rig.OpenChannel(t, url), string(entry.AllIsolated(l.String()))
+	ch, all := fixture.OpenChannel(t, url), string(entry.AllIsolated(l.String()))
 	require.NoError(t, ch.ExchangeDeclare(all, "fanout", true, false, true, false, nil))
 	require.NoError(t, ch.ExchangeBind(all, "", all, false, nil))
 	var configs []ladder.ConsumerConfig
@@ -153,18 +153,18 @@ func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
 func TestReconnectingConsumerLogsNoError(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
-	_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, amqp.Table{"x-max-length": 10, "x-message-ttl": 60_000})
+	_, err := fixture.OpenChannel(t, url).QueueDeclare("work", true, false, false, false, amqp.Table{"x-max-length": 10, "x-message-ttl": 60_000})
 	require.NoError(t, err)
 	proxy, through := counting(t, url)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Destinations: []string{"work"}})
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Patient(through), Queue: "work", Destinations: []string{"work"}})
 	require.NoError(t, err)
-	rig.Internals.Subscriber(c).SetPauseInterval(time.Hour)
-	rig.StartConsumer(t, c, doNothing)
+	fixture.Internals.Subscriber(c).SetPauseInterval(time.Hour)
+	fixture.StartConsumer(t, c, doNothing)
 	first := proxy.Traffic()
 	assert.Equal(t, 3, first.Refusals, "one for each argument that differs")
 
 	proxy.Cut()
-	require.Eventually(t, func() bool { return proxy.Traffic().Since(first).Answers > 10 && c.Healthy() == nil }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(first).Answers > 10 && c.Healthy() == nil }, testwait.Limit, 5*time.Millisecond)
 	assert.Zero(t, proxy.Traffic().Since(first).Refusals)
 }
 
@@ -172,28 +172,28 @@ func TestIdleConsumerOpensNoChannels(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
 	proxy, through := counting(t, url)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Destinations: []string{"work"}})
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Patient(through), Queue: "work", Destinations: []string{"work"}})
 	require.NoError(t, err)
-	rig.Internals.Subscriber(c).SetPauseInterval(20 * time.Millisecond)
-	rig.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
-	rig.StartConsumer(t, c, doNothing)
+	fixture.Internals.Subscriber(c).SetPauseInterval(20 * time.Millisecond)
+	fixture.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
+	fixture.StartConsumer(t, c, doNothing)
 	started := proxy.Traffic()
-	require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 100 }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 100 }, testwait.Limit, 5*time.Millisecond)
 	assert.LessOrEqual(t, proxy.Traffic().Since(started).Channels, 2, "one for the requests on each connection")
 }
 
 func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: "work", Destinations: []string{"work"}})
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: "work", Destinations: []string{"work"}})
 	require.NoError(t, err)
-	rig.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
-	rig.StartConsumer(t, c, doNothing)
-	ch, name := rig.OpenChannel(t, url), l.EntryQueue("work")
-	api, err := management.New(management.Config{URL: brokertest.For(t).Broker.ManagementURL(), Timeout: patience.Limit})
+	fixture.Internals.IntakeOf(c).SetRenewal(20 * time.Millisecond)
+	fixture.StartConsumer(t, c, doNothing)
+	ch, name := fixture.OpenChannel(t, url), l.EntryQueue("work")
+	api, err := management.New(management.Config{URL: brokertest.For(t).Broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
-	vhost := rig.VHostOf(t, url)
+	vhost := fixture.VHostOf(t, url)
 	bindings := func(exchange string) int {
 		found, _ := api.BindingsFrom(t.Context(), vhost, exchange)
 		return len(found)
@@ -207,7 +207,7 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 		"entry queue":      func() error { _, err := ch.QueueDelete(name, false, false, false); return err },
 	} {
 		require.NoError(t, remove(), what)
-		require.Eventually(t, func() bool { return bindings(l.DeliveryExchange()) == 3 && bindings(name) == 1 }, patience.Limit, 20*time.Millisecond, what)
+		require.Eventually(t, func() bool { return bindings(l.DeliveryExchange()) == 3 && bindings(name) == 1 }, testwait.Limit, 20*time.Millisecond, what)
 	}
 }
 
@@ -215,10 +215,10 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 func TestFaultManyIdleConsumers(t *testing.T) {
 	t.Parallel()
 	const consumers, callsASecond = 500, 50
-	l, url := rig.MustLadder(t, ladder.Config{Levels: 2, QueueType: ladder.Classic}), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, ladder.Config{Levels: 2, QueueType: ladder.Classic}), brokertest.VHost(t)
 	proxy, through := counting(t, url)
-	var log rig.LockedBuffer
-	connection := rig.Patient(through)
+	var log fixture.LockedBuffer
+	connection := fixture.Patient(through)
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	var all []*ladder.Consumer
 	for _, queue := range numbered("work-", consumers) {
@@ -226,14 +226,14 @@ func TestFaultManyIdleConsumers(t *testing.T) {
 		require.NoError(t, err)
 		all = append(all, c)
 	}
-	rig.StartAtOnce(t, doNothing, all...)
+	fixture.StartAtOnce(t, doNothing, all...)
 	assert.Zero(t, proxy.Traffic().Refusals)
 
 	// On a busy machine, a period can include calls that were due before it.
 	var idle brokertest.Traffic
-	assert.True(t, patience.Poll(patience.Limit, func() bool {
+	assert.True(t, testwait.Poll(testwait.Limit, func() bool {
 		began, before := time.Now(), proxy.Traffic()
-		require.Eventually(t, func() bool { return proxy.Traffic().Since(before).Calls > 3*consumers/2 }, patience.Limit, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return proxy.Traffic().Since(before).Calls > 3*consumers/2 }, testwait.Limit, 50*time.Millisecond)
 		idle = proxy.Traffic().Since(before)
 		t.Logf("in %v: %+v", time.Since(began), idle)
 		return float64(idle.Calls) <= callsASecond*time.Since(began).Seconds()

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // existing are typical queues that a team already has.
@@ -34,8 +34,8 @@ func TestExistingQueue(t *testing.T) {
 	for name, arguments := range existing {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.FaultLadder(t), brokertest.VHost(t)
-			ch := rig.Declaring(t, url, func(ch *amqp.Channel) error {
+			l, url := fixture.FaultLadder(t), brokertest.VHost(t)
+			ch := fixture.Declaring(t, url, func(ch *amqp.Channel) error {
 				_, err := ch.QueueDeclare("billing", true, false, false, false, arguments)
 				return err
 			})
@@ -51,18 +51,18 @@ func TestExistingQueue(t *testing.T) {
 			}
 			attempts := make(chan attempt, 100)
 			steps := ladder.FixedSteps{50 * time.Millisecond, 500 * time.Millisecond}
-			stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "billing", FailedQueue: "graveyard", Retry: steps},
+			stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "billing", FailedQueue: "graveyard", Retry: steps},
 				func(_ context.Context, d *ladder.Delivery) error {
 					assert.Equal(t, "billing", d.Destination)
 					attempts <- attempt{string(d.Body), d.Attempt, time.Now()}
 					if string(d.Body) == "broken" || d.Attempt < 3 {
-						return rig.ErrTest
+						return fixture.ErrTest
 					}
 					return nil
 				})
 			last := map[string]attempt{}
 			for range 9 {
-				a := rig.Receive(t, attempts)
+				a := fixture.Receive(t, attempts)
 				before := last[a.body]
 				assert.Equal(t, before.number+1, a.number)
 				if before.number > 0 {
@@ -70,27 +70,27 @@ func TestExistingQueue(t *testing.T) {
 				}
 				last[a.body] = a
 			}
-			rig.WaitForCount(t, url, "graveyard", 1)
+			fixture.WaitForCount(t, url, "graveyard", 1)
 			require.NoError(t, stop())
-			assert.Zero(t, rig.MessageCount(t, url, "billing"))
+			assert.Zero(t, fixture.MessageCount(t, url, "billing"))
 		})
 	}
 }
 
 func TestStreamIsRefused(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	for _, arguments := range []amqp.Table{
 		{"x-queue-type": "stream"},
 		{"x-queue-type": "stream", "x-max-length-bytes": int64(1 << 30), "x-max-age": "1D"},
 	} {
-		ch := rig.OpenChannel(t, url)
+		ch := fixture.OpenChannel(t, url)
 		_, err := ch.QueueDeclare("log", true, false, false, false, arguments)
 		require.NoError(t, err)
 		for _, passive := range []bool{false, true} {
-			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "log", Passive: passive})
+			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "log", Passive: passive})
 			require.NoError(t, err)
-			err = c.Run(patience.Context(t), func(context.Context, *ladder.Delivery) error { return nil })
+			err = c.Run(testwait.Context(t), func(context.Context, *ladder.Delivery) error { return nil })
 			require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 			require.ErrorContains(t, err, "queue log is a stream")
 		}
@@ -103,16 +103,16 @@ func TestStreamIsRefused(t *testing.T) {
 // different arguments.
 func TestConsumersDeclareAtOnce(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	consumers := make([]*ladder.Consumer, 4)
 	for i := range consumers {
 		var err error
 		consumers[i], err = ladder.NewConsumer(l, ladder.ConsumerConfig{
-			Connection: rig.ConnectionTo(url), Queue: "work", QueueArguments: map[string]any{"x-max-length": 1000 + i},
+			Connection: fixture.ConnectionTo(url), Queue: "work", QueueArguments: map[string]any{"x-max-length": 1000 + i},
 		})
 		require.NoError(t, err)
 	}
-	stop := rig.StartAtOnce(t, func(context.Context, *ladder.Delivery) error { return nil }, consumers...)
+	stop := fixture.StartAtOnce(t, func(context.Context, *ladder.Delivery) error { return nil }, consumers...)
 	require.NoError(t, stop())
 }
 
@@ -120,18 +120,18 @@ func TestConsumersDeclareAtOnce(t *testing.T) {
 // consumer.
 func TestBindingsComeBack(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, ladder.Config{Name: "comes-back", Unit: time.Millisecond, Levels: 12}), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "comes-back", Unit: time.Millisecond, Levels: 12}), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{10 * time.Millisecond},
+		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	})
 	require.NoError(t, err)
-	rig.Internals.IntakeOf(c).SetRenewal(2 * time.Second)
+	fixture.Internals.IntakeOf(c).SetRenewal(2 * time.Second)
 	retried := make(chan string, 10)
 	var published, finished atomic.Int64
-	rig.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt == 1 {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		retried <- string(d.Body)
 		finished.Add(1)
@@ -148,21 +148,21 @@ func TestBindingsComeBack(t *testing.T) {
 			case <-time.After(time.Second):
 				return false // it was parked
 			}
-		}, 2*patience.Limit, time.Millisecond, "%s", what)
+		}, 2*testwait.Limit, time.Millisecond, "%s", what)
 	}
-	require.NoError(t, l.Unbind(patience.Context(t), ch, "work", l.RetryDestination("work")))
+	require.NoError(t, l.Unbind(testwait.Context(t), ch, "work", l.RetryDestination("work")))
 	comesBack("after a deleted binding")
 	require.Eventually(t, func() bool { // a retry on its way would declare the ladder again
-		return published.Load() == finished.Load()+int64(rig.MessageCount(t, url, l.ParkingQueue()))
-	}, patience.Limit, 50*time.Millisecond)
+		return published.Load() == finished.Load()+int64(fixture.MessageCount(t, url, l.ParkingQueue()))
+	}, testwait.Limit, 50*time.Millisecond)
 
-	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
-	require.Eventually(t, func() bool { return c.Healthy() != nil }, 2*patience.Limit, 50*time.Millisecond)
+	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
+	require.Eventually(t, func() bool { return c.Healthy() != nil }, 2*testwait.Limit, 50*time.Millisecond)
 	require.ErrorIs(t, c.Healthy(), ladder.ErrTopologyMissing)
-	rig.RequireGone(t, l, url)
-	require.NoError(t, l.Declare(patience.Context(t), ch))
+	fixture.RequireGone(t, l, url)
+	require.NoError(t, l.Declare(testwait.Context(t), ch))
 	comesBack("after a removed ladder")
-	require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, time.Millisecond)
+	require.Eventually(t, func() bool { return c.Healthy() == nil }, testwait.Limit, time.Millisecond)
 }
 
 // TestLadderRemovedWhileHandlersWork has messages fail after the ladder was removed. The first
@@ -170,10 +170,10 @@ func TestBindingsComeBack(t *testing.T) {
 func TestLadderRemovedWhileHandlersWork(t *testing.T) {
 	t.Parallel()
 	const messages = 60
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	begun, retried, release := make(chan struct{}, messages), make(chan struct{}, messages), make(chan struct{})
-	rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", Concurrency: messages, Retry: ladder.FixedSteps{10 * time.Millisecond},
+	fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.ConnectionTo(url), Queue: "work", Concurrency: messages, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt > 1 {
 			retried <- struct{}{}
@@ -181,19 +181,19 @@ func TestLadderRemovedWhileHandlersWork(t *testing.T) {
 		}
 		begun <- struct{}{}
 		<-release
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	for range messages {
 		require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
 	}
 	for range messages {
-		rig.Receive(t, begun)
+		fixture.Receive(t, begun)
 	}
-	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
 	close(release)
 	for range messages {
-		rig.Receive(t, retried)
+		fixture.Receive(t, retried)
 	}
 }
 
@@ -201,36 +201,36 @@ func TestLadderRemovedWhileHandlersWork(t *testing.T) {
 func TestMuxDuringAMigration(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	old, l := rig.MustLadder(t, ladder.Config{Unit: 10 * time.Millisecond, Levels: 5}), rig.Small(t)
+	old, l := fixture.MustLadder(t, ladder.Config{Unit: 10 * time.Millisecond, Levels: 5}), fixture.Small(t)
 	handled := make(chan int, 10)
 	mux := ladder.Mux{"order.placed": func(_ context.Context, d *ladder.Delivery) error {
 		handled <- d.Attempt
 		if d.Attempt == 1 {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		return nil
 	}}
 	config := ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "orders", Destinations: mux.Destinations(), Retry: ladder.FixedSteps{time.Millisecond},
+		Connection: fixture.ConnectionTo(url), Queue: "orders", Destinations: mux.Destinations(), Retry: ladder.FixedSteps{time.Millisecond},
 	}
-	require.NoError(t, rig.Start(t, old, config, mux.Handle)())
-	rig.Start(t, l, config, mux.Handle)
-	p := rig.NewPublisher(t, old, ladder.PublisherConfig{Connection: config.Connection})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "order.placed", 100*time.Millisecond, amqp.Publishing{}))
-	assert.Equal(t, 1, rig.Receive(t, handled))
-	assert.Equal(t, 2, rig.Receive(t, handled))
+	require.NoError(t, fixture.Start(t, old, config, mux.Handle)())
+	fixture.Start(t, l, config, mux.Handle)
+	p := fixture.NewPublisher(t, old, ladder.PublisherConfig{Connection: config.Connection})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "order.placed", 100*time.Millisecond, amqp.Publishing{}))
+	assert.Equal(t, 1, fixture.Receive(t, handled))
+	assert.Equal(t, 2, fixture.Receive(t, handled))
 }
 
 // TestPassiveConsumerWarns checks that the log names the binding that others must create.
 func TestPassiveConsumerWarns(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	rig.Declaring(t, url, func(ch *amqp.Channel) error {
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	fixture.Declaring(t, url, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare("work", true, false, false, false, nil)
 		return err
 	})
-	var log rig.LockedBuffer
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	var log fixture.LockedBuffer
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Passive: true,
 	}, func(context.Context, *ladder.Delivery) error { return nil })
 	require.NoError(t, stop())
@@ -241,18 +241,18 @@ func TestPassiveConsumerWarns(t *testing.T) {
 func TestTwoEnvironmentsShareAQueue(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	prod := rig.MustLadder(t, ladder.Config{Name: "prod", Unit: time.Millisecond, Levels: 4})
-	staging := rig.MustLadder(t, ladder.Config{Name: "staging", Unit: time.Millisecond, Levels: 4})
-	var log rig.LockedBuffer
+	prod := fixture.MustLadder(t, ladder.Config{Name: "prod", Unit: time.Millisecond, Levels: 4})
+	staging := fixture.MustLadder(t, ladder.Config{Name: "staging", Unit: time.Millisecond, Levels: 4})
+	var log fixture.LockedBuffer
 	got := make(chan *ladder.Delivery, 10)
-	rig.Start(t, prod, ladder.ConsumerConfig{
+	fixture.Start(t, prod, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "mailer", Destinations: []string{"mail"},
 	}, func(_ context.Context, d *ladder.Delivery) error { got <- d; return nil })
-	p := rig.NewPublisher(t, staging, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, staging.Bind(patience.Context(t), rig.OpenChannel(t, url), "mailer", "mail"))
+	p := fixture.NewPublisher(t, staging, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, staging.Bind(testwait.Context(t), fixture.OpenChannel(t, url), "mailer", "mail"))
 	for _, delay := range []time.Duration{0, 3 * time.Millisecond, 5 * time.Millisecond} {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "mail", delay, amqp.Publishing{}))
-		rig.Receive(t, got)
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "mail", delay, amqp.Publishing{}))
+		fixture.Receive(t, got)
 	}
 	assert.Equal(t, 1, strings.Count(log.String(), "ladder="+prod.String()+" other="+staging.String()), log.String())
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A fate is what the handler does with a message, depending on its number.
@@ -41,18 +41,18 @@ func fateOf(number int) fate {
 			return nil
 		}}
 	case 5:
-		return fate{attempts: 1, fails: true, result: func(int) error { return ladder.Permanent(rig.ErrTest) }}
+		return fate{attempts: 1, fails: true, result: func(int) error { return ladder.Permanent(fixture.ErrTest) }}
 	case 6:
 		return fate{attempts: 1, after: true, result: func(int) error { return nil }}
 	case 7:
-		return fate{attempts: faultyAttempts, fails: true, result: func(int) error { return rig.ErrTest }}
+		return fate{attempts: faultyAttempts, fails: true, result: func(int) error { return fixture.ErrTest }}
 	}
 	return fate{attempts: 1, result: func(int) error { return nil }}
 }
 
 func failUntil(attempt, good int) error {
 	if attempt < good {
-		return rig.ErrTest
+		return fixture.ErrTest
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (b *books) Handled(_ context.Context, e ladder.HandleEvent) {
 }
 
 func (b *books) handle(ctx context.Context, d *ladder.Delivery) error {
-	n := rig.NumberOf(d)
+	n := fixture.NumberOf(d)
 	f := fateOf(n)
 	b.mu.Lock()
 	b.calls[n]++
@@ -131,8 +131,8 @@ func (b *books) handle(ctx context.Context, d *ladder.Delivery) error {
 func (b *books) fail(_ context.Context, d *ladder.Delivery) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.failed[rig.NumberOf(d)]++
-	if want := fateOf(rig.NumberOf(d)).attempts; d.Attempt != want {
+	b.failed[fixture.NumberOf(d)]++
+	if want := fateOf(fixture.NumberOf(d)).attempts; d.Attempt != want {
 		return fmt.Errorf("message %s failed after %d attempts, not %d", d.MessageId, d.Attempt, want)
 	}
 	return nil
@@ -162,7 +162,7 @@ func (b *books) over() (ended, duplicates int, wrong []int) {
 // workers retry after some seconds.
 func (b *books) waitFor(t *testing.T, messages int) (all bool) {
 	t.Helper()
-	const most = 4 * patience.Limit
+	const most = 4 * testwait.Limit
 	began := time.Now()
 	best, since := -1, began
 	require.Eventually(t, func() bool {
@@ -171,7 +171,7 @@ func (b *books) waitFor(t *testing.T, messages int) (all bool) {
 			best, since = ended, time.Now()
 		}
 		return ended == messages || time.Since(since) > most
-	}, 20*patience.Limit, 20*time.Millisecond)
+	}, 20*testwait.Limit, 20*time.Millisecond)
 	t.Logf("%d of %d messages came to their end; the last after %s", best, messages, since.Sub(began).Round(time.Second))
 	return best == messages
 }
@@ -181,16 +181,16 @@ func (b *books) waitFor(t *testing.T, messages int) (all bool) {
 // that the broker holds back.
 func (b *books) run(t *testing.T, l *ladder.Ladder, direct string, through *ladder.Connection, messages int, ready, faults func(), held func() bool) (duplicates int) {
 	t.Helper()
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: through, Queue: "work", Destinations: []string{"work"}, Concurrency: 16,
 		Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond, Max: 100 * time.Millisecond, MaxAttempts: faultyAttempts},
 	}, b.handle)
-	stopFailed := rig.Start(t, l, ladder.ConsumerConfig{
+	stopFailed := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{direct}, Observer: &b.others}), Queue: "work.failed", QueueArguments: map[string]any{"x-delivery-limit": int64(2147483647)}, Concurrency: 1,
 		Retry: ladder.NoRetry{},
 	}, b.fail)
 	ready()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{direct}, Observer: &b.others}), Timeout: 2 * patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{direct}, Observer: &b.others}), Timeout: 2 * testwait.Limit})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -207,13 +207,13 @@ func (b *books) run(t *testing.T, l *ladder.Ladder, direct string, through *ladd
 	faults()
 	<-done
 	require.True(t, b.waitFor(t, messages) || held() && b.waitFor(t, messages), brokertest.LostOrEarly+"some messages did not come to their end")
-	rig.WaitForCount(t, direct, "work", 0)
+	fixture.WaitForCount(t, direct, "work", 0)
 	ended, duplicates, wrong := b.over()
 	require.NoError(t, stop())
 	require.NoError(t, stopFailed())
 	assert.Empty(t, wrong, "messages that came to another end than they should")
-	assert.Zero(t, rig.MessageCount(t, direct, "work.failed.failed"), "messages with the wrong number of attempts")
-	assert.Zero(t, rig.MessageCount(t, direct, l.ParkingQueue()))
+	assert.Zero(t, fixture.MessageCount(t, direct, "work.failed.failed"), "messages with the wrong number of attempts")
+	assert.Zero(t, fixture.MessageCount(t, direct, l.ParkingQueue()))
 	assert.Zero(t, b.early, brokertest.LostOrEarly)
 	calls := 0
 	for _, n := range b.calls {
@@ -227,7 +227,7 @@ func (b *books) run(t *testing.T, l *ladder.Ladder, direct string, through *ladd
 func TestConsumerWithoutFaults(t *testing.T) {
 	t.Parallel()
 	const messages = 2000
-	l, url := rig.FaultLadder(t), brokertest.VHost(t)
+	l, url := fixture.FaultLadder(t), brokertest.VHost(t)
 	b := newBooks()
 	duplicates := b.run(t, l, url, brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: b}), messages, func() {}, func() {}, func() bool { return false })
 	require.Zero(t, b.lost)
@@ -246,9 +246,9 @@ func TestConsumerWithoutFaults(t *testing.T) {
 func TestFaultConsumer(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
-	rig.LogQueuesOnFailure(t, broker)
+	fixture.LogQueuesOnFailure(t, broker)
 	const messages = 3200
-	l, direct := rig.FaultLadder(t), broker.URL(broker.LastingVHost(t))
+	l, direct := fixture.FaultLadder(t), broker.URL(broker.LastingVHost(t))
 	proxy, through := brokertest.Proxied(t, direct)
 	b := newBooks()
 	progress := func() int {
@@ -256,19 +256,19 @@ func TestFaultConsumer(t *testing.T) {
 		defer b.mu.Unlock()
 		return len(b.calls)
 	}
-	duplicates := b.run(t, l, direct, rig.Impatient(b, through), messages, func() {
-		require.NoError(t, broker.SaveQueues(patience.Context(t)))
+	duplicates := b.run(t, l, direct, fixture.Impatient(b, through), messages, func() {
+		require.NoError(t, broker.SaveQueues(testwait.Context(t)))
 	}, func() {
 		for cut := 1; cut <= 12; cut++ {
-			require.Eventually(t, func() bool { return progress() >= cut*messages/16 }, 2*patience.Limit, 5*time.Millisecond)
+			require.Eventually(t, func() bool { return progress() >= cut*messages/16 }, 2*testwait.Limit, 5*time.Millisecond)
 			if cut == 6 {
-				require.NoError(t, broker.Kill(patience.Context(t)))
+				require.NoError(t, broker.Kill(testwait.Context(t)))
 				require.NoError(t, broker.Start(t.Context()))
 				continue
 			}
 			proxy.Cut()
 		}
-	}, func() bool { return rig.Release(t, broker) })
+	}, func() bool { return fixture.Release(t, broker) })
 	assert.GreaterOrEqual(t, b.lost, 12)
 	// Each lost session leaves at most the prefetched messages unsettled, or sent on but not
 	// acknowledged. A killed broker can add more duplicates.

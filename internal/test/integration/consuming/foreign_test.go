@@ -13,19 +13,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func twoLevels(t *testing.T) *ladder.Ladder {
 	t.Helper()
-	return rig.MustLadder(t, ladder.Config{Levels: 2, Unit: 10 * time.Millisecond})
+	return fixture.MustLadder(t, ladder.Config{Levels: 2, Unit: 10 * time.Millisecond})
 }
 
 // hasQueue reports whether a queue exists. Its name must be short or ASCII.
 func hasQueue(t *testing.T, url, queue string) bool {
 	t.Helper()
-	_, err := rig.OpenChannel(t, url).QueueDeclarePassive(queue, true, false, false, false, nil)
+	_, err := fixture.OpenChannel(t, url).QueueDeclarePassive(queue, true, false, false, false, nil)
 	return err == nil
 }
 
@@ -34,14 +34,14 @@ func waitUntilUnhealthy(t *testing.T, c *ladder.Consumer, text string) {
 	require.Eventually(t, func() bool {
 		err := c.Healthy()
 		return err != nil && strings.Contains(err.Error(), text)
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 }
 
 // failFirst returns a handler that fails each first attempt, and reports the second.
 func failFirst(retried chan<- string) ladder.Handler {
 	return func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt == 1 {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		retried <- d.Destination
 		return nil
@@ -67,35 +67,35 @@ func TestForeignQueueIsLeftToItsOwner(t *testing.T) {
 				_, err := ch.QueueDeclare(test.queue, true, test.autoDelete, false, false, test.arguments)
 				return err
 			}
-			ch := rig.Declaring(t, url, own)
+			ch := fixture.Declaring(t, url, own)
 			proxy, through := brokertest.Proxied(t, url)
-			var log rig.LockedBuffer
-			connection := rig.ConnectionTo(through)
+			var log fixture.LockedBuffer
+			connection := fixture.ConnectionTo(through)
 			connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 				Connection: connection, Queue: test.queue, Destinations: []string{"price"}, Retry: ladder.FixedSteps{time.Millisecond},
 			})
 			require.NoError(t, err)
 			retried := make(chan string, 10)
-			rig.StartConsumer(t, c, failFirst(retried))
+			fixture.StartConsumer(t, c, failFirst(retried))
 
 			if test.autoDelete {
 				proxy.Refuse()
 				proxy.Cut()
-				require.Eventually(t, func() bool { return !hasQueue(t, url, test.queue) }, patience.Limit, 100*time.Millisecond)
+				require.Eventually(t, func() bool { return !hasQueue(t, url, test.queue) }, testwait.Limit, 100*time.Millisecond)
 				proxy.Pass()
 			} else {
 				_, err = ch.QueueDelete(test.queue, false, false, false)
 				require.NoError(t, err)
 			}
 			waitUntilUnhealthy(t, c, "waiting for its owner")
-			require.Eventually(t, func() bool { return strings.Contains(log.String(), "waiting for its owner") }, patience.Limit, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return strings.Contains(log.String(), "waiting for its owner") }, testwait.Limit, 10*time.Millisecond)
 
-			rig.Declaring(t, url, own)
-			require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "price", 0, amqp.Publishing{}))
-			assert.Equal(t, "price", rig.Receive(t, retried))
+			fixture.Declaring(t, url, own)
+			require.Eventually(t, func() bool { return c.Healthy() == nil }, testwait.Limit, 10*time.Millisecond)
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "price", 0, amqp.Publishing{}))
+			assert.Equal(t, "price", fixture.Receive(t, retried))
 		})
 	}
 }
@@ -107,16 +107,16 @@ func TestForeignFailedQueueIsLeftToItsOwner(t *testing.T) {
 		_, err := ch.QueueDeclare("graveyard", true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 		return err
 	}
-	ch := rig.Declaring(t, url, own)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", FailedQueue: "graveyard", Retry: ladder.NoRetry{}})
+	ch := fixture.Declaring(t, url, own)
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", FailedQueue: "graveyard", Retry: ladder.NoRetry{}})
 	require.NoError(t, err)
-	rig.StartConsumer(t, c, failFirst(nil))
+	fixture.StartConsumer(t, c, failFirst(nil))
 	_, err = ch.QueueDelete("graveyard", false, false, false)
 	require.NoError(t, err)
 	require.NoError(t, ch.Publish("", "work", false, false, amqp.Publishing{}))
 	waitUntilUnhealthy(t, c, "graveyard")
-	rig.Declaring(t, url, own)
-	rig.WaitForCount(t, url, "graveyard", 1)
+	fixture.Declaring(t, url, own)
+	fixture.WaitForCount(t, url, "graveyard", 1)
 }
 
 func TestExclusiveConsumerIsAwaited(t *testing.T) {
@@ -125,14 +125,14 @@ func TestExclusiveConsumerIsAwaited(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l, url := twoLevels(t), brokertest.VHost(t)
-			ch, old := rig.OpenChannel(t, url), rig.OpenChannel(t, url)
+			ch, old := fixture.OpenChannel(t, url), fixture.OpenChannel(t, url)
 			_, err := old.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 			require.NoError(t, err)
 			_, err = old.Consume(queue, "old", false, true, false, false, nil)
 			require.NoError(t, err)
 
-			var log rig.LockedBuffer
-			connection := rig.ConnectionTo(url)
+			var log fixture.LockedBuffer
+			connection := fixture.ConnectionTo(url)
 			connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			connection.SetupTimeout = time.Hour // the other consumer must not wait for that
 			waiting, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: queue})
@@ -147,15 +147,15 @@ func TestExclusiveConsumerIsAwaited(t *testing.T) {
 
 			waitUntilUnhealthy(t, waiting, "has an exclusive consumer")
 			require.NotErrorIs(t, waiting.Healthy(), ladder.ErrAccessRefused)
-			require.Eventually(t, func() bool { return other.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return other.Healthy() == nil }, testwait.Limit, 10*time.Millisecond)
 			require.NoError(t, ch.Publish("", "other", false, false, amqp.Publishing{}))
-			assert.Equal(t, "other", rig.Receive(t, handled))
+			assert.Equal(t, "other", fixture.Receive(t, handled))
 
 			require.NoError(t, old.Close())
 			require.NoError(t, ch.Publish("", queue, false, false, amqp.Publishing{}))
-			assert.Equal(t, queue, rig.Receive(t, handled))
+			assert.Equal(t, queue, fixture.Receive(t, handled))
 			cancel()
-			require.NoError(t, rig.Receive(t, ended))
+			require.NoError(t, fixture.Receive(t, ended))
 			assert.NotContains(t, log.String(), "leaves the shared connection")
 		})
 	}
@@ -163,10 +163,10 @@ func TestExclusiveConsumerIsAwaited(t *testing.T) {
 
 func TestForbiddenQueueIsNotAwaited(t *testing.T) {
 	t.Parallel()
-	url := rig.AsUser(t, brokertest.VHost(t), ".*", ".*", "^ladder")
-	c, err := ladder.NewConsumer(twoLevels(t), ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "in exclusive use"})
+	url := fixture.AsUser(t, brokertest.VHost(t), ".*", ".*", "^ladder")
+	c, err := ladder.NewConsumer(twoLevels(t), ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "in exclusive use"})
 	require.NoError(t, err)
-	err = c.Run(patience.Context(t), failFirst(nil))
+	err = c.Run(testwait.Context(t), failFirst(nil))
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	assert.NotErrorIs(t, err, context.DeadlineExceeded)
 }

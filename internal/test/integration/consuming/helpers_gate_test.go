@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A service is the replicas that consume the queue "work", and the provider that they call.
@@ -27,7 +27,7 @@ type service struct {
 	t           *testing.T
 	ladder      *ladder.Ladder
 	url         string
-	log         rig.LockedBuffer
+	log         fixture.LockedBuffer
 	sent        int
 	longestWait time.Duration // of a message at the gate, or 0 for the default
 
@@ -50,8 +50,8 @@ type call struct {
 // newService declares the queue. The argument "auto-delete" stands for that property.
 func newService(t *testing.T, url string, arguments amqp.Table) *service {
 	t.Helper()
-	s := &service{t: t, ladder: rig.Small(t), url: url, done: map[string]int{}}
-	_, err := rig.OpenChannel(t, url).QueueDeclare("work", true, arguments["auto-delete"] == true, false, false, arguments)
+	s := &service{t: t, ladder: fixture.Small(t), url: url, done: map[string]int{}}
+	_, err := fixture.OpenChannel(t, url).QueueDeclare("work", true, arguments["auto-delete"] == true, false, false, arguments)
 	require.NoError(t, err)
 	return s
 }
@@ -71,19 +71,19 @@ const singleActive = "x-single-active-consumer"
 func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Consumer, stop func() error) {
 	s.t.Helper()
 	if config.Passive && s.sent == 0 {
-		require.NoError(s.t, rig.Start(s.t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "work"}, s.handler(""))())
+		require.NoError(s.t, fixture.Start(s.t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "work"}, s.handler(""))())
 	}
 	if config.Connection == nil {
-		config.Connection = rig.Patient(s.url)
+		config.Connection = fixture.Patient(s.url)
 	}
 	config.Queue, config.Connection.Observer, config.Connection.Logger = "work", s, slog.New(slog.NewTextHandler(&s.log, nil))
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(s.t, err)
-	rig.Internals.Subscriber(c).SetPauseInterval(200 * time.Millisecond)
+	fixture.Internals.Subscriber(c).SetPauseInterval(200 * time.Millisecond)
 	if s.longestWait > 0 {
-		rig.Internals.Subscriber(c).SetLongestWait(s.longestWait)
+		fixture.Internals.Subscriber(c).SetLongestWait(s.longestWait)
 	}
-	return c, rig.StartConsumer(s.t, c, s.handler(name))
+	return c, fixture.StartConsumer(s.t, c, s.handler(name))
 }
 
 func (s *service) handler(replica string) ladder.Handler {
@@ -127,9 +127,9 @@ func (s *service) list() (calls []call) {
 // send puts n messages straight into the queue. Their identifiers count from 0.
 func (s *service) send(n int) {
 	s.t.Helper()
-	conn := rig.OpenConnection(s.t, s.url)
+	conn := fixture.OpenConnection(s.t, s.url)
 	defer func() { _ = conn.Close() }()
-	ch := rig.ChannelOn(s.t, conn)
+	ch := fixture.ChannelOn(s.t, conn)
 	require.NoError(s.t, ch.Confirm(false))
 	confirms := make([]*amqp.DeferredConfirmation, n)
 	for i := range confirms {
@@ -146,7 +146,7 @@ func (s *service) send(n int) {
 // until waits for a condition, which runs with the lock held.
 func (s *service) until(what string, holds func() bool) {
 	s.t.Helper()
-	for end, ok := time.Now().Add(patience.Limit), false; !ok; time.Sleep(10 * time.Millisecond) {
+	for end, ok := time.Now().Add(testwait.Limit), false; !ok; time.Sleep(10 * time.Millisecond) {
 		s.with(func() { ok = holds() })
 		require.True(s.t, time.Now().Before(end), "not in time: %s\n%s", what, &s.log)
 	}
@@ -182,8 +182,8 @@ func (s *service) logged(text string) int { return strings.Count(s.log.String(),
 // awaitConsumers waits until a queue has n consumers.
 func (s *service) awaitConsumers(queue string, n int) {
 	s.t.Helper()
-	ch := rig.OpenChannel(s.t, s.url)
-	require.True(s.t, patience.Poll(patience.Limit, func() bool {
+	ch := fixture.OpenChannel(s.t, s.url)
+	require.True(s.t, testwait.Poll(testwait.Limit, func() bool {
 		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		require.NoError(s.t, err)
 		return q.Consumers == n

@@ -13,14 +13,14 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
 var (
-	errUnavailable = ladder.Unavailable(rig.ErrTest)
-	errForAnHour   = ladder.UnavailableFor(rig.ErrTest, time.Hour)
+	errUnavailable = ladder.Unavailable(fixture.ErrTest)
+	errForAnHour   = ladder.UnavailableFor(fixture.ErrTest, time.Hour)
 )
 
 // TestHoldingBackOftenLosesNothing holds back again and again while all messages are prefetched. A
@@ -43,7 +43,7 @@ func TestHoldingBackOftenLosesNothing(t *testing.T) {
 			var calls atomic.Int64
 			s.answers(func() error {
 				if n := calls.Add(1); n%25 == 0 && n <= 100 {
-					return ladder.UnavailableFor(rig.ErrTest, 300*time.Millisecond)
+					return ladder.UnavailableFor(fixture.ErrTest, 300*time.Millisecond)
 				}
 				return nil
 			})
@@ -68,17 +68,17 @@ func TestMessagesStayInTheirQueueWhileTheConsumerHoldsBack(t *testing.T) {
 			s.fails(errForAnHour)
 			s.send(100)
 			proxy, through := brokertest.Proxied(t, s.url)
-			c, stop := s.start("a", ladder.ConsumerConfig{Connection: rig.Patient(through), Concurrency: 1, Prefetch: 50})
+			c, stop := s.start("a", ladder.ConsumerConfig{Connection: fixture.Patient(through), Concurrency: 1, Prefetch: 50})
 			s.awaitCalls(1)
 			s.awaitConsumers("work", 0)
-			rig.WaitForCount(t, s.url, "work", 100) // the first one too: this ladder's delays are short
+			fixture.WaitForCount(t, s.url, "work", 100) // the first one too: this ladder's delays are short
 			require.NoError(t, c.Healthy())
 
 			proxy.Refuse()
 			proxy.Cut()
-			require.Eventually(t, func() bool { return c.Healthy() != nil }, patience.Limit, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return c.Healthy() != nil }, testwait.Limit, 10*time.Millisecond)
 			proxy.Pass()
-			require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return c.Healthy() == nil }, testwait.Limit, 10*time.Millisecond)
 			s.awaitConsumers("work", 0)
 
 			require.NoError(t, stop())
@@ -93,15 +93,15 @@ func TestMessagesStayInTheirQueueWhileTheConsumerHoldsBack(t *testing.T) {
 
 func TestHoldingBackNoticesADeletedQueue(t *testing.T) {
 	t.Parallel()
-	s := &service{t: t, ladder: rig.Small(t), url: brokertest.VHost(t)}
+	s := &service{t: t, ladder: fixture.Small(t), url: brokertest.VHost(t)}
 	s.fails(errForAnHour)
 	s.start("a", ladder.ConsumerConfig{Concurrency: 1})
 	s.send(5)
 	s.awaitCalls(1)
 	s.awaitConsumers("work", 0)
-	_, err := rig.OpenChannel(t, s.url).QueueDelete("work", false, false, false)
+	_, err := fixture.OpenChannel(t, s.url).QueueDelete("work", false, false, false)
 	require.NoError(t, err)
-	require.True(t, patience.Poll(patience.Limit, func() bool { return hasQueue(t, s.url, "work") }))
+	require.True(t, testwait.Poll(testwait.Limit, func() bool { return hasQueue(t, s.url, "work") }))
 	assert.Len(t, s.list(), 1)
 }
 
@@ -169,7 +169,7 @@ func TestFaultGateAndTheBrokersTimeout(t *testing.T) {
 func TestFaultOutageWithThreeReplicas(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(3)})
-	s.ladder = rig.FaultLadder(t)
+	s.ladder = fixture.FaultLadder(t)
 	s.fails(errUnavailable)
 	policy := ladder.FixedSteps{time.Second, time.Second, 2 * time.Second, 2 * time.Second}
 	var replicas []*ladder.Consumer
@@ -178,11 +178,11 @@ func TestFaultOutageWithThreeReplicas(t *testing.T) {
 		replicas = append(replicas, c)
 	}
 	proxy, through := brokertest.Proxied(t, s.url)
-	doomed, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(through), Queue: "work", Retry: policy})
+	doomed, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(through), Queue: "work", Retry: policy})
 	require.NoError(t, err)
 	var killed atomic.Bool
 	began := time.Now()
-	rig.StartConsumer(t, doomed, func(ctx context.Context, d *ladder.Delivery) error {
+	fixture.StartConsumer(t, doomed, func(ctx context.Context, d *ladder.Delivery) error {
 		if time.Since(began) > 5*time.Second {
 			proxy.Refuse()
 			proxy.Cut()
@@ -191,7 +191,7 @@ func TestFaultOutageWithThreeReplicas(t *testing.T) {
 		return s.handler("c")(ctx, d)
 	})
 	for time.Since(began) < 20*time.Second || !killed.Load() {
-		require.Less(t, time.Since(began), patience.Limit)
+		require.Less(t, time.Since(began), testwait.Limit)
 		s.send(20)
 		time.Sleep(500 * time.Millisecond)
 		for _, c := range replicas {
@@ -203,7 +203,7 @@ func TestFaultOutageWithThreeReplicas(t *testing.T) {
 	s.awaitAll()
 	t.Logf("%d messages, %d calls during the outage", s.sent, during)
 	assert.Less(t, during, 100)
-	assert.Zero(t, rig.MessageCount(t, s.url, "work.failed"))
+	assert.Zero(t, fixture.MessageCount(t, s.url, "work.failed"))
 	s.assertUndisturbed()
 	assert.Equal(t, 2, s.logged("consumer holds back"))
 }
@@ -215,7 +215,7 @@ func TestSingleActiveConsumerGoesOnAfterAHold(t *testing.T) {
 	var calls atomic.Int64
 	s.answers(func() error {
 		if calls.Add(1) == 1 {
-			return ladder.UnavailableFor(rig.ErrTest, 500*time.Millisecond)
+			return ladder.UnavailableFor(fixture.ErrTest, 500*time.Millisecond)
 		}
 		time.Sleep(700 * time.Millisecond)
 		return nil
@@ -234,7 +234,7 @@ func TestShortHoldPutsNothingBack(t *testing.T) {
 	var calls atomic.Int64
 	s.answers(func() error {
 		if calls.Add(1) == 1 {
-			return ladder.UnavailableFor(rig.ErrTest, 50*time.Millisecond)
+			return ladder.UnavailableFor(fixture.ErrTest, 50*time.Millisecond)
 		}
 		time.Sleep(200 * time.Millisecond)
 		return nil
@@ -254,18 +254,18 @@ func TestHoldingBackKeepsATemporaryQueueOfAnyName(t *testing.T) {
 	t.Parallel()
 	const queue, messages = "aufträge", 30
 	url := brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare(queue, true, true, false, false, nil)
 	require.NoError(t, err)
 	for range messages {
 		require.NoError(t, ch.Publish("", queue, true, false, amqp.Publishing{}))
 	}
 	var calls atomic.Int64
-	rig.Start(t, rig.Small(t), ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: queue, Concurrency: 1}, func(context.Context, *ladder.Delivery) error {
+	fixture.Start(t, fixture.Small(t), ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: queue, Concurrency: 1}, func(context.Context, *ladder.Delivery) error {
 		if calls.Add(1) == 1 {
-			return ladder.UnavailableFor(rig.ErrTest, time.Second)
+			return ladder.UnavailableFor(fixture.ErrTest, time.Second)
 		}
 		return nil
 	})
-	require.Eventually(t, func() bool { return calls.Load() > messages }, patience.Limit, 10*time.Millisecond, brokertest.LostOrEarly)
+	require.Eventually(t, func() bool { return calls.Load() > messages }, testwait.Limit, 10*time.Millisecond, brokertest.LostOrEarly)
 }

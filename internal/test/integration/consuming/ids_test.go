@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -20,27 +20,27 @@ import (
 // and a replay. In the failed queue it can be named.
 func TestMessageWithoutAnIDNeverGetsOne(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	ids := make(chan string, 10)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{3 * time.Millisecond}}, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{3 * time.Millisecond}}, func(_ context.Context, d *ladder.Delivery) error {
 		ids <- d.MessageId
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
-	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{}))
-	o, err := ops.New(ops.Config{Ladder: l, Connection: rig.ConnectionTo(url)})
+	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{}))
+	o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.ConnectionTo(url)})
 	require.NoError(t, err)
 	defer o.Close()
 	for range 2 {
 		for range 2 {
-			assert.Empty(t, rig.Receive(t, ids))
+			assert.Empty(t, fixture.Receive(t, ids))
 		}
-		rig.WaitForCount(t, url, "work.failed", 1)
-		failed, err := o.ListFailed(patience.Context(t), "work", 10)
+		fixture.WaitForCount(t, url, "work.failed", 1)
+		failed, err := o.ListFailed(testwait.Context(t), "work", 10)
 		require.NoError(t, err)
 		require.Len(t, failed, 1)
 		assert.NotEmpty(t, failed[0].MessageId)
-		_, err = o.ReplayFailed(patience.Context(t), "work", nil)
+		_, err = o.ReplayFailed(testwait.Context(t), "work", nil)
 		require.NoError(t, err)
 	}
-	assert.Empty(t, rig.Receive(t, ids))
+	assert.Empty(t, fixture.Receive(t, ids))
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // Five messages make the consumer hold back before the others arrive. RabbitMQ 4.3 ranks a message
@@ -34,8 +34,8 @@ func TestBadMessagesWithAPriorityAreNotEveryProbe(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.MustLadder(t, ladder.Config{Levels: 8}), brokertest.VHost(t)
-			ch := rig.OpenChannel(t, url)
+			l, url := fixture.MustLadder(t, ladder.Config{Levels: 8}), brokertest.VHost(t)
+			ch := fixture.OpenChannel(t, url)
 			require.NoError(t, ch.Confirm(false))
 			send := func(kind string, priorities ...uint8) {
 				for _, priority := range priorities {
@@ -47,9 +47,9 @@ func TestBadMessagesWithAPriorityAreNotEveryProbe(t *testing.T) {
 			var calls atomic.Int64
 			sent, handled := make(chan struct{}), make(chan struct{}, 1)
 			config := ladder.ConsumerConfig{
-				Connection: rig.Patient(url), Queue: "work", QueueArguments: c.arguments, Concurrency: 1, Retry: ladder.FixedSteps{l.Horizon()},
+				Connection: fixture.Patient(url), Queue: "work", QueueArguments: c.arguments, Concurrency: 1, Retry: ladder.FixedSteps{l.Horizon()},
 			}
-			rig.Start(t, l, config, func(ctx context.Context, d *ladder.Delivery) error {
+			fixture.Start(t, l, config, func(ctx context.Context, d *ladder.Delivery) error {
 				if calls.Add(1) == 6 { // the first probe
 					await.Gate(ctx, sent)
 				}
@@ -60,15 +60,15 @@ func TestBadMessagesWithAPriorityAreNotEveryProbe(t *testing.T) {
 				case "bad":
 					assert.Equal(t, c.bad[0], d.Priority, "the handler sees the first priority")
 				}
-				return ladder.Unavailable(rig.ErrTest)
+				return ladder.Unavailable(fixture.ErrTest)
 			})
 			send("outage", make([]uint8, 5)...)
-			require.Eventually(t, func() bool { return calls.Load() == 5 }, patience.Limit, time.Millisecond)
+			require.Eventually(t, func() bool { return calls.Load() == 5 }, testwait.Limit, time.Millisecond)
 			send("bad", c.bad...)
-			require.Eventually(t, func() bool { return calls.Load() == 6 }, patience.Limit, time.Millisecond)
+			require.Eventually(t, func() bool { return calls.Load() == 6 }, testwait.Limit, time.Millisecond)
 			send("good", c.good)
 			close(sent)
-			rig.Receive(t, handled)
+			fixture.Receive(t, handled)
 		})
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func (s *service) roster() string { return entry.Of(s.ladder.String(), "work").Roster() }
@@ -49,7 +49,7 @@ func TestOneMessageAnHour(t *testing.T) {
 			s.awaitCalls(1)
 			s.awaitConsumers("work", 0)
 			s.awaitConsumers(s.roster(), 1)
-			rig.WaitForCount(t, s.url, "work", 19)
+			fixture.WaitForCount(t, s.url, "work", 19)
 			require.NoError(t, c.Healthy())
 			require.NoError(t, stop())
 			require.Len(t, s.list(), 1)
@@ -87,7 +87,7 @@ func TestRateLimitWaitsForAChannel(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), strict())
 	s.answers(func() error { time.Sleep(1500 * time.Millisecond); return nil })
-	s.start("a", ladder.ConsumerConfig{Connection: rig.Patient(s.url + "?channel_max=3"), RateLimit: ladder.Rate{Messages: 2}})
+	s.start("a", ladder.ConsumerConfig{Connection: fixture.Patient(s.url + "?channel_max=3"), RateLimit: ladder.Rate{Messages: 2}})
 	s.send(4)
 	s.awaitAll()
 	s.assertUndisturbed()
@@ -97,7 +97,7 @@ func TestRateLimitWaitsForAChannel(t *testing.T) {
 func TestPassiveConsumerKeepsAnAutoDeleteQueue(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), amqp.Table{"auto-delete": true})
-	require.NoError(t, s.ladder.Bind(patience.Context(t), rig.Declare(t, s.ladder, s.url), "work", s.ladder.RetryDestination("work")))
+	require.NoError(t, s.ladder.Bind(testwait.Context(t), fixture.Declare(t, s.ladder, s.url), "work", s.ladder.RetryDestination("work")))
 	s.longestWait = 300 * time.Millisecond
 	s.send(2)
 	s.start("a", ladder.ConsumerConfig{Passive: true, RateLimit: ladder.Rate{Messages: 1, Per: 4 * time.Second}})
@@ -125,7 +125,7 @@ func TestSlowHandlersDoNotLowerTheRate(t *testing.T) {
 			assert.Equal(t, 35, s.most)
 			assert.False(t, slices.ContainsFunc(s.list(), func(c call) bool { return c.requeued || c.copied }))
 			s.assertUndisturbed()
-			assert.Zero(t, rig.MessageCount(t, s.url, "work"))
+			assert.Zero(t, fixture.MessageCount(t, s.url, "work"))
 		})
 	}
 }
@@ -177,22 +177,22 @@ func TestRateLimitOutlastsItsRosterAndItsConnection(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), nil)
 	proxy, through := brokertest.Proxied(t, s.url)
-	c, _ := s.start("a", ladder.ConsumerConfig{Connection: rig.Patient(through), RateLimit: ladder.Rate{Messages: 20}})
+	c, _ := s.start("a", ladder.ConsumerConfig{Connection: fixture.Patient(through), RateLimit: ladder.Rate{Messages: 20}})
 	s.send(60)
 	s.awaitCalls(5)
-	_, err := rig.OpenChannel(t, s.url).QueueDelete(s.roster(), false, false, false)
+	_, err := fixture.OpenChannel(t, s.url).QueueDelete(s.roster(), false, false, false)
 	require.NoError(t, err)
 	s.awaitCalls(len(s.list()) + 5)
 	proxy.Cut()
 	s.awaitAll()
-	require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return c.Healthy() == nil }, testwait.Limit, 10*time.Millisecond)
 }
 
 func TestConsumerWithoutAShareIsNotHealthy(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), strict())
 	c, _ := s.start("a", ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 20}})
-	ch := rig.OpenChannel(t, s.url)
+	ch := fixture.OpenChannel(t, s.url)
 	_, err := ch.QueueDelete(s.roster(), false, false, false)
 	require.NoError(t, err)
 	_, err = ch.QueueDeclare(s.roster(), true, false, false, false, nil) // not the consumer's arguments
@@ -270,8 +270,8 @@ func TestExpirationSurvivesARetry(t *testing.T) {
 	s.start("a", ladder.ConsumerConfig{MaxAge: time.Hour})
 	// Its minute is over in about two seconds, although the broker counts it from now.
 	sent := time.Now().Add(2*time.Second - time.Minute).Truncate(time.Second)
-	require.NoError(t, rig.OpenChannel(t, s.url).Publish("", "work", true, false, amqp.Publishing{Expiration: "60000", Timestamp: sent}))
-	d := rig.FailedMessages(t, s.ladder, s.url, "work.failed", 1)[0]
+	require.NoError(t, fixture.OpenChannel(t, s.url).Publish("", "work", true, false, amqp.Publishing{Expiration: "60000", Timestamp: sent}))
+	d := fixture.FailedMessages(t, s.ladder, s.url, "work.failed", 1)[0]
 	assert.Contains(t, d.Failure.Reason, "ladder: message is too old: its publisher's Expiration ended")
 	assert.WithinDuration(t, sent, d.FirstDue, 0)
 	assert.WithinDuration(t, sent.Add(time.Minute), d.Expires, 0)

@@ -21,8 +21,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // queueNames returns all kinds of queue names that RabbitMQ allows and that leave room for
@@ -40,14 +40,14 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	const perDestination, attempts = 8, 4
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	destinations := []string{"a", "b.c", "b.c.d", "email.delivery", "x y"}
-	ch := rig.Declare(t, l, url)
+	ch := fixture.Declare(t, l, url)
 	others := []string{"other-0", "other-1", "other-2"}
 	for _, queue := range others {
-		rig.DeclareBound(t, ch, l, queue, destinations...)
+		fixture.DeclareBound(t, ch, l, queue, destinations...)
 	}
-	elsewhere := rig.Collect(t, rig.OpenChannel(t, url), l, others...)
+	elsewhere := fixture.Collect(t, fixture.OpenChannel(t, url), l, others...)
 
 	// Message i fails i times. After the fourth failure it goes to the failed queue.
 	type call struct {
@@ -57,8 +57,8 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 	var mu sync.Mutex
 	calls := map[string][]call{}
 	steps := ladder.FixedSteps{50 * time.Millisecond, 0, 120 * time.Millisecond}
-	var o rig.Handled
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: destinations, Retry: steps},
+	var o fixture.Handled
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: destinations, Retry: steps},
 		func(_ context.Context, d *ladder.Delivery) error {
 			mu.Lock()
 			defer mu.Unlock()
@@ -71,7 +71,7 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 			}
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	var batch []ladder.Message
 	before := time.Now().Truncate(time.Millisecond)
 	for _, destination := range destinations {
@@ -82,15 +82,15 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 			})
 		}
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 
 	// 0 to 3 failures need 1 to 4 attempts, and all others 4.
 	const settled = 5 * (1 + 2 + 3 + 4 + 4*attempts)
 	events := o.WaitFor(t, settled)
-	failed := rig.FailedMessages(t, l, url, "work.failed", 5*(perDestination-attempts))
+	failed := fixture.FailedMessages(t, l, url, "work.failed", 5*(perDestination-attempts))
 	require.NoError(t, stop())
 	assert.Len(t, o.List(), settled)
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 
 	outcomes := map[ladder.Outcome]int{}
 	for _, e := range events {
@@ -147,7 +147,7 @@ func TestRetryReturnsToItsQueueAlone(t *testing.T) {
 	for what, n := range seen {
 		assert.Equal(t, 1, n, "%s: a queue that did not fail sees no retry", what)
 	}
-	assert.Zero(t, rig.MessageCount(t, url, l.ParkingQueue()))
+	assert.Zero(t, fixture.MessageCount(t, url, l.ParkingQueue()))
 }
 
 // TestRetryManyTimes retries a message twelve times. Before 4.0, RabbitMQ would drop the second
@@ -156,28 +156,28 @@ func TestRetryManyTimes(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	const attempts = 12
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	sent := amqp.Publishing{
 		Headers:     amqp.Table{"own": "header", "number": int64(42), "deep": amqp.Table{"list": []any{int32(1), "two"}}},
 		ContentType: "text/plain", ContentEncoding: "identity", CorrelationId: "correlation", ReplyTo: "reply", MessageId: "id",
 		Timestamp: time.Unix(1_700_000_000, 0), Type: "type", AppId: "app", Body: []byte("body"),
 	}
 	got := make(chan *ladder.Delivery, attempts)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"a.b"},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"a.b"},
 		// 7 units of 1 ms pass the three lowest levels each time.
 		Retry: ladder.ExponentialBackoff{Initial: 7 * time.Millisecond, Max: 7 * time.Millisecond, Jitter: -1, MaxAttempts: attempts},
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		got <- d
 		if d.Attempt < attempts {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		return nil
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "a.b", 7*time.Millisecond, sent))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "a.b", 7*time.Millisecond, sent))
 	for attempt := 1; attempt <= attempts; attempt++ {
-		d := rig.Receive(t, got)
+		d := fixture.Receive(t, got)
 		require.Equal(t, attempt, d.Attempt)
 		require.Equal(t, "a.b", d.Destination)
 		_, destination, err := l.ParseKey(d.RoutingKey)
@@ -198,58 +198,58 @@ func TestRetryManyTimes(t *testing.T) {
 			[]string{d.ContentType, d.ContentEncoding, d.CorrelationId, d.ReplyTo, d.MessageId, d.Type, d.AppId, string(d.Body)})
 	}
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
-	assert.Zero(t, rig.MessageCount(t, url, "work.failed"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work.failed"))
 }
 
 func TestRetryOfAnyQueue(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	for _, queue := range queueNames() {
 		got := make(chan *ladder.Delivery, 3)
-		stop := rig.Start(t, l, ladder.ConsumerConfig{
-			Connection: rig.ConnectionTo(url), Queue: queue, Destinations: []string{"work"}, QueueArguments: map[string]any{"x-queue-type": "classic"}, Retry: ladder.FixedSteps{0},
+		stop := fixture.Start(t, l, ladder.ConsumerConfig{
+			Connection: fixture.ConnectionTo(url), Queue: queue, Destinations: []string{"work"}, QueueArguments: map[string]any{"x-queue-type": "classic"}, Retry: ladder.FixedSteps{0},
 		}, func(_ context.Context, d *ladder.Delivery) error {
 			got <- d
-			return rig.ErrTest
+			return fixture.ErrTest
 		})
-		ch := rig.OpenChannel(t, url)
+		ch := fixture.OpenChannel(t, url)
 		key, err := l.Route(0, "work")
 		require.NoError(t, err)
 		require.NoError(t, ch.Publish(key.Exchange, key.Key, true, false, amqp.Publishing{}))
-		require.Equal(t, 1, rig.Receive(t, got).Attempt, queue)
-		d := rig.Receive(t, got)
+		require.Equal(t, 1, fixture.Receive(t, got).Attempt, queue)
+		d := fixture.Receive(t, got)
 		require.Equal(t, 2, d.Attempt, queue)
 		require.Equal(t, "work", d.Destination)
 		require.Equal(t, queue, d.Queue)
-		rig.WaitForCount(t, url, queue+".failed", 1)
+		fixture.WaitForCount(t, url, queue+".failed", 1)
 		require.NoError(t, stop())
 		_, err = ch.QueueDelete(queue, false, false, false) // its binding would catch the next message
 		require.NoError(t, err)
 	}
-	assert.Zero(t, rig.MessageCount(t, url, l.ParkingQueue()))
+	assert.Zero(t, fixture.MessageCount(t, url, l.ParkingQueue()))
 }
 
 func TestRetryAfterCountsNoAttempt(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	const after = 20 * time.Millisecond
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var o rig.Handled
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var o fixture.Handled
 	var attempts []int // the calls come one after another
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0, 0}},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0, 0}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			attempts = append(attempts, d.Attempt)
 			switch {
 			case len(attempts) <= 3 || len(attempts) == 5:
 				return fmt.Errorf("busy: %w", ladder.RetryAfter(after))
 			case d.Attempt < 3:
-				return rig.ErrTest
+				return fixture.ErrTest
 			}
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	delays := map[time.Duration]int{}
 	outcomes := map[ladder.Outcome]int{}
 	for _, e := range o.WaitFor(t, 7) {
@@ -265,26 +265,26 @@ func TestRetryAfterCountsNoAttempt(t *testing.T) {
 func TestPermanentGoesToTheFailedQueue(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var log rig.LockedBuffer
-	var o rig.Handled
-	rig.Start(t, l, ladder.ConsumerConfig{
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var log fixture.LockedBuffer
+	var o fixture.Handled
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, FailedQueue: "graveyard",
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		switch string(d.Body) {
 		case "joined":
-			return errors.Join(rig.ErrTest, ladder.Permanent(errors.New("no use")))
+			return errors.Join(fixture.ErrTest, ladder.Permanent(errors.New("no use")))
 		case "over retry after":
 			return ladder.Permanent(fmt.Errorf("no use: %w", ladder.RetryAfter(time.Second)))
 		}
 		return fmt.Errorf("parsing: %w", ladder.Permanent(errors.New(strings.Repeat("é", 5000)+"\xff")))
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	bodies := []string{"wrapped", "joined", "over retry after"}
 	for _, b := range bodies {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Body: []byte(b)}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte(b)}))
 	}
-	for _, d := range rig.FailedMessages(t, l, url, "graveyard", len(bodies)) {
+	for _, d := range fixture.FailedMessages(t, l, url, "graveyard", len(bodies)) {
 		assert.Equal(t, 1, d.Attempt)
 		assert.LessOrEqual(t, len(d.Failure.Reason), 1024)
 		assert.NotEmpty(t, d.Failure.Reason)
@@ -305,11 +305,11 @@ func (f policyFunc) Next(attempt int, err error) (time.Duration, bool) { return 
 // so that the test can wait for the longest delay.
 func TestRetryPolicyNonsense(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, ladder.Config{Unit: time.Millisecond, Levels: 8}), brokertest.VHost(t)
-	var log rig.LockedBuffer
-	var o rig.Handled
+	l, url := fixture.MustLadder(t, ladder.Config{Unit: time.Millisecond, Levels: 8}), brokertest.VHost(t)
+	var log fixture.LockedBuffer
+	var o fixture.Handled
 	delays := []time.Duration{-1, math.MinInt64, math.MaxInt64, l.Horizon() + 1}
-	rig.Start(t, l, ladder.ConsumerConfig{
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"},
 		Retry: policyFunc(func(attempt int, _ error) (time.Duration, bool) {
 			if attempt <= len(delays) {
@@ -317,13 +317,13 @@ func TestRetryPolicyNonsense(t *testing.T) {
 			}
 			panic("a policy's panic")
 		}),
-	}, func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	d := rig.FailedMessages(t, l, url, "work.failed", 1)[0]
+	}, func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	d := fixture.FailedMessages(t, l, url, "work.failed", 1)[0]
 	assert.Equal(t, len(delays)+1, d.Attempt)
 	assert.Contains(t, d.Failure.Reason, "a policy's panic")
-	assert.Contains(t, d.Failure.Reason, rig.ErrTest.Error())
+	assert.Contains(t, d.Failure.Reason, fixture.ErrTest.Error())
 	var used []time.Duration
 	for _, e := range o.WaitFor(t, len(delays)+1) {
 		used = append(used, e.RetryDelay)
@@ -336,21 +336,21 @@ func TestRetryPolicyNonsense(t *testing.T) {
 // TestRetryOfForeignMessages retries messages of other clients that the publisher would refuse.
 func TestRetryOfForeignMessages(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	uri, err := amqp.ParseURI(url)
 	require.NoError(t, err)
 	const delay = 200 * time.Millisecond // a shorter one can pass before the retry is sent
-	config := ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{delay, delay}}
+	config := ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{delay, delay}}
 	var mu sync.Mutex
 	attempts := map[string][]int{}
-	var o rig.Handled
+	var o fixture.Handled
 	config.Connection.Observer = &o
-	rig.Start(t, l, config, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.Start(t, l, config, func(_ context.Context, d *ladder.Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
 		attempts[d.Type] = append(attempts[d.Type], d.Attempt)
 		assert.Equal(t, "work", d.Destination)
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
 	foreign := map[string]amqp.Publishing{
 		"expiration":  {Expiration: "60000"},
@@ -372,12 +372,12 @@ func TestRetryOfForeignMessages(t *testing.T) {
 		many[fmt.Sprintf("%x", i)] = true
 	}
 	foreign["many headers"] = amqp.Publishing{Headers: many}
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	for kind, msg := range foreign {
 		msg.Type = kind
 		require.NoError(t, ch.Publish("", "work", true, false, msg))
 	}
-	failed := rig.FailedMessages(t, l, url, "work.failed", len(foreign))
+	failed := fixture.FailedMessages(t, l, url, "work.failed", len(foreign))
 	for _, d := range failed {
 		assert.Equal(t, "work", d.Failure.Queue, d.Type)
 		assert.NotEmpty(t, d.MessageId, d.Type)
@@ -387,7 +387,7 @@ func TestRetryOfForeignMessages(t *testing.T) {
 		if d.Type == "large headers" {
 			want = []int{1}
 			assert.Contains(t, d.Failure.Reason, "cannot be sent through the ladder")
-			assert.Contains(t, d.Failure.Reason, rig.ErrTest.Error())
+			assert.Contains(t, d.Failure.Reason, fixture.ErrTest.Error())
 		}
 		mu.Lock()
 		assert.Equal(t, want, attempts[d.Type], d.Type)
@@ -401,44 +401,44 @@ func TestRetryOfForeignMessages(t *testing.T) {
 			assert.Equal(t, uri.Username, d.UserId)
 		}
 	}
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 }
 
 // TestFailureWithoutRoomForItsReason has a message whose own headers fill the frame.
 func TestFailureWithoutRoomForItsReason(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{0}},
-		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Retry: ladder.FixedSteps{0}},
+		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
 	large := strings.Repeat("x", 128<<10-300)
-	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{MessageId: "id", Headers: amqp.Table{"large": large}}))
-	d := rig.FailedMessages(t, l, url, "work.failed", 1)[0]
+	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{MessageId: "id", Headers: amqp.Table{"large": large}}))
+	d := fixture.FailedMessages(t, l, url, "work.failed", 1)[0]
 	assert.Equal(t, "id", d.MessageId)
 	assert.Len(t, d.Headers["large"], len(large))
 	assert.Nil(t, d.Failure)
-	rig.WaitForCount(t, url, "work", 0)
+	fixture.WaitForCount(t, url, "work", 0)
 }
 
 // TestLargestHeadersCanBeRetried publishes the largest headers that the publisher accepts. They
 // grow with each failure, and on the way through the ladder.
 func TestLargestHeadersCanBeRetried(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	queue := strings.Repeat("q", 248) // its name is in the headers of a failed message
 	reason := strings.Repeat("long ", 1<<10)
 	const delay = 310 * time.Millisecond // through all levels
 	var mu sync.Mutex
 	var attempts []int
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: queue, Destinations: []string{"work"}, Retry: ladder.FixedSteps{delay, delay, delay}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: queue, Destinations: []string{"work"}, Retry: ladder.FixedSteps{delay, delay, delay}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			mu.Lock()
 			defer mu.Unlock()
 			attempts = append(attempts, d.Attempt)
 			return errors.New(reason)
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	publish := func(destination string, size int) error {
-		return p.PublishDelayed(patience.Context(t), destination, delay, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
+		return p.PublishDelayed(testwait.Context(t), destination, delay, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
 	}
 	refused := sort.Search(128<<10, func(size int) bool {
 		err := publish("none", size)
@@ -450,7 +450,7 @@ func TestLargestHeadersCanBeRetried(t *testing.T) {
 	t.Logf("the largest header that is accepted has %d bytes", refused-1)
 	require.NoError(t, publish("work", refused-1))
 
-	d := rig.FailedMessages(t, l, url, ladder.FailedQueue(queue), 1)[0]
+	d := fixture.FailedMessages(t, l, url, ladder.FailedQueue(queue), 1)[0]
 	assert.Len(t, d.Headers["large"], refused-1)
 	mu.Lock()
 	defer mu.Unlock()
@@ -464,29 +464,29 @@ func TestLargestHeadersCanBeRetried(t *testing.T) {
 // would refuse it unchanged.
 func TestRetryForAnotherUser(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	uri, err := amqp.ParseURI(url)
 	require.NoError(t, err)
 	got := make(chan *ladder.Delivery, 2)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(rig.AsUser(t, url, ".*", ".*", ".*")), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(fixture.AsUser(t, url, ".*", ".*", ".*")), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			got <- d
-			return rig.ErrTest
+			return fixture.ErrTest
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{UserId: uri.Username}))
-	assert.Equal(t, uri.Username, rig.Receive(t, got).UserId)
-	assert.Equal(t, uri.Username, rig.Receive(t, got).UserId)
-	rig.WaitForCount(t, url, "work.failed", 1)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{UserId: uri.Username}))
+	assert.Equal(t, uri.Username, fixture.Receive(t, got).UserId)
+	assert.Equal(t, uri.Username, fixture.Receive(t, got).UserId)
+	fixture.WaitForCount(t, url, "work.failed", 1)
 }
 
 // TestRetryOfWhatAHandlerChanged has a handler that modifies the message.
 func TestRetryOfWhatAHandlerChanged(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	got := make(chan ladder.Delivery, 2)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			seen := *d
 			seen.Body, seen.Headers = bytes.Clone(d.Body), amqp.Table{"own": d.Headers["own"], "list": slices.Clone(d.Headers["list"].([]any))}
@@ -496,10 +496,10 @@ func TestRetryOfWhatAHandlerChanged(t *testing.T) {
 			d.Headers["list"].([]any)[0] = "changed"
 			d.Headers["more"] = struct{}{}
 			d.MessageId, d.Destination, d.Attempt, d.Queue, d.ContentType, d.Failure = "other", "other", 99, "other", "other", nil
-			return rig.ErrTest
+			return fixture.ErrTest
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "id", Headers: amqp.Table{"own": "header", "list": []any{"first"}}, Body: []byte("body")}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "id", Headers: amqp.Table{"own": "header", "list": []any{"first"}}, Body: []byte("body")}))
 	check := func(d *ladder.Delivery, attempt int) {
 		assert.Equal(t, attempt, d.Attempt)
 		assert.Equal(t, []string{"id", "body", "work", ""}, []string{d.MessageId, string(d.Body), d.Destination, d.ContentType})
@@ -508,10 +508,10 @@ func TestRetryOfWhatAHandlerChanged(t *testing.T) {
 		assert.NotContains(t, d.Headers, "more")
 	}
 	for attempt := range 2 {
-		d := rig.Receive(t, got)
+		d := fixture.Receive(t, got)
 		check(&d, attempt+1)
 	}
-	check(rig.FailedMessages(t, l, url, "work.failed", 1)[0], 2)
+	check(fixture.FailedMessages(t, l, url, "work.failed", 1)[0], 2)
 }
 
 // A brokenError is an error whose methods panic for a nil pointer. Such an error is not nil.
@@ -522,17 +522,17 @@ func (e *brokenError) Unwrap() error { return e.err }
 
 func TestHandlerReturnsABrokenError(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var log rig.LockedBuffer
-	rig.Start(t, l, ladder.ConsumerConfig{
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var log fixture.LockedBuffer
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewJSONHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{0},
 	}, func(context.Context, *ladder.Delivery) error {
 		var broken *brokenError
 		return broken
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	d := rig.FailedMessages(t, l, url, "work.failed", 1)[0]
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	d := fixture.FailedMessages(t, l, url, "work.failed", 1)[0]
 	assert.Equal(t, 2, d.Attempt)
 	assert.NotEmpty(t, d.Failure.Reason)
 }
@@ -542,46 +542,46 @@ func TestHandlerReturnsABrokenError(t *testing.T) {
 // requeued twice.
 func TestFailureThatCannotBeStored(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	limited := rig.AsUser(t, url, ".*", `^(?!amq\.default$)`, ".*")
-	var o rig.Handled
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	limited := fixture.AsUser(t, url, ".*", `^(?!amq\.default$)`, ".*")
+	var o fixture.Handled
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{limited}, Observer: &o}), Queue: "work", Destinations: []string{"work"},
 		QueueArguments: map[string]any{"x-delivery-limit": 2},
 	})
 	require.NoError(t, err)
-	rig.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { return ladder.Permanent(rig.ErrTest) })
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	require.Eventually(t, func() bool { return errors.Is(c.Healthy(), ladder.ErrAccessRefused) }, patience.Limit, time.Millisecond)
+	fixture.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { return ladder.Permanent(fixture.ErrTest) })
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	require.Eventually(t, func() bool { return errors.Is(c.Healthy(), ladder.ErrAccessRefused) }, testwait.Limit, time.Millisecond)
 	time.Sleep(4 * time.Second) // it retries after one second, and after two more
 	uri, err := amqp.ParseURI(limited)
 	require.NoError(t, err)
-	require.NoError(t, brokertest.For(t).Broker.AddUser(patience.Context(t), uri.Username, uri.Password, uri.Vhost, ".*", ".*", ".*"))
-	rig.WaitForCount(t, url, "work.failed", 1)
-	rig.WaitForCount(t, url, "work", 0)
-	require.Eventually(t, func() bool { return c.Healthy() == nil }, patience.Limit, time.Millisecond)
+	require.NoError(t, brokertest.For(t).Broker.AddUser(testwait.Context(t), uri.Username, uri.Password, uri.Vhost, ".*", ".*", ".*"))
+	fixture.WaitForCount(t, url, "work.failed", 1)
+	fixture.WaitForCount(t, url, "work", 0)
+	require.Eventually(t, func() bool { return c.Healthy() == nil }, testwait.Limit, time.Millisecond)
 	events := o.WaitFor(t, 1)
 	require.Len(t, events, 1, "the handler was called again")
 	assert.Equal(t, ladder.OutcomeFailed, events[0].Outcome)
-	require.ErrorIs(t, events[0].Err, rig.ErrTest)
+	require.ErrorIs(t, events[0].Err, fixture.ErrTest)
 }
 
 func TestFailedQueueIsDeclaredAgain(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{}},
-		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
-	_, err := rig.OpenChannel(t, url).QueueDelete("work.failed", false, false, false)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{}},
+		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+	_, err := fixture.OpenChannel(t, url).QueueDelete("work.failed", false, false, false)
 	require.NoError(t, err)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	require.Eventually(t, func() bool {
-		q, err := rig.OpenChannel(t, url).QueueDeclarePassive("work.failed", true, false, false, false, nil)
+		q, err := fixture.OpenChannel(t, url).QueueDeclarePassive("work.failed", true, false, false, false, nil)
 		return err == nil && q.Messages == 1
-	}, patience.Limit, 100*time.Millisecond)
-	rig.WaitForCount(t, url, "work", 0)
+	}, testwait.Limit, 100*time.Millisecond)
+	fixture.WaitForCount(t, url, "work", 0)
 }
 
 // TestPassiveConsumerRetries declares everything beforehand, and uses a user without configure
@@ -589,18 +589,18 @@ func TestFailedQueueIsDeclaredAgain(t *testing.T) {
 func TestPassiveConsumerRetries(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work", l.RetryDestination("work"))
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work", l.RetryDestination("work"))
 	_, err := ch.QueueDeclare(ladder.FailedQueue("work"), true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
-	limited := rig.AsUser(t, url, "", `^(`+strings.ReplaceAll(l.String(), ".", `\.`)+`\.(level-|delivery$)|amq\.default$)`, "^work$")
-	var o rig.Handled
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{limited}, Observer: &o}), Queue: "work", Passive: true, Retry: ladder.FixedSteps{3 * time.Millisecond}},
-		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	rig.WaitForCount(t, url, "work.failed", 1)
+	limited := fixture.AsUser(t, url, "", `^(`+strings.ReplaceAll(l.String(), ".", `\.`)+`\.(level-|delivery$)|amq\.default$)`, "^work$")
+	var o fixture.Handled
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{limited}, Observer: &o}), Queue: "work", Passive: true, Retry: ladder.FixedSteps{3 * time.Millisecond}},
+		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	fixture.WaitForCount(t, url, "work.failed", 1)
 	events := o.WaitFor(t, 2)
 	assert.ElementsMatch(t, []ladder.Outcome{ladder.OutcomeRetried, ladder.OutcomeFailed}, []ladder.Outcome{events[0].Outcome, events[1].Outcome})
 }
@@ -608,35 +608,35 @@ func TestPassiveConsumerRetries(t *testing.T) {
 func TestHandlerTimeout(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	causes := make(chan error, 1)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, HandlerTimeout: 20 * time.Millisecond, Retry: ladder.NoRetry{}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, HandlerTimeout: 20 * time.Millisecond, Retry: ladder.NoRetry{}},
 		func(ctx context.Context, _ *ladder.Delivery) error {
 			<-ctx.Done()
 			causes <- context.Cause(ctx)
 			return ctx.Err()
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	require.ErrorIs(t, rig.Receive(t, causes), context.DeadlineExceeded)
-	assert.Equal(t, context.DeadlineExceeded.Error(), rig.FailedMessages(t, l, url, "work.failed", 1)[0].Failure.Reason)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	require.ErrorIs(t, fixture.Receive(t, causes), context.DeadlineExceeded)
+	assert.Equal(t, context.DeadlineExceeded.Error(), fixture.FailedMessages(t, l, url, "work.failed", 1)[0].Failure.Reason)
 }
 
 func TestPanicIsLoggedWithItsStack(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var log rig.LockedBuffer
-	var o rig.Handled
-	rig.Start(t, l, ladder.ConsumerConfig{
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var log fixture.LockedBuffer
+	var o fixture.Handled
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"}, Retry: ladder.NoRetry{},
 	}, panicking)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	var panicked *ladder.PanicError
 	require.ErrorAs(t, o.WaitFor(t, 1)[0].Err, &panicked)
 	assert.Equal(t, "a handler's panic", panicked.Value)
 	assert.Contains(t, log.String(), ".panicking(")
-	assert.Equal(t, "ladder: handler panicked: a handler's panic", rig.FailedMessages(t, l, url, "work.failed", 1)[0].Failure.Reason)
+	assert.Equal(t, "ladder: handler panicked: a handler's panic", fixture.FailedMessages(t, l, url, "work.failed", 1)[0].Failure.Reason)
 }
 
 func panicking(context.Context, *ladder.Delivery) error { panic("a handler's panic") }
@@ -660,13 +660,13 @@ func TestConsumerFailsWhatItReceived(t *testing.T) {
 	for name, headers := range map[string]amqp.Table{"integers": integers, "deep": {"deep": deep}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.Small(t), brokertest.VHost(t)
-			var o rig.Handled
-			rig.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work"}, func(context.Context, *ladder.Delivery) error {
-				return ladder.Permanent(rig.ErrTest)
+			l, url := fixture.Small(t), brokertest.VHost(t)
+			var o fixture.Handled
+			fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work"}, func(context.Context, *ladder.Delivery) error {
+				return ladder.Permanent(fixture.ErrTest)
 			})
-			require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: headers}))
-			rig.WaitForCount(t, url, "work.failed", 1)
+			require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: headers}))
+			fixture.WaitForCount(t, url, "work.failed", 1)
 			require.Equal(t, ladder.OutcomeFailed, o.WaitFor(t, 1)[0].Outcome)
 		})
 	}
@@ -674,20 +674,20 @@ func TestConsumerFailsWhatItReceived(t *testing.T) {
 
 type panickingObserver struct{ ladder.NopObserver }
 
-func (panickingObserver) Handled(context.Context, ladder.HandleEvent) { panic(rig.ErrTest) }
+func (panickingObserver) Handled(context.Context, ladder.HandleEvent) { panic(fixture.ErrTest) }
 
 func TestConsumerWithAPanickingObserver(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var log rig.LockedBuffer
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var log fixture.LockedBuffer
 	var calls atomic.Int32
-	rig.Start(t, l, ladder.ConsumerConfig{
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: panickingObserver{}, Logger: slog.New(slog.NewTextHandler(&log, nil))}), Queue: "work", Destinations: []string{"work"},
 	}, func(context.Context, *ladder.Delivery) error { calls.Add(1); return nil })
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for range 3 {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	}
-	require.Eventually(t, func() bool { return calls.Load() == 3 && strings.Count(log.String(), "the Observer panicked") == 3 }, patience.Limit, 10*time.Millisecond)
-	rig.WaitForCount(t, url, "work", 0)
+	require.Eventually(t, func() bool { return calls.Load() == 3 && strings.Count(log.String(), "the Observer panicked") == 3 }, testwait.Limit, 10*time.Millisecond)
+	fixture.WaitForCount(t, url, "work", 0)
 }

@@ -18,9 +18,9 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // runParts calls ladder.Run in the background. ended gets its result.
@@ -47,7 +47,7 @@ func consumerOf(t *testing.T, l *ladder.Ladder, rabbit *ladder.Connection, queue
 func webServer(handler http.HandlerFunc) (server *http.Server, address <-chan string) {
 	listening := make(chan string, 1)
 	return &http.Server{
-		Addr: "127.0.0.1:0", Handler: handler, ReadHeaderTimeout: patience.Limit,
+		Addr: "127.0.0.1:0", Handler: handler, ReadHeaderTimeout: testwait.Limit,
 		BaseContext: func(l net.Listener) context.Context {
 			listening <- l.Addr().String()
 			return context.Background()
@@ -58,7 +58,7 @@ func webServer(handler http.HandlerFunc) (server *http.Server, address <-chan st
 // fetch requests a page in the background. The channel gets its text, or that of the error.
 func fetch(t *testing.T, client *http.Client, address string) <-chan string {
 	t.Helper()
-	request, err := http.NewRequestWithContext(patience.Context(t), http.MethodGet, address, http.NoBody)
+	request, err := http.NewRequestWithContext(testwait.Context(t), http.MethodGet, address, http.NoBody)
 	require.NoError(t, err)
 	request.Close = true
 	text := make(chan string, 1)
@@ -79,54 +79,54 @@ func fetch(t *testing.T, client *http.Client, address string) <-chan string {
 // for it would have its message parked.
 func TestRunStartsHandlersAndTasksWhenQueuesAreBound(t *testing.T) {
 	t.Parallel()
-	l, address, _ := rig.Declared(t)
+	l, address, _ := fixture.Declared(t)
 	proxy, through := brokertest.Proxied(t, address)
 	proxy.Refuse()
-	publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(address)})
-	rig.DeclareBound(t, rig.OpenChannel(t, address), l, "orders", "orders")
-	require.NoError(t, publisher.Publish(patience.Context(t), "orders", amqp.Publishing{}))
+	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(address)})
+	fixture.DeclareBound(t, fixture.OpenChannel(t, address), l, "orders", "orders")
+	require.NoError(t, publisher.Publish(testwait.Context(t), "orders", amqp.Publishing{}))
 	began, got := make(chan string, 2), make(chan string, 2)
 	mail := func(ctx context.Context, from string) error {
 		began <- from
 		return publisher.Publish(ctx, "mailer", amqp.Publishing{Body: []byte(from)})
 	}
-	far := rig.Patient(through)
-	far.SetupTimeout = 3 * patience.Limit
-	orders, mailer := consumerOf(t, l, rig.Patient(address), "orders"), consumerOf(t, l, far, "mailer")
+	far := fixture.Patient(through)
+	far.SetupTimeout = 3 * testwait.Limit
+	orders, mailer := consumerOf(t, l, fixture.Patient(address), "orders"), consumerOf(t, l, far, "mailer")
 	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "alive") })
 	stop, ended := runParts(t, publisher, ladder.Server(server),
 		ladder.Task(func(ctx context.Context) error { return mail(ctx, "task") }),
 		orders.With(func(ctx context.Context, _ *ladder.Delivery) error { return mail(ctx, "handler") }),
 		mailer.With(func(_ context.Context, d *ladder.Delivery) error { got <- string(d.Body); return nil }))
 
-	rig.Receive(t, orders.Ready())
-	rig.WaitForCount(t, address, "orders", 0) // the consumer has the message
-	assert.Equal(t, "alive", rig.Receive(t, fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))), "servers do not wait")
+	fixture.Receive(t, orders.Ready())
+	fixture.WaitForCount(t, address, "orders", 0) // the consumer has the message
+	assert.Equal(t, "alive", fixture.Receive(t, fetch(t, http.DefaultClient, "http://"+fixture.Receive(t, listening))), "servers do not wait")
 	assert.Empty(t, began)
 	proxy.Pass()
-	assert.ElementsMatch(t, []string{"task", "handler"}, []string{rig.Receive(t, got), rig.Receive(t, got)})
+	assert.ElementsMatch(t, []string{"task", "handler"}, []string{fixture.Receive(t, got), fixture.Receive(t, got)})
 	assert.Empty(t, ended, "the end of a task stops no other part")
 	stop()
-	require.NoError(t, rig.Receive(t, ended))
-	assert.Zero(t, rig.MessageCount(t, address, l.ParkingQueue()))
+	require.NoError(t, fixture.Receive(t, ended))
+	assert.Zero(t, fixture.MessageCount(t, address, l.ParkingQueue()))
 }
 
 func TestRunStartsWithoutAConsumerThatIsNeverReady(t *testing.T) {
 	t.Parallel()
-	l, address := rig.Small(t), brokertest.VHost(t)
+	l, address := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, address)
 	proxy.Refuse()
-	var logged rig.LockedBuffer
+	var logged fixture.LockedBuffer
 	down := brokertest.Steered(&ladder.Connection{URLs: []string{through}, SetupTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&logged, nil))})
-	publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(address)})
+	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(address)})
 	got := make(chan string, 1)
 	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error { got <- d.Queue; return nil }
-	stop, ended := runParts(t, publisher, consumerOf(t, l, down, "down").With(handler), consumerOf(t, l, rig.Patient(address), "up").With(handler),
+	stop, ended := runParts(t, publisher, consumerOf(t, l, down, "down").With(handler), consumerOf(t, l, fixture.Patient(address), "up").With(handler),
 		ladder.Task(func(ctx context.Context) error { return publisher.Publish(ctx, "up", amqp.Publishing{}) }))
-	assert.Equal(t, "up", rig.Receive(t, got))
+	assert.Equal(t, "up", fixture.Receive(t, got))
 	assert.Contains(t, logged.String(), `other parts start without it" queue=down`)
 	stop()
-	assert.NoError(t, rig.Receive(t, ended))
+	assert.NoError(t, fixture.Receive(t, ended))
 }
 
 // A handler, a request and a task are at work when the service stops. Each publishes after the one
@@ -136,9 +136,9 @@ func TestRunClosesPublishersLast(t *testing.T) {
 	for _, order := range [][]string{{"request", "task", "handler"}, {"task", "handler", "request"}, {"handler", "request", "task"}} {
 		t.Run(order[2], func(t *testing.T) {
 			t.Parallel()
-			l, address, got := rig.Declared(t)
-			rabbit := rig.Patient(address)
-			publisher := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rabbit})
+			l, address, got := fixture.Declared(t)
+			rabbit := fixture.Patient(address)
+			publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: rabbit})
 			began, stopping, published := make(chan bool, 3), make(chan bool), make(chan error, 3)
 			turns := map[string]chan bool{"request": make(chan bool, 1), "task": make(chan bool, 1), "handler": make(chan bool, 1)}
 			work := func(name string) {
@@ -161,22 +161,22 @@ func TestRunClosesPublishersLast(t *testing.T) {
 					work("task")
 					return ctx.Err()
 				}))
-			rig.Receive(t, consumer.Ready())
-			require.NoError(t, publisher.Publish(patience.Context(t), "orders", amqp.Publishing{}))
-			page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
+			fixture.Receive(t, consumer.Ready())
+			require.NoError(t, publisher.Publish(testwait.Context(t), "orders", amqp.Publishing{}))
+			page := fetch(t, http.DefaultClient, "http://"+fixture.Receive(t, listening))
 			for range 3 {
-				rig.Receive(t, began)
+				fixture.Receive(t, began)
 			}
 
 			stop()
-			rig.Receive(t, stopping)
+			fixture.Receive(t, stopping)
 			for _, name := range order {
 				assert.Empty(t, ended, "before the %s has returned", name)
 				turns[name] <- true
-				require.NoError(t, rig.Receive(t, published), name)
+				require.NoError(t, fixture.Receive(t, published), name)
 			}
-			require.NoError(t, rig.Receive(t, ended))
-			assert.Equal(t, "done", rig.Receive(t, page))
+			require.NoError(t, fixture.Receive(t, ended))
+			assert.Equal(t, "done", fixture.Receive(t, page))
 			got.WaitFor(t, 3)
 			assert.ErrorIs(t, publisher.Healthy(), ladder.ErrClosed)
 		})
@@ -189,8 +189,8 @@ func TestRunReportsAWrongPassword(t *testing.T) {
 	require.NoError(t, err)
 	wrong.User = url.UserPassword(wrong.User.Username(), "wrong")
 	server, _ := webServer(nil)
-	publisher := rig.Connecting(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.Patient(wrong.String())})
-	err = ladder.Run(patience.Context(t), ladder.Server(server), publisher, ladder.Task(func(context.Context) error {
+	publisher := fixture.Connecting(t, fixture.Small(t), ladder.PublisherConfig{Connection: fixture.Patient(wrong.String())})
+	err = ladder.Run(testwait.Context(t), ladder.Server(server), publisher, ladder.Task(func(context.Context) error {
 		t.Error("the task has started")
 		return nil
 	}))
@@ -199,11 +199,11 @@ func TestRunReportsAWrongPassword(t *testing.T) {
 
 func TestRunStopsConsumersWhenAPartFails(t *testing.T) {
 	t.Parallel()
-	l, rabbit := rig.Small(t), rig.Patient(brokertest.VHost(t))
+	l, rabbit := fixture.Small(t), fixture.Patient(brokertest.VHost(t))
 	consumer := consumerOf(t, l, rabbit, "orders")
 	_, ended := runParts(t, consumer.With(func(context.Context, *ladder.Delivery) error { return nil }),
-		ladder.Task(func(context.Context) error { return errors.Join(consumer.Healthy(), rig.ErrTest) }))
-	require.EqualError(t, rig.Receive(t, ended), rig.ErrTest.Error())
+		ladder.Task(func(context.Context) error { return errors.Join(consumer.Healthy(), fixture.ErrTest) }))
+	require.EqualError(t, fixture.Receive(t, ended), fixture.ErrTest.Error())
 	assert.ErrorContains(t, consumer.Healthy(), "stopped")
 }
 
@@ -214,9 +214,9 @@ func TestRunServesHTTPS(t *testing.T) {
 	server, listening := webServer(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secret") })
 	server.TLSConfig = certified.TLS.Clone()
 	stop, ended := runParts(t, ladder.Server(server))
-	assert.Equal(t, "secret", rig.Receive(t, fetch(t, certified.Client(), "https://"+rig.Receive(t, listening))))
+	assert.Equal(t, "secret", fixture.Receive(t, fetch(t, certified.Client(), "https://"+fixture.Receive(t, listening))))
 	stop()
-	assert.NoError(t, rig.Receive(t, ended))
+	assert.NoError(t, fixture.Receive(t, ended))
 }
 
 func TestRunWaitsForAServerThatItsOwnerShutsDown(t *testing.T) {
@@ -229,28 +229,28 @@ func TestRunWaitsForAServerThatItsOwnerShutsDown(t *testing.T) {
 	})
 	server.RegisterOnShutdown(func() { closing <- true })
 	_, ended := runParts(t, ladder.Server(server))
-	page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
-	rig.Receive(t, began)
+	page := fetch(t, http.DefaultClient, "http://"+fixture.Receive(t, listening))
+	fixture.Receive(t, began)
 	go func() { _ = server.Shutdown(t.Context()) }()
-	rig.Receive(t, closing)
-	rig.Receive(t, closing) // Run waits for the request, too
+	fixture.Receive(t, closing)
+	fixture.Receive(t, closing) // Run waits for the request, too
 	assert.Empty(t, ended)
 	finish <- true
-	assert.Equal(t, "done", rig.Receive(t, page))
-	assert.NoError(t, rig.Receive(t, ended))
+	assert.Equal(t, "done", fixture.Receive(t, page))
+	assert.NoError(t, fixture.Receive(t, ended))
 }
 
 func TestFaultRunStopsWithoutErrorWhileTheBrokerIsSilent(t *testing.T) {
 	t.Parallel()
-	l := rig.Small(t)
+	l := fixture.Small(t)
 	proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
-	stop, ended := runParts(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(through)}),
+	stop, ended := runParts(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(through)}),
 		ladder.Task(func(context.Context) error {
 			proxy.StallBoth()
 			return nil
 		}))
 	defer stop()
-	assert.NoError(t, rig.Receive(t, ended))
+	assert.NoError(t, fixture.Receive(t, ended))
 }
 
 func TestFaultRunEndsARequestThatHangs(t *testing.T) {
@@ -262,11 +262,11 @@ func TestFaultRunEndsARequestThatHangs(t *testing.T) {
 		<-r.Context().Done()
 	})
 	stop, ended := runParts(t, ladder.Server(server))
-	page := fetch(t, http.DefaultClient, "http://"+rig.Receive(t, listening))
-	rig.Receive(t, began)
+	page := fetch(t, http.DefaultClient, "http://"+fixture.Receive(t, listening))
+	fixture.Receive(t, began)
 	stopped := time.Now()
 	stop()
-	require.ErrorIs(t, rig.Receive(t, ended), ladder.ErrShutdownTimeout)
+	require.ErrorIs(t, fixture.Receive(t, ended), ladder.ErrShutdownTimeout)
 	assert.GreaterOrEqual(t, time.Since(stopped), 20*time.Second)
-	assert.Contains(t, rig.Receive(t, page), "EOF")
+	assert.Contains(t, fixture.Receive(t, page), "EOF")
 }

@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestFaultConsumerShutdownUnderLoad stops a consumer repeatedly while handlers of all kinds run.
@@ -25,12 +25,12 @@ import (
 func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 	const messages, rounds = 3000, 10
 	const timeout = time.Second
-	l, url := rig.FaultLadder(t), brokertest.VHost(t)
+	l, url := fixture.FaultLadder(t), brokertest.VHost(t)
 	b := newBooks()
 	var mu sync.Mutex
 	causes := map[error]int{}
 	handler := func(ctx context.Context, d *ladder.Delivery) error {
-		if rig.NumberOf(d)%20 == 0 && rand.N(3) > 0 {
+		if fixture.NumberOf(d)%20 == 0 && rand.N(3) > 0 {
 			select {
 			case <-time.After(3 * timeout):
 			case <-ctx.Done():
@@ -51,14 +51,14 @@ func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 	}
 	before := goleak.IgnoreCurrent()
 	for round := range rounds {
-		stop := rig.Start(t, l, config, handler)
-		p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+		stop := fixture.Start(t, l, config, handler)
+		p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 		batch := make([]ladder.Message, messages/rounds)
 		for i := range batch {
 			batch[i] = ladder.Message{Destination: "work", Delay: rand.N(300 * time.Millisecond), Publishing: amqp.Publishing{MessageId: fmt.Sprint(round*len(batch) + i)}}
 		}
-		require.NoError(t, p.PublishBatch(patience.Context(t), batch))
-		rig.ClosePublisher(t, p)
+		require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
+		fixture.ClosePublisher(t, p)
 		time.Sleep(rand.N(300 * time.Millisecond)) // stop at a random moment
 		began := time.Now()
 		require.NoError(t, stop(), "handlers end with their contexts")
@@ -69,18 +69,18 @@ func TestFaultConsumerShutdownUnderLoad(t *testing.T) {
 	assert.Equal(t, []error{ladder.ErrShutdownTimeout}, keys(causes))
 	mu.Unlock()
 
-	config.ShutdownTimeout = patience.Limit
-	stop := rig.Start(t, l, config, b.handle)
-	stopFailed := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work.failed", Retry: ladder.NoRetry{}}, b.fail)
+	config.ShutdownTimeout = testwait.Limit
+	stop := fixture.Start(t, l, config, b.handle)
+	stopFailed := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work.failed", Retry: ladder.NoRetry{}}, b.fail)
 	b.waitFor(t, messages)
-	rig.WaitForCount(t, url, "work", 0)
+	fixture.WaitForCount(t, url, "work", 0)
 	require.NoError(t, stop())
 	require.NoError(t, stopFailed())
 	_, duplicates, wrong := b.over()
 	assert.Empty(t, wrong)
 	assert.Zero(t, duplicates)
 	assert.Zero(t, b.lost)
-	assert.Zero(t, rig.MessageCount(t, url, "work.failed.failed"), "an attempt that was interrupted is not counted")
+	assert.Zero(t, fixture.MessageCount(t, url, "work.failed.failed"), "an attempt that was interrupted is not counted")
 	assert.Positive(t, b.outcomes[ladder.OutcomeRequeued])
 	t.Logf("%v, %d handlers were interrupted", b.outcomes, causes[ladder.ErrShutdownTimeout])
 }
@@ -98,10 +98,10 @@ func keys(m map[error]int) []error {
 func TestConsumerTakesNothingWhileItStops(t *testing.T) {
 	t.Parallel()
 	const messages = 10
-	l, direct := rig.Small(t), brokertest.VHost(t)
+	l, direct := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection: rig.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: patience.Limit,
+		Connection: fixture.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}, ShutdownTimeout: testwait.Limit,
 	})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -113,34 +113,34 @@ func TestConsumerTakesNothingWhileItStops(t *testing.T) {
 			return nil
 		})
 	}()
-	rig.Receive(t, c.Ready())
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(direct)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	rig.Receive(t, begun)
+	fixture.Receive(t, c.Ready())
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(direct)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	fixture.Receive(t, begun)
 	cancel()
-	require.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(c.Healthy()), "is stopping") }, patience.Limit, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(c.Healthy()), "is stopping") }, testwait.Limit, 5*time.Millisecond)
 	proxy.Cut()
-	require.Eventually(t, func() bool { return proxy.Connections() == 2 }, patience.Limit, 5*time.Millisecond, "connected again")
+	require.Eventually(t, func() bool { return proxy.Connections() == 2 }, testwait.Limit, 5*time.Millisecond, "connected again")
 	for range messages - 1 {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	}
-	rig.WaitForCount(t, direct, "work", messages)
+	fixture.WaitForCount(t, direct, "work", messages)
 	close(end)
-	require.NoError(t, rig.Receive(t, ended))
+	require.NoError(t, fixture.Receive(t, ended))
 	assert.Empty(t, begun)
-	assert.Equal(t, messages, rig.MessageCount(t, direct, "work"))
+	assert.Equal(t, messages, fixture.MessageCount(t, direct, "work"))
 }
 
 // TestConsumerStopsIdle checks that Run returns nil whatever the broker does if no handler is
 // running.
 func TestConsumerStopsIdle(t *testing.T) {
 	t.Parallel()
-	l, direct := rig.Small(t), brokertest.VHost(t)
+	l, direct := fixture.Small(t), brokertest.VHost(t)
 	nothing := func(context.Context, *ladder.Delivery) error { return nil }
-	assert.NoError(t, rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(direct), Queue: "work", ShutdownTimeout: 1}, nothing)())
+	assert.NoError(t, fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(direct), Queue: "work", ShutdownTimeout: 1}, nothing)())
 
 	proxy, through := brokertest.Proxied(t, direct)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, through), Queue: "work", ShutdownTimeout: time.Second}, nothing)
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, through), Queue: "work", ShutdownTimeout: time.Second}, nothing)
 	proxy.StallBoth()
 	assert.NoError(t, stop())
 }
@@ -150,20 +150,20 @@ func TestConsumerStopsIdle(t *testing.T) {
 func TestConsumerStopsWhileSending(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(0), "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	require.NoError(t, l.Declare(patience.Context(t), ch))
-	rig.DeclareBound(t, ch, l, "work", "work", l.RetryDestination("work"))
+	require.NoError(t, l.Declare(testwait.Context(t), ch))
+	fixture.DeclareBound(t, ch, l, "work", "work", l.RetryDestination("work"))
 	failed := make(chan struct{}, 1)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Passive: true, FailedQueue: "full", ShutdownTimeout: 5 * time.Second},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Passive: true, FailedQueue: "full", ShutdownTimeout: 5 * time.Second},
 		func(context.Context, *ladder.Delivery) error {
 			failed <- struct{}{}
-			return ladder.Permanent(rig.ErrTest)
+			return ladder.Permanent(fixture.ErrTest)
 		})
 	require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
-	rig.Receive(t, failed)
+	fixture.Receive(t, failed)
 	assert.NoError(t, stop())
-	assert.Equal(t, 1, rig.MessageCount(t, url, "work")+rig.MessageCount(t, url, "full"))
+	assert.Equal(t, 1, fixture.MessageCount(t, url, "work")+fixture.MessageCount(t, url, "full"))
 }

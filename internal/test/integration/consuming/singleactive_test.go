@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -37,8 +37,8 @@ func TestSingleActiveConsumersTakeTurns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.Small(t), brokertest.VHost(t)
-			ch := rig.OpenChannel(t, url)
+			l, url := fixture.Small(t), brokertest.VHost(t)
+			ch := fixture.OpenChannel(t, url)
 			config := ladder.ConsumerConfig{Queue: "work", Passive: c.passive, Concurrency: 1}
 			if c.existing == nil {
 				config.QueueArguments = map[string]any{"x-single-active-consumer": true}
@@ -47,12 +47,12 @@ func TestSingleActiveConsumersTakeTurns(t *testing.T) {
 				require.NoError(t, err)
 			}
 			if c.passive {
-				require.NoError(t, l.Declare(patience.Context(t), ch))
+				require.NoError(t, l.Declare(testwait.Context(t), ch))
 			}
 			begun, end := make(chan struct{}), make(chan struct{})
 			var ended atomic.Bool
-			config.Connection = rig.ConnectionTo(url)
-			stop := rig.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
+			config.Connection = fixture.ConnectionTo(url)
+			stop := fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
 				begun <- struct{}{}
 				<-end
 				ended.Store(true)
@@ -61,10 +61,10 @@ func TestSingleActiveConsumersTakeTurns(t *testing.T) {
 			for range 4 {
 				require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
 			}
-			rig.Receive(t, begun)
+			fixture.Receive(t, begun)
 			turns := make(chan bool, 4)
-			config.Connection = rig.ConnectionTo(url)
-			rig.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
+			config.Connection = fixture.ConnectionTo(url)
+			fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
 				turns <- ended.Load()
 				return nil
 			})
@@ -76,9 +76,9 @@ func TestSingleActiveConsumersTakeTurns(t *testing.T) {
 			case <-time.After(500 * time.Millisecond):
 			}
 			close(end)
-			require.NoError(t, rig.Receive(t, stopped))
+			require.NoError(t, fixture.Receive(t, stopped))
 			for range 3 {
-				assert.True(t, rig.Receive(t, turns))
+				assert.True(t, fixture.Receive(t, turns))
 			}
 		})
 	}
@@ -99,12 +99,12 @@ func TestOtherConsumersNeedNotWait(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := rig.Small(t), brokertest.VHost(t)
-			ch := rig.OpenChannel(t, url)
+			l, url := fixture.Small(t), brokertest.VHost(t)
+			ch := fixture.OpenChannel(t, url)
 			_, err := ch.QueueDeclare("work", true, false, false, false, arguments)
 			require.NoError(t, err)
 			begun, end := make(chan struct{}), make(chan struct{})
-			stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Concurrency: 1, ShutdownTimeout: patience.Limit}, func(context.Context, *ladder.Delivery) error {
+			stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Concurrency: 1, ShutdownTimeout: testwait.Limit}, func(context.Context, *ladder.Delivery) error {
 				begun <- struct{}{}
 				<-end
 				return nil
@@ -112,12 +112,12 @@ func TestOtherConsumersNeedNotWait(t *testing.T) {
 			for range 2 {
 				require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
 			}
-			rig.Receive(t, begun)
+			fixture.Receive(t, begun)
 			stopped := make(chan error, 1)
 			go func() { stopped <- stop() }()
-			rig.WaitForCount(t, url, "work", 1)
+			fixture.WaitForCount(t, url, "work", 1)
 			close(end)
-			require.NoError(t, rig.Receive(t, stopped))
+			require.NoError(t, fixture.Receive(t, stopped))
 		})
 	}
 }
@@ -166,7 +166,7 @@ func TestSingleActiveConsumersKeepTheOrderAtAStop(t *testing.T) {
 // untilStopping returns an answer that waits until the consumer's shutdown has begun.
 func untilStopping(c *ladder.Consumer, interrupted bool) func() error {
 	return func() error {
-		patience.Poll(patience.Limit, func() bool { return c.Healthy() != nil })
+		testwait.Poll(testwait.Limit, func() bool { return c.Healthy() != nil })
 		if interrupted {
 			return context.Canceled
 		}
@@ -203,9 +203,9 @@ func TestLearningCreatesNothing(t *testing.T) {
 	url := brokertest.VHost(t)
 	for _, kind := range []string{"classic", "quorum"} {
 		arguments := amqp.Table{"x-queue-type": kind, "x-max-age": true}
-		_, err := rig.OpenChannel(t, url).QueueDeclare(kind, true, false, false, false, arguments)
+		_, err := fixture.OpenChannel(t, url).QueueDeclare(kind, true, false, false, false, arguments)
 		require.Error(t, err)
-		ch := rig.OpenChannel(t, url)
+		ch := fixture.OpenChannel(t, url)
 		_, err = ch.QueueDeclare(kind, true, false, false, false, amqp.Table{"x-queue-type": kind})
 		require.NoError(t, err, "it was created")
 		_, err = ch.QueueDeclare(kind, true, false, false, false, arguments)
@@ -217,10 +217,10 @@ func TestLearningCreatesNothing(t *testing.T) {
 // connection instead.
 func TestQueueWithALongUnicodeName(t *testing.T) {
 	t.Parallel()
-	l, url, queue := rig.Small(t), brokertest.VHost(t), strings.Repeat("ü", 20)
-	_, err := rig.OpenChannel(t, url).QueueDeclare(queue, true, false, false, false, amqp.Table{
+	l, url, queue := fixture.Small(t), brokertest.VHost(t), strings.Repeat("ü", 20)
+	_, err := fixture.OpenChannel(t, url).QueueDeclare(queue, true, false, false, false, amqp.Table{
 		"x-expires": int64(3_600_000), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": strings.Repeat("k", 70),
 	})
 	require.NoError(t, err)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: queue}, func(context.Context, *ladder.Delivery) error { return nil })
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: queue}, func(context.Context, *ladder.Delivery) error { return nil })
 }

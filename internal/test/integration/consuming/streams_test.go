@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // difficult returns messages that RabbitMQ cannot convert for a stream, and some that it can.
@@ -38,28 +38,28 @@ func difficult() map[string]amqp.Publishing {
 func TestStreamsTakeEachMessage(t *testing.T) {
 	t.Parallel()
 	messages := difficult()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
 	_, err := ch.QueueDeclare("log", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	require.NoError(t, err)
-	require.NoError(t, l.Bind(patience.Context(t), ch, "log", "work"))
+	require.NoError(t, l.Bind(testwait.Context(t), ch, "log", "work"))
 	received := make(chan *ladder.Delivery, 4*len(messages))
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{3 * time.Millisecond}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{3 * time.Millisecond}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			received <- d
 			if d.Attempt == 1 {
-				return rig.ErrTest
+				return fixture.ErrTest
 			}
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for name, msg := range messages {
 		msg.MessageId = name
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 3*time.Millisecond, msg), name) // two levels
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, msg), name)
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 3*time.Millisecond, msg), name) // two levels
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, msg), name)
 	}
 	for range 4 * len(messages) {
-		d := rig.Receive(t, received)
+		d := fixture.Receive(t, received)
 		want := messages[d.MessageId]
 		assert.Equal(t, []string{want.Type, want.ReplyTo}, []string{d.Type, d.ReplyTo}, d.MessageId)
 		for name, value := range want.Headers {
@@ -70,7 +70,7 @@ func TestStreamsTakeEachMessage(t *testing.T) {
 	logged, err := ch.Consume("log", "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
 	require.NoError(t, err)
 	for range 2 * len(messages) {
-		d := rig.Receive(t, logged)
+		d := fixture.Receive(t, logged)
 		if d.MessageId == "decimal" {
 			assert.Equal(t, []any{"19.99", "-0.005", "7"}, []any{d.Headers["price"], d.Headers["debt"], d.Headers["units"]})
 		}
@@ -80,25 +80,25 @@ func TestStreamsTakeEachMessage(t *testing.T) {
 // TestStreamAsFailedQueue republishes difficult messages after they were received and restored.
 func TestStreamAsFailedQueue(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("work.failed", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	require.NoError(t, err)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}}, func(context.Context, *ladder.Delivery) error {
-		return ladder.Permanent(rig.ErrTest)
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}}, func(context.Context, *ladder.Delivery) error {
+		return ladder.Permanent(fixture.ErrTest)
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	left := difficult()
 	for name, msg := range left {
 		msg.MessageId = name
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, msg), name)
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, msg), name)
 	}
 	require.NoError(t, ch.Qos(100, 0, false))
 	logged, err := ch.Consume("work.failed", "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
 	require.NoError(t, err)
 	for len(left) > 0 {
-		d := l.ParseDelivery(rig.Receive(t, logged))
-		assert.Equal(t, rig.ErrTest.Error(), d.Failure.Reason)
+		d := l.ParseDelivery(fixture.Receive(t, logged))
+		assert.Equal(t, fixture.ErrTest.Error(), d.Failure.Reason)
 		delete(left, d.MessageId)
 	}
 }

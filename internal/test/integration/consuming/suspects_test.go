@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestMessageThatKillsIsAloneInTheFailedQueue has a message whose handler cuts the consumer's
@@ -25,9 +25,9 @@ func TestMessageThatKillsIsAloneInTheFailedQueue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const messages = 30
-			l, direct := rig.Small(t), brokertest.VHost(t)
+			l, direct := fixture.Small(t), brokertest.VHost(t)
 			proxy, through := brokertest.Proxied(t, direct)
-			ch := rig.OpenChannel(t, direct)
+			ch := fixture.OpenChannel(t, direct)
 			arguments := amqp.Table{
 				"x-queue-type": "quorum", "x-delivery-limit": int64(6), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "work.failed",
 				"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
@@ -42,10 +42,10 @@ func TestMessageThatKillsIsAloneInTheFailedQueue(t *testing.T) {
 			for _, id := range ids {
 				require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{MessageId: id}))
 			}
-			rig.WaitForCount(t, direct, "work", messages)
+			fixture.WaitForCount(t, direct, "work", messages)
 			var mu sync.Mutex
 			handled := map[string]bool{}
-			rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, through), Queue: "work", QueueArguments: arguments}, func(ctx context.Context, d *ladder.Delivery) error {
+			fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, through), Queue: "work", QueueArguments: arguments}, func(ctx context.Context, d *ladder.Delivery) error {
 				if d.MessageId == "bad" {
 					proxy.Cut()
 					<-ctx.Done()
@@ -60,12 +60,12 @@ func TestMessageThatKillsIsAloneInTheFailedQueue(t *testing.T) {
 				handled[d.MessageId] = true
 				return nil
 			})
-			assert.Equal(t, "bad", rig.FailedMessages(t, l, direct, "work.failed", 1)[0].MessageId)
+			assert.Equal(t, "bad", fixture.FailedMessages(t, l, direct, "work.failed", 1)[0].MessageId)
 			require.Eventually(t, func() bool {
 				mu.Lock()
 				defer mu.Unlock()
 				return len(handled) == messages-1
-			}, patience.Limit, 10*time.Millisecond)
+			}, testwait.Limit, 10*time.Millisecond)
 		})
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -37,27 +37,27 @@ func TestTemporaryQueueGetsObjectsWhenNeeded(t *testing.T) {
 			}
 			l, url := twoLevels(t), brokertest.VHost(t)
 			if test.owners != nil {
-				rig.Declaring(t, url, func(ch *amqp.Channel) error {
+				fixture.Declaring(t, url, func(ch *amqp.Channel) error {
 					_, err := ch.QueueDeclare("pod-1", !test.transient, test.autoDelete, false, false, test.owners)
 					return err
 				})
 			}
-			rig.Start(t, l, ladder.ConsumerConfig{
-				Connection: rig.ConnectionTo(url), Queue: "pod-1", QueueArguments: test.ours, Destinations: []string{"price"},
+			fixture.Start(t, l, ladder.ConsumerConfig{
+				Connection: fixture.ConnectionTo(url), Queue: "pod-1", QueueArguments: test.ours, Destinations: []string{"price"},
 				Retry: ladder.FixedSteps{time.Millisecond},
-			}, func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
-			exchanges, err := brokertest.For(t).Broker.Exchanges(patience.Context(t), rig.VHostOf(t, url))
+			}, func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+			exchanges, err := brokertest.For(t).Broker.Exchanges(testwait.Context(t), fixture.VHostOf(t, url))
 			require.NoError(t, err)
 			assert.NotContains(t, strings.Join(exchanges, " "), "pod-1")
 			assert.False(t, hasQueue(t, url, l.EntryQueue("pod-1")))
 			assert.False(t, hasQueue(t, url, "pod-1.failed"))
 
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 			for range 20 {
-				require.NoError(t, p.PublishDelayed(patience.Context(t), "price", 0, amqp.Publishing{}))
+				require.NoError(t, p.PublishDelayed(testwait.Context(t), "price", 0, amqp.Publishing{}))
 			}
-			require.Eventually(t, func() bool { return hasQueue(t, url, "pod-1.failed") }, patience.Limit, 200*time.Millisecond)
-			for _, d := range rig.FailedMessages(t, l, url, "pod-1.failed", 20) {
+			require.Eventually(t, func() bool { return hasQueue(t, url, "pod-1.failed") }, testwait.Limit, 200*time.Millisecond)
+			for _, d := range fixture.FailedMessages(t, l, url, "pod-1.failed", 20) {
 				assert.Equal(t, 2, d.Attempt)
 			}
 			assert.True(t, hasQueue(t, url, l.EntryQueue("pod-1")))
@@ -73,16 +73,16 @@ func TestTemporaryQueueDeadLettersToFailedQueue(t *testing.T) {
 	toFailed := func(queue string) amqp.Table {
 		return amqp.Table{"x-queue-type": "classic", "x-expires": anHour, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue + ".failed"}
 	}
-	_, err := rig.OpenChannel(t, url).QueueDeclare("foreign", true, true, false, false, toFailed("foreign"))
+	_, err := fixture.OpenChannel(t, url).QueueDeclare("foreign", true, true, false, false, toFailed("foreign"))
 	require.NoError(t, err)
-	connection := rig.ConnectionTo(url)
+	connection := fixture.ConnectionTo(url)
 	for failed, config := range map[string]ladder.ConsumerConfig{
 		"ours.failed":    {Queue: "ours", QueueArguments: toFailed("ours")},
 		"foreign.failed": {Queue: "foreign"},
 		"for-a-policy":   {Queue: "pod-1", FailedQueue: "for-a-policy", QueueArguments: amqp.Table{"x-queue-type": "classic", "x-expires": anHour}},
 	} {
 		config.Connection = connection
-		rig.Start(t, l, config, failFirst(nil))
+		fixture.Start(t, l, config, failFirst(nil))
 		assert.True(t, hasQueue(t, url, failed), failed)
 		assert.False(t, hasQueue(t, url, l.EntryQueue(config.Queue)), config.Queue)
 	}

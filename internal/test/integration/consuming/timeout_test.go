@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // setConsumerTimeout changes the broker's consumer_timeout during a test. It applies to all
@@ -26,7 +26,7 @@ func setConsumerTimeout(t *testing.T, broker *brokertest.Broker, timeout time.Du
 		return []string{"eval", fmt.Sprintf("application:set_env(rabbit, consumer_timeout, %d), application:set_env(rabbit, channel_tick_interval, %d).",
 			consumer.Milliseconds(), tick.Milliseconds())}
 	}
-	rig.Change(t, broker, set(timeout, 200*time.Millisecond), set(30*time.Minute, time.Minute))
+	fixture.Change(t, broker, set(timeout, 200*time.Millisecond), set(30*time.Minute, time.Minute))
 }
 
 // TestFaultConsumerTimeoutOfTheBroker has a handler that takes longer than the broker's
@@ -34,11 +34,11 @@ func setConsumerTimeout(t *testing.T, broker *brokertest.Broker, timeout time.Du
 func TestFaultConsumerTimeoutOfTheBroker(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	setConsumerTimeout(t, broker, time.Second)
-	l, url := rig.Small(t), broker.VHost(t)
-	var o rig.Handled
+	l, url := fixture.Small(t), broker.VHost(t)
+	var o fixture.Handled
 	var slow atomic.Int64
 	release := make(chan struct{})
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"},
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		if d.MessageId == "slow" && slow.Add(1) == 1 {
@@ -46,10 +46,10 @@ func TestFaultConsumerTimeoutOfTheBroker(t *testing.T) {
 		}
 		return nil
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "slow"}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "slow"}))
 	// It is delivered again while the first handler is still running.
-	require.Eventually(t, func() bool { return slow.Load() >= 2 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return slow.Load() >= 2 }, testwait.Limit, 10*time.Millisecond)
 	events := o.WaitFor(t, 1)
 	assert.Equal(t, ladder.OutcomeHandled, events[0].Outcome)
 	close(release)
@@ -57,13 +57,13 @@ func TestFaultConsumerTimeoutOfTheBroker(t *testing.T) {
 	assert.Equal(t, ladder.OutcomeLost, stale.Outcome)
 	require.ErrorIs(t, stale.SettleErr, ladder.ErrConnectionLost)
 	for range 100 {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	}
 	for _, e := range o.WaitFor(t, 102)[2:] {
 		assert.Equal(t, ladder.OutcomeHandled, e.Outcome)
 	}
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work"))
 }
 
 // TestFaultSlowHandlersMultiplyNothing has handlers that fail after the broker has taken their
@@ -72,35 +72,35 @@ func TestFaultSlowHandlersMultiplyNothing(t *testing.T) {
 	const messages = 10
 	broker := brokertest.Controlled(t)
 	setConsumerTimeout(t, broker, time.Second)
-	l, url := rig.Small(t), broker.VHost(t)
+	l, url := fixture.Small(t), broker.VHost(t)
 	var fast atomic.Bool
 	causes := make(chan error, 1000)
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}}), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0},
 	}, func(ctx context.Context, _ *ladder.Delivery) error {
 		if !fast.Load() {
 			<-ctx.Done()
 			causes <- context.Cause(ctx)
 		}
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for i := range messages {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: fmt.Sprint(i)}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: fmt.Sprint(i)}))
 	}
 	for range 4 {
-		require.ErrorIs(t, rig.Receive(t, causes), ladder.ErrConnectionLost)
+		require.ErrorIs(t, fixture.Receive(t, causes), ladder.ErrConnectionLost)
 	}
 	fast.Store(true)
 	ids := map[string]bool{}
-	for _, d := range rig.FailedMessages(t, l, url, "work.failed", messages) {
+	for _, d := range fixture.FailedMessages(t, l, url, "work.failed", messages) {
 		ids[d.MessageId] = true
 		assert.Equal(t, 4, d.Attempt)
 	}
 	assert.Len(t, ids, messages)
-	rig.WaitForCount(t, url, "work", 0)
+	fixture.WaitForCount(t, url, "work", 0)
 	require.NoError(t, stop())
-	assert.Zero(t, rig.MessageCount(t, url, "work.failed"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work.failed"))
 }
 
 // TestFaultHandlerTimeoutEndsTheLoop has handlers that are always too slow, and a HandlerTimeout below
@@ -109,16 +109,16 @@ func TestFaultHandlerTimeoutEndsTheLoop(t *testing.T) {
 	const messages = 5
 	broker := brokertest.Controlled(t)
 	setConsumerTimeout(t, broker, 5*time.Second)
-	l, url := rig.Small(t), broker.VHost(t)
-	rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Retry: ladder.FixedSteps{0}, HandlerTimeout: 200 * time.Millisecond,
+	l, url := fixture.Small(t), broker.VHost(t)
+	fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Retry: ladder.FixedSteps{0}, HandlerTimeout: 200 * time.Millisecond,
 	}, func(ctx context.Context, _ *ladder.Delivery) error {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishBatch(patience.Context(t), slices.Repeat([]ladder.Message{{Destination: "work"}}, messages)))
-	for _, d := range rig.FailedMessages(t, l, url, "work.failed", messages) {
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), slices.Repeat([]ladder.Message{{Destination: "work"}}, messages)))
+	for _, d := range fixture.FailedMessages(t, l, url, "work.failed", messages) {
 		assert.Equal(t, 2, d.Attempt)
 	}
 }
@@ -126,10 +126,10 @@ func TestFaultHandlerTimeoutEndsTheLoop(t *testing.T) {
 // TestQueueWithAConsumerTimeout gives a queue a timeout of its own, which old brokers don't know.
 func TestQueueWithAConsumerTimeout(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	causes := make(chan error, 1)
-	rig.Start(t, l, ladder.ConsumerConfig{
-		Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, QueueArguments: map[string]any{"x-consumer-timeout": 5000},
+	fixture.Start(t, l, ladder.ConsumerConfig{
+		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, QueueArguments: map[string]any{"x-consumer-timeout": 5000},
 	}, func(ctx context.Context, d *ladder.Delivery) error {
 		if !d.Redelivered {
 			<-ctx.Done()
@@ -137,18 +137,18 @@ func TestQueueWithAConsumerTimeout(t *testing.T) {
 		causes <- context.Cause(ctx)
 		return nil
 	})
-	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{}))
-	require.ErrorIs(t, rig.Receive(t, causes), ladder.ErrConnectionLost)
-	require.NoError(t, rig.Receive(t, causes), "the second attempt")
+	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{}))
+	require.ErrorIs(t, fixture.Receive(t, causes), ladder.ErrConnectionLost)
+	require.NoError(t, fixture.Receive(t, causes), "the second attempt")
 }
 
 // TestDeletedQueueEndsItsHandlers deletes the queue of a consumer whose only handler is busy.
 func TestDeletedQueueEndsItsHandlers(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	var o rig.Handled
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	var o fixture.Handled
 	busy, causes := make(chan struct{}, 1), make(chan error, 1)
-	rig.Start(t, l, ladder.ConsumerConfig{
+	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: &o}), Queue: "work", Destinations: []string{"work"}, Concurrency: 1,
 	}, func(ctx context.Context, d *ladder.Delivery) error {
 		if d.MessageId != "busy" {
@@ -157,22 +157,22 @@ func TestDeletedQueueEndsItsHandlers(t *testing.T) {
 		busy <- struct{}{}
 		<-ctx.Done()
 		causes <- context.Cause(ctx)
-		return ladder.Permanent(rig.ErrTest)
+		return ladder.Permanent(fixture.ErrTest)
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "busy"}))
-	rig.Receive(t, busy)
-	_, err := rig.OpenChannel(t, url).QueueDelete("work", false, false, false)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "busy"}))
+	fixture.Receive(t, busy)
+	_, err := fixture.OpenChannel(t, url).QueueDelete("work", false, false, false)
 	require.NoError(t, err)
-	require.ErrorIs(t, rig.Receive(t, causes), ladder.ErrConnectionLost)
+	require.ErrorIs(t, fixture.Receive(t, causes), ladder.ErrConnectionLost)
 	assert.Equal(t, ladder.OutcomeLost, o.WaitFor(t, 1)[0].Outcome)
 	require.Eventually(t, func() bool {
-		_, err := rig.OpenChannel(t, url).QueueDeclarePassive("work", true, false, false, false, nil)
+		_, err := fixture.OpenChannel(t, url).QueueDeclarePassive("work", true, false, false, false, nil)
 		return err == nil
-	}, patience.Limit, 100*time.Millisecond)
+	}, testwait.Limit, 100*time.Millisecond)
 	require.Eventually(t, func() bool { // its binding follows
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 		return len(o.List()) > 1
-	}, patience.Limit, 100*time.Millisecond)
-	assert.Zero(t, rig.MessageCount(t, url, "work.failed"), "the result of a message that was taken back")
+	}, testwait.Limit, 100*time.Millisecond)
+	assert.Zero(t, fixture.MessageCount(t, url, "work.failed"), "the result of a message that was taken back")
 }

@@ -10,18 +10,18 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 const agedQueue = "codes"
 
 // consumeYoung starts a consumer with a MaxAge of an hour.
-func (s *site) consumeYoung(t *testing.T, destinations ...string) *rig.Arrivals {
+func (s *site) consumeYoung(t *testing.T, destinations ...string) *fixture.Arrivals {
 	t.Helper()
-	got := &rig.Arrivals{}
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: agedQueue, Destinations: destinations, MaxAge: time.Hour}, collecting(got))
+	got := &fixture.Arrivals{}
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: agedQueue, Destinations: destinations, MaxAge: time.Hour}, collecting(got))
 	return got
 }
 
@@ -41,7 +41,7 @@ func (s *site) publishIn(delay time.Duration, destination string, msg amqp.Publi
 	s.publish(route.Exchange, route.Key, msg)
 }
 
-func assertYoung(t *testing.T, arrivals []rig.Arrival, since time.Time) {
+func assertYoung(t *testing.T, arrivals []fixture.Arrival, since time.Time) {
 	t.Helper()
 	for _, d := range arrivals {
 		assert.WithinRange(t, d.FirstDue, since.Truncate(time.Millisecond), time.Now(), d.MessageId)
@@ -58,7 +58,7 @@ func TestReplayOfFailedMessagesStartsTheAgeAgain(t *testing.T) {
 	s.publish("amq.topic", "code", amqp.Publishing{MessageId: "routed", Timestamp: old, Expiration: "600000"})
 	s.publishIn(0, s.ladder.RetryDestination(agedQueue), agedRetry(old, time.Now()))
 	s.waitForDepth(ladder.FailedQueue(agedQueue), 3)
-	listed, err := s.operator.ListFailed(patience.Context(t), agedQueue, 10)
+	listed, err := s.operator.ListFailed(testwait.Context(t), agedQueue, 10)
 	require.NoError(t, err)
 	require.Len(t, listed, 3)
 	expires := map[string]time.Time{"routed": old.Add(10 * time.Minute), "retry": old.Add(time.Minute)}
@@ -70,10 +70,10 @@ func TestReplayOfFailedMessagesStartsTheAgeAgain(t *testing.T) {
 	require.Empty(t, got.List())
 
 	began := time.Now()
-	result, err := s.operator.CorrectFailed(patience.Context(t), agedQueue, func(d *ladder.Delivery) bool { return d.MessageId == "corrected" }, []byte("new"))
+	result, err := s.operator.CorrectFailed(testwait.Context(t), agedQueue, func(d *ladder.Delivery) bool { return d.MessageId == "corrected" }, []byte("new"))
 	require.NoError(t, err)
 	require.Equal(t, 1, result.Done, result.Errors)
-	result, err = s.operator.ReplayFailed(patience.Context(t), agedQueue, nil)
+	result, err = s.operator.ReplayFailed(testwait.Context(t), agedQueue, nil)
 	require.NoError(t, err)
 	require.Equal(t, 2, result.Done, result.Errors)
 	assertYoung(t, got.WaitFor(t, 3), began)
@@ -81,7 +81,7 @@ func TestReplayOfFailedMessagesStartsTheAgeAgain(t *testing.T) {
 
 func TestReplayOfParkedMessagesStartsTheAgeAgain(t *testing.T) {
 	t.Parallel()
-	for name, config := range map[string]ladder.Config{"quorum": rig.Slow(), "isolated": rig.Slow(), "classic": rig.Slow(classic)} {
+	for name, config := range map[string]ladder.Config{"quorum": fixture.Slow(), "isolated": fixture.Slow(), "classic": fixture.Slow(classic)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, old := newSite(t, brokertest.For(t).Broker, config), time.Now().Add(-2*time.Hour)
@@ -93,7 +93,7 @@ func TestReplayOfParkedMessagesStartsTheAgeAgain(t *testing.T) {
 				s.isolatingNew()
 			}
 			got, began := s.consumeYoung(t, "code"), time.Now()
-			result, err := s.operator.ReplayParked(patience.Context(t), nil, nil)
+			result, err := s.operator.ReplayParked(testwait.Context(t), nil, nil)
 			require.NoError(t, err)
 			require.Equal(t, 3, result.Done, result.Errors)
 			assertYoung(t, got.WaitFor(t, 3), began)
@@ -103,8 +103,8 @@ func TestReplayOfParkedMessagesStartsTheAgeAgain(t *testing.T) {
 
 func TestRealignAndMoveKeepTheAge(t *testing.T) {
 	t.Parallel()
-	s, old := newSite(t, brokertest.For(t).Broker, rig.Slow()), time.Now().Add(-2*time.Hour).Truncate(time.Second)
-	to, retries := s.beside(rig.Slow(rig.Named("next")), withoutAPI), s.ladder.RetryDestination(agedQueue)
+	s, old := newSite(t, brokertest.For(t).Broker, fixture.Slow()), time.Now().Add(-2*time.Hour).Truncate(time.Second)
+	to, retries := s.beside(fixture.Slow(fixture.Named("next")), withoutAPI), s.ladder.RetryDestination(agedQueue)
 	to.declare()
 	s.publishIn(0, retries, agedRetry(old, old))
 	s.publishIn(40*time.Minute, retries, agedRetry(old, time.Now().Add(39*time.Minute)))
@@ -115,9 +115,9 @@ func TestRealignAndMoveKeepTheAge(t *testing.T) {
 		require.NoError(t, err)
 		require.Positive(t, result.Done, result.Errors)
 	}
-	done(s.operator.Realign(patience.Context(t), nil))
-	done(s.newOperator(withoutAPI).Move(patience.Context(t), to.operator, nil))
-	done(s.operator.MoveParked(patience.Context(t), to.operator, nil))
+	done(s.operator.Realign(testwait.Context(t), nil))
+	done(s.newOperator(withoutAPI).Move(testwait.Context(t), to.operator, nil))
+	done(s.operator.MoveParked(testwait.Context(t), to.operator, nil))
 	for _, queue := range []string{to.ladder.Level(2), to.ladder.ParkingQueue()} {
 		to.waitForDepth(queue, 1)
 		d := to.take(queue)[0]

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -20,7 +20,7 @@ func TestReplaySendsNothingThatWouldExpire(t *testing.T) {
 	s.putPolicy("ttl", "^policy$", 0, map[string]any{"message-ttl": 3000})
 	for queue, o := range map[string]*ops.Operator{"argument": s.newOperator(withoutAPI), "policy": s.operator} {
 		for _, o := range []*ops.Operator{o.DryRun(), o} {
-			result, err := o.ReplayFailed(patience.Context(t), queue, nil)
+			result, err := o.ReplayFailed(testwait.Context(t), queue, nil)
 			require.NoError(t, err)
 			assert.Equal(t, []int{0, 5}, []int{result.Done, result.Kept})
 			require.Len(t, result.Errors, 1)
@@ -35,11 +35,11 @@ func TestReplayStopsWhenConsumersMissTheTTL(t *testing.T) {
 	const prefetch = 20
 	s := newSmallSite(t)
 	s.failIn("jobs", amqp.Table{"x-message-ttl": 8000}, 60)
-	ch := rig.ChannelOn(t, s.conn)
+	ch := fixture.ChannelOn(t, s.conn)
 	require.NoError(t, ch.Qos(prefetch, 0, false))
 	_, err := ch.Consume("jobs", "", false, false, false, false, nil) // it acknowledges nothing
 	require.NoError(t, err)
-	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "jobs", nil)
 	require.NoError(t, err)
 	assert.Equal(t, []int{prefetch + 1, 60 - prefetch - 1}, []int{result.Done, result.Kept})
 	require.Len(t, result.Errors, 1)
@@ -52,7 +52,7 @@ func TestReplayKeepsPaceWithoutSeeingPolicies(t *testing.T) {
 	s.putPolicy("short", "^(idle|busy)$", 0, map[string]any{"max-length": 20})
 	s.failIn("idle", nil, 100)
 	depth := -1
-	result, err := s.operator.OnUnseen(func(string) { depth = s.depth("idle") }).ReplayFailed(patience.Context(t), "idle", nil)
+	result, err := s.operator.OnUnseen(func(string) { depth = s.depth("idle") }).ReplayFailed(testwait.Context(t), "idle", nil)
 	require.NoError(t, err)
 	assert.Zero(t, depth, "the warning comes first")
 	assert.Equal(t, []int{21, 79}, []int{result.Done, result.Kept})
@@ -63,7 +63,7 @@ func TestReplayKeepsPaceWithoutSeeingPolicies(t *testing.T) {
 	waitFor := s.consumeSlowly("busy")
 	s.failIn("unlimited", amqp.Table{"x-queue-type": "quorum"}, 500)
 	for queue, n := range map[string]int{"busy": 100, "unlimited": 500} {
-		result, err = s.operator.ReplayFailed(patience.Context(t), queue, nil)
+		result, err = s.operator.ReplayFailed(testwait.Context(t), queue, nil)
 		require.NoError(t, err)
 		require.Equal(t, ops.Result{Done: n, Unseen: result.Unseen}, result)
 	}
@@ -78,17 +78,17 @@ func TestReplayWithoutSeeingPoliciesOutrunsSlowHandlers(t *testing.T) {
 		"unlimited": {"x-queue-type": "quorum"}, "lasting": {"x-message-ttl": 86_400_000}, "limited": nil,
 	} {
 		s.failIn(queue, arguments, 50)
-		ch := rig.ChannelOn(t, s.conn)
+		ch := fixture.ChannelOn(t, s.conn)
 		require.NoError(t, ch.Qos(1, 0, false))
 		_, err := ch.Consume(queue, "", false, false, false, false, nil) // it acknowledges nothing
 		require.NoError(t, err)
 		t.Run(queue, func(t *testing.T) {
 			t.Parallel()
-			result, err := s.operator.ReplayFailed(rig.Unhurried(t), queue, nil)
+			result, err := s.operator.ReplayFailed(fixture.Unhurried(t), queue, nil)
 			require.NoError(t, err)
 			if queue != "limited" {
 				require.Equal(t, ops.Result{Done: 50, Unseen: result.Unseen}, result)
-				rig.WaitForCount(t, s.url, queue, 49)
+				fixture.WaitForCount(t, s.url, queue, 49)
 				return
 			}
 			assert.Equal(t, 1+20+2, result.Done, "two messages show the limit")

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -68,13 +68,13 @@ func TestFaultAnyOnePartMissing(t *testing.T) {
 	s := newSite(t, brokertest.Controlled(t), ladder.Config{Levels: 5, Unit: 20 * time.Millisecond})
 	s.healthy()
 	arrived := s.collect()
-	publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url), Passive: true})
+	publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url), Passive: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, publisher.Close(context.Background())) })
 	confirmed := 0
 	for kind, parts := range kindsOf(partsOf(s.ladder)) {
 		p := parts[rand.IntN(len(parts))]
-		ctx := patience.Context(t)
+		ctx := testwait.Context(t)
 		t.Logf("%s, of %d like it", p.object, len(parts))
 		s.do(p.remove)
 		for i := range 10 {
@@ -102,7 +102,7 @@ func TestFaultAnyOnePartMissing(t *testing.T) {
 			_, err := s.operator.ReplayParked(ctx, nil, nil)
 			require.NoError(t, err)
 			return arrived.Different() == confirmed
-		}, 3*patience.Limit, 50*time.Millisecond, "after %s was missing", p.object)
+		}, 3*testwait.Limit, 50*time.Millisecond, "after %s was missing", p.object)
 	}
 	t.Logf("%d messages were confirmed while something was missing", confirmed)
 	s.healthy()

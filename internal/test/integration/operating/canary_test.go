@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -26,7 +26,7 @@ func TestCanary(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, config)
-			report, err := s.operator.Canary(patience.Context(t), ops.CanaryConfig{MaxDelay: 20 * unit, Random: 5})
+			report, err := s.operator.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: 20 * unit, Random: 5})
 			require.NoError(t, err)
 			assertCanary(t, report)
 			require.Len(t, report.Probes, 5+5) // one for each level, and random ones
@@ -54,8 +54,8 @@ func TestCanaryOverASlowConnection(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Millisecond})
 	proxy, through := brokertest.Proxied(t, s.url)
 	proxy.Slow(brokertest.Downstream, 1000)
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(through) })
-	report, err := o.Canary(patience.Context(t), ops.CanaryConfig{Random: -1, Tolerance: patience.Limit / 2})
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
+	report, err := o.Canary(testwait.Context(t), ops.CanaryConfig{Random: -1, Tolerance: testwait.Limit / 2})
 	require.NoError(t, err)
 	assertCanary(t, report)
 	require.Len(t, report.Probes, 3)
@@ -71,16 +71,16 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 	setPolicy("queues", "level-02$", false, map[string]any{"message-ttl": 200})(s)
 	s.finds(ops.PolicyTTL, "")
 	require.Eventually(t, func() bool {
-		report, err := s.operator.Canary(patience.Context(t), config)
+		report, err := s.operator.Canary(testwait.Context(t), config)
 		require.NoError(t, err)
 		require.Len(t, report.Probes, 3)
 		return report.Early == 1 && report.Probes[2].Lateness < -time.Second && report.Lost == 0
-	}, patience.Limit, time.Millisecond)
+	}, testwait.Limit, time.Millisecond)
 	deletePolicy(false)(s)
 	s.healthy()
 
 	unbind("PREFIX.level-01", "PREFIX.level-01", "*.1.#")(s)
-	report, err := s.operator.Canary(patience.Context(t), config)
+	report, err := s.operator.Canary(testwait.Context(t), config)
 	require.NoError(t, err)
 	assert.Equal(t, 1, report.Lost, "%+v", report)
 	assert.False(t, report.OK())
@@ -88,7 +88,7 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 	assert.Equal(t, []ops.Path{ops.PathLevels}, pathsWith(report, ops.PathFailed))
 	assert.Contains(t, pathOf(t, report, ops.PathLevels).Detail, s.ladder.Level(1)+" did not arrive")
 	s.declare()
-	report, err = s.operator.Canary(patience.Context(t), config)
+	report, err = s.operator.Canary(testwait.Context(t), config)
 	require.NoError(t, err)
 	assertCanary(t, report)
 	s.waitForDepth(s.ladder.ParkingQueue(), 1) // the lost one
@@ -96,9 +96,9 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 
 func TestCanaryOfALadderThatIsNotThere(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(patience.Context(t), ch) })
-	_, err := s.operator.Canary(patience.Context(t), ops.CanaryConfig{MaxDelay: 10 * time.Minute})
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch) })
+	_, err := s.operator.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: 10 * time.Minute})
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	findings := s.inspect().Findings
 	require.Len(t, findings, 1, "it declared something")
@@ -114,7 +114,7 @@ func TestCanaryIsInterrupted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, broker, config)
-			ctx, cancel := context.WithCancel(patience.Context(t))
+			ctx, cancel := context.WithCancel(testwait.Context(t))
 			ended := make(chan error, 1)
 			go func() {
 				_, err := s.operator.Canary(ctx, ops.CanaryConfig{MaxDelay: 8 * time.Second, Random: -1})

@@ -14,15 +14,15 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 const canaryUnit = 20 * time.Millisecond
 
 var (
-	patientCanary = ops.CanaryConfig{Random: -1, Tolerance: patience.Limit / 2}
+	patientCanary = ops.CanaryConfig{Random: -1, Tolerance: testwait.Limit / 2}
 	// hastyCanary is for broken paths. On a busy machine, others can fail too.
 	hastyCanary = ops.CanaryConfig{Random: -1, Tolerance: 2 * time.Second}
 )
@@ -53,7 +53,7 @@ func canarySite(t *testing.T, config ladder.Config) *site {
 // canaryPasses runs a canary that must be OK.
 func (s *site) canaryPasses(o *ops.Operator) *ops.CanaryReport {
 	s.Helper()
-	report, err := o.Canary(rig.Unhurried(s), patientCanary)
+	report, err := o.Canary(fixture.Unhurried(s), patientCanary)
 	require.NoError(s, err)
 	assertCanary(s, report)
 	return report
@@ -62,9 +62,9 @@ func (s *site) canaryPasses(o *ops.Operator) *ops.CanaryReport {
 // canaryFails repeats a canary until one path fails, and no other.
 func (s *site) canaryFails(path ops.Path, config ops.CanaryConfig) (report *ops.CanaryReport) {
 	s.Helper()
-	require.True(s, patience.Poll(patience.Limit, func() bool {
+	require.True(s, testwait.Poll(testwait.Limit, func() bool {
 		var err error
-		report, err = s.operator.Canary(rig.Unhurried(s), config)
+		report, err = s.operator.Canary(fixture.Unhurried(s), config)
 		require.NoError(s, err)
 		s.Logf("%+v", report.Paths)
 		return slices.Equal([]ops.Path{path}, pathsWith(report, ops.PathFailed))
@@ -76,7 +76,7 @@ func (s *site) canaryFails(path ops.Path, config ops.CanaryConfig) (report *ops.
 // canaryObjects lists the queues and exchanges of canaries.
 func (s *site) canaryObjects() []string {
 	s.Helper()
-	queues, err := s.broker.Queues(patience.Context(s), s.vhost)
+	queues, err := s.broker.Queues(testwait.Context(s), s.vhost)
 	require.NoError(s, err)
 	return slices.DeleteFunc(append(queues, s.exchanges()...), func(name string) bool { return !strings.Contains(name, ".canary-") })
 }
@@ -145,7 +145,7 @@ func TestCanaryNamesABrokerThatDoesNotDeadLetter(t *testing.T) {
 			s.until("the canary names the path", func() bool {
 				ended := make(chan *ops.CanaryReport, 1)
 				go func() {
-					report, err := s.operator.Canary(rig.Unhurried(t), hastyCanary)
+					report, err := s.operator.Canary(fixture.Unhurried(t), hastyCanary)
 					assert.NoError(t, err)
 					ended <- report
 				}()
@@ -169,7 +169,7 @@ func TestCanarySkipsWhatItsUserMayNotDo(t *testing.T) {
 	s := canarySite(t, ladder.Config{Levels: 1, Unit: canaryUnit})
 	const queue = `\.canary-\w+$`
 	url := s.user(ops.Permissions{Configure: queue, Write: queue + `|\.level-00$`, Read: queue + `|\.delivery$`})
-	report := s.canaryPasses(s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }))
+	report := s.canaryPasses(s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }))
 	for _, path := range []ops.Path{ops.PathEntry, ops.PathParking} {
 		assert.Equal(t, ops.PathSkipped, pathOf(t, report, path).Result)
 		assert.Contains(t, pathOf(t, report, path).Detail, "ACCESS_REFUSED")
@@ -182,7 +182,7 @@ func TestCanarySkipsWhatItsUserMayNotDo(t *testing.T) {
 func TestCanaryLeavesOnlyWhatEndsByItself(t *testing.T) {
 	t.Parallel()
 	s := canarySite(t, ladder.Config{Levels: 1, Unit: time.Hour})
-	ctx, cancel := context.WithCancel(rig.Unhurried(t))
+	ctx, cancel := context.WithCancel(fixture.Unhurried(t))
 	ended := make(chan error, 1)
 	go func() {
 		_, err := s.operator.Canary(ctx, patientCanary)
@@ -195,10 +195,10 @@ func TestCanaryLeavesOnlyWhatEndsByItself(t *testing.T) {
 	assert.Empty(t, s.inspect().Findings)
 	assert.Zero(t, s.depth(s.ladder.ParkingQueue()))
 
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
-	queues, err := api.Queues(patience.Context(t), s.vhost, `\.canary-`)
+	queues, err := api.Queues(testwait.Context(t), s.vhost, `\.canary-`)
 	require.NoError(t, err)
 	require.Len(t, queues, 2)
 	for _, q := range queues {

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -25,16 +25,16 @@ import (
 func (s *site) acceptsEachNode(nodes []*brokertest.Broker) {
 	_, proxied := brokertest.Proxied(s, s.url)
 	for _, node := range nodes {
-		o := s.newOperator(func(c *ops.Config) { c.Connection, c.ManagementURL = rig.Patient(proxied), node.ManagementURL() })
-		assert.NoError(s, o.Verify(patience.Context(s), ops.Warning))
+		o := s.newOperator(func(c *ops.Config) { c.Connection, c.ManagementURL = fixture.Patient(proxied), node.ManagementURL() })
+		assert.NoError(s, o.Verify(testwait.Context(s), ops.Warning))
 	}
-	_, err := s.newOperator(func(c *ops.Config) { c.ManagementURL = nodes[1].ManagementURL() }).Realign(rig.Unhurried(s), nil)
+	_, err := s.newOperator(func(c *ops.Config) { c.ManagementURL = nodes[1].ManagementURL() }).Realign(fixture.Unhurried(s), nil)
 	assert.NoError(s, err)
 }
 
 // growsAsAdvised leaves queues with one and two members, and runs the commands of the finding.
 func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
-	ctx := rig.Unhurried(s)
+	ctx := fixture.Unhurried(s)
 	s.do(func(ch *amqp.Channel) error {
 		for _, name := range []string{"it's (1)", "it's (1).failed", "unrelated"} {
 			if _, err := ch.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}); err != nil {
@@ -70,7 +70,7 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 
 	s.until("all have grown", func() bool {
 		for _, command := range regexp.MustCompile("`(.+?)`").FindAllStringSubmatch(found.Remedy, -1) {
-			output, err := s.broker.Shell(patience.Context(s), command[1])
+			output, err := s.broker.Shell(testwait.Context(s), command[1])
 			s.Log(command[1], output, err)
 		}
 		return len(objectsWith(s.inspect(), ops.FewMembers)) == 0
@@ -80,8 +80,8 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 
 // filledLadder declares another ladder with one message in each queue.
 func (s *site) filledLadder() *site {
-	filled := s.beside(rig.Slow(rig.Named("filled")))
-	require.NoError(s, filled.operator.Declare(rig.Unhurried(s)))
+	filled := s.beside(fixture.Slow(fixture.Named("filled")))
+	require.NoError(s, filled.operator.Declare(fixture.Unhurried(s)))
 	for _, q := range filled.ladder.Topology().Queues {
 		s.publish("", q.Name, amqp.Publishing{})
 	}
@@ -93,7 +93,7 @@ func (s *site) answersWithoutAMajority() {
 	for name, look := range map[string]func(*ops.Operator, context.Context) (*ops.Report, error){
 		"Inspect": (*ops.Operator).Inspect, "Survey": (*ops.Operator).Survey, "Glance": (*ops.Operator).Glance,
 	} {
-		report, err := look(s.newOperator(), patience.Context(s))
+		report, err := look(s.newOperator(), testwait.Context(s))
 		require.NoError(s, err, name)
 		for _, level := range report.Levels {
 			assert.True(s, level.Exists, name)
@@ -105,7 +105,7 @@ func (s *site) answersWithoutAMajority() {
 				assert.Contains(s, objectsWith(report, ops.NoMajority), "queue "+level.Queue, name)
 			}
 		}
-		_, err = look(s.newOperator(withoutAPI), patience.Context(s))
+		_, err = look(s.newOperator(withoutAPI), testwait.Context(s))
 		require.NoError(s, err, name)
 	}
 }

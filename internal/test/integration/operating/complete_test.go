@@ -19,7 +19,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -27,7 +27,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1})
 	const unusual = "a queue with spaces"
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: unusual}, ops.ConsumerObjects{Queue: "deleted"}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: unusual}, ops.ConsumerObjects{Queue: "deleted"}))
 	names := entry.Of(s.ladder.String(), unusual)
 	for _, mark := range []entry.Mark{names.Isolated(), names.Switching(), names.Paused(), names.PauseHint(), entry.AllIsolated(names.Ladder)} {
 		s.mark(mark)
@@ -35,14 +35,14 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	s.do(func(ch *amqp.Channel) error {
 		for _, config := range foreign {
 			config.Name = map[ladder.QueueType]string{ladder.Classic: "prefix"}[config.QueueType]
-			require.NoError(t, rig.MustLadder(t, config).DeclareParking(rig.Unhurried(t), ch))
+			require.NoError(t, fixture.MustLadder(t, config).DeclareParking(fixture.Unhurried(t), ch))
 		}
 		require.NoError(t, ch.ExchangeDeclare(names.Bypass(), "fanout", true, false, true, false, amqp.Table{"alternate-exchange": string(names.Switching())}))
 		require.NoError(t, ch.ExchangeBind(names.Bypass(), "*.a", s.ladder.DeliveryExchange(), false, nil))
 		_, err := ch.QueueDelete("deleted", false, false, false)
 		return err
 	})
-	ch, echo := rig.ChannelOn(t, s.conn), s.ladder.String()+".echo"
+	ch, echo := fixture.ChannelOn(t, s.conn), s.ladder.String()+".echo"
 	require.NoError(t, ch.ExchangeDeclare(echo, "direct", true, false, false, false, amqp.Table{"alternate-exchange": echo + ".lost"}))
 	for queue, exchange := range map[string]string{echo + "-" + rand.Text(): echo, "": s.ladder.DeliveryExchange()} {
 		exclusive, err := ch.QueueDeclare(queue, false, true, true, false, nil)
@@ -51,7 +51,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	}
 	call := func(method, kind, vhost, query string, body []byte) []byte {
 		address := strings.TrimSuffix(s.broker.ManagementURL(), "/") + "/api/" + kind + "/" + url.PathEscape(vhost) + query
-		request, err := http.NewRequestWithContext(rig.Unhurried(t), method, address, bytes.NewReader(body))
+		request, err := http.NewRequestWithContext(fixture.Unhurried(t), method, address, bytes.NewReader(body))
 		require.NoError(t, err)
 		request.Header.Set("Content-Type", "application/json")
 		request.Close = true
@@ -77,7 +77,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	assert.ElementsMatch(t, exchanges(s.vhost), exchanges(restored.Vhost))
 
 	// A restored pause for a time still ends with its timer.
-	require.NoError(t, s.operator.PauseFor(rig.Unhurried(t), boundQueue, time.Hour))
+	require.NoError(t, s.operator.PauseFor(fixture.Unhurried(t), boundQueue, time.Hour))
 	completed, err = ops.CompleteDefinitions(call(http.MethodGet, "definitions", s.vhost, "", nil))
 	require.NoError(t, err)
 	assert.Empty(t, completed.Missing)

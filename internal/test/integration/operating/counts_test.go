@@ -10,16 +10,16 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestInspectWithoutStatistics(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow()).filtered(omitStatistics)
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "mailer", Arguments: map[string]any{"x-queue-type": "classic"}}))
+	s := newSite(t, broker, fixture.Slow()).filtered(omitStatistics)
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "mailer", Arguments: map[string]any{"x-queue-type": "classic"}}))
 	report := s.inspect()
 	assert.Empty(t, report.Findings)
 	assert.Contains(t, fmt.Sprint(report.Unseen), "uptime")
@@ -42,17 +42,17 @@ func TestFailedMessagesAreFoundBeforeStatisticsShowThem(t *testing.T) {
 		return answer
 	}})
 	on.Store(true)
-	s := newSite(t, broker, rig.Slow(classic), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(classic), func(c *ops.Config) { c.ManagementURL = address })
 	queueLike(ladder.FailedQueue(boundQueue), nil)(s)
 	s.putFailed(boundQueue, "1")
 	assert.Equal(t, []string{"warning failed-not-empty queue inbox.failed"}, headlines(s.inspect()))
 
 	// RabbitMQ 4.3 refuses to count a queue for a user without permission.
 	user, least := "counts-"+s.vhost, ops.OperatorPermissions(s.ladder)
-	require.NoError(t, broker.AddUser(patience.Context(t), user, "secret", s.vhost, least.Configure, least.Write, least.Read))
-	defer func() { assert.NoError(t, broker.DeleteUser(patience.Context(t), user)) }()
-	restricted := s.beside(rig.Slow(classic), func(c *ops.Config) {
-		c.Connection, c.ManagementURL = rig.Patient(broker.UserURL(user, "secret", s.vhost)), address
+	require.NoError(t, broker.AddUser(testwait.Context(t), user, "secret", s.vhost, least.Configure, least.Write, least.Read))
+	defer func() { assert.NoError(t, broker.DeleteUser(testwait.Context(t), user)) }()
+	restricted := s.beside(fixture.Slow(classic), func(c *ops.Config) {
+		c.Connection, c.ManagementURL = fixture.Patient(broker.UserURL(user, "secret", s.vhost)), address
 	})
 	assert.Empty(t, restricted.inspect().Unseen)
 }
@@ -60,8 +60,8 @@ func TestFailedMessagesAreFoundBeforeStatisticsShowThem(t *testing.T) {
 func TestFaultCountsIncludeMessagesThatAReaderHolds(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow())
-	failed, ch := ladder.FailedQueue(boundQueue), rig.ChannelOn(t, s.conn)
+	s := newSite(t, broker, fixture.Slow())
+	failed, ch := ladder.FailedQueue(boundQueue), fixture.ChannelOn(t, s.conn)
 	queueLike(failed, nil)(s)
 	for _, queue := range []string{s.ladder.Level(1), s.ladder.ParkingQueue(), failed} {
 		s.publish("", queue, amqp.Publishing{})
@@ -73,7 +73,7 @@ func TestFaultCountsIncludeMessagesThatAReaderHolds(t *testing.T) {
 	assert.Contains(t, headlines(report), "warning failed-not-empty queue "+failed)
 	assert.Contains(t, headlines(report), "warning parking-not-empty queue "+s.ladder.ParkingQueue())
 	counts := func(o *ops.Operator) []int64 {
-		r, err := o.Glance(patience.Context(t))
+		r, err := o.Glance(testwait.Context(t))
 		require.NoError(t, err)
 		return []int64{r.Waiting, *r.Parking.Ready + r.Parking.Unacknowledged, r.FailedQueues[0].Ready + r.FailedQueues[0].Unacknowledged}
 	}

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -28,19 +28,19 @@ import (
 // failed queue instead. leaveRetry returns the consumer's log.
 func (s *site) leaveRetry(t *testing.T, url string, destinations []string, send func()) string {
 	t.Helper()
-	var log rig.LockedBuffer
-	var handled rig.Handled
-	connection := rig.ConnectionTo(url)
+	var log fixture.LockedBuffer
+	var handled fixture.Handled
+	connection := fixture.ConnectionTo(url)
 	connection.Logger, connection.Observer = slog.New(slog.NewTextHandler(&log, nil)), &handled
 	config := ladder.ConsumerConfig{
 		Connection: connection, Queue: "billing", Destinations: destinations,
 		Retry: ladder.ExponentialBackoff{Initial: 50 * time.Millisecond, Max: 50 * time.Millisecond, MaxAttempts: 1 << 20},
 	}
-	stop := rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+	stop := fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
 		if string(d.Body) == "final" {
-			return ladder.Permanent(rig.ErrTest)
+			return ladder.Permanent(fixture.ErrTest)
 		}
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
 	send()
 	s.until("the message has failed", func() bool {
@@ -58,7 +58,7 @@ func (s *site) kill() {
 		if err := s.next(ch, "billing").Reject(false); err != nil {
 			return err
 		}
-		rig.WaitForCount(s, s.url, "dead", 1)
+		fixture.WaitForCount(s, s.url, "dead", 1)
 		return nil
 	})
 }
@@ -88,15 +88,15 @@ func TestRetriesAndReplaysReachTheDeadLetterQueue(t *testing.T) {
 				}
 				s.kill()
 				seen := make(chan *ladder.Delivery, 1)
-				stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: "dead"},
+				stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(s.url), Queue: "dead"},
 					func(_ context.Context, d *ladder.Delivery) error { seen <- d; return nil })
-				d := rig.Receive(t, seen)
+				d := fixture.Receive(t, seen)
 				require.NoError(t, stop())
 				assert.Equal(t, []any{body, "shop.dead", c.key, 1}, []any{string(d.Body), d.Exchange, d.RoutingKey, d.Attempt})
 				require.Len(t, d.Deaths, 1)
 				assert.Equal(t, []any{"billing", "shop", []string{c.key}}, []any{d.Deaths[0].Queue, d.Deaths[0].Exchange, d.Deaths[0].RoutingKeys})
 			}
-			assert.Zero(t, rig.MessageCount(t, s.url, boundQueue))
+			assert.Zero(t, fixture.MessageCount(t, s.url, boundQueue))
 		})
 	}
 }
@@ -121,13 +121,13 @@ func TestReplayThatCannotKeepTheKeySaysSo(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil)
 	s.leaveRetry(t, s.url, nil, func() { s.publish("shop", "order.created", amqp.Publishing{Body: []byte("final")}) })
-	rig.WaitForCount(t, s.url, "billing.failed", 1)
-	url := rig.AsUser(t, s.url, "^billing", `^amq\.default$`, "^billing")
-	result, err := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).ReplayFailed(patience.Context(t), "billing", nil)
+	fixture.WaitForCount(t, s.url, "billing.failed", 1)
+	url := fixture.AsUser(t, s.url, "^billing", `^amq\.default$`, "^billing")
+	result, err := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }).ReplayFailed(testwait.Context(t), "billing", nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Contains(t, strings.Join(result.Unseen, "\n"), "dead-letter exchange of queue billing")
-	assert.Equal(t, "order.created", s.ladder.ParseDelivery(s.next(rig.ChannelOn(t, s.conn), "billing")).RoutingKey)
+	assert.Equal(t, "order.created", s.ladder.ParseDelivery(s.next(fixture.ChannelOn(t, s.conn), "billing")).RoutingKey)
 }
 
 func TestBindingsThatCatchOrKeepKeys(t *testing.T) {
@@ -137,7 +137,7 @@ func TestBindingsThatCatchOrKeepKeys(t *testing.T) {
 	s.routeTo("shop", "topic", "order.*", "billing", amqp.Table{"x-dead-letter-exchange": "shop.dead"})
 	s.routeTo("shop.dead", "topic", "order.*", "dead", nil)
 	for _, at := range []*site{s, s.beside(ladder.Config{Name: "other", Levels: 3})} {
-		require.NoError(t, at.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "billing"}))
+		require.NoError(t, at.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "billing"}))
 	}
 	s.do(func(ch *amqp.Channel) error {
 		return ch.QueueBind(boundQueue, "#.created", s.ladder.DeliveryExchange(), false, nil)
@@ -191,24 +191,24 @@ func TestTopicPermissionsDoNotStopRetries(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil)
 	user, url := s.as("consumer", "")
-	exchanges := append(rig.HoldingExchanges(t, s.ladder, s.url), s.ladder.DeliveryExchange())
+	exchanges := append(fixture.HoldingExchanges(t, s.ladder, s.url), s.ladder.DeliveryExchange())
 	for level := range s.ladder.Config().Levels {
 		exchanges = append(exchanges, s.ladder.Level(level))
 	}
 	for _, exchange := range exchanges {
-		require.NoError(t, s.broker.PermitTopics(patience.Context(t), user, s.vhost, exchange, "ladder-retry|#", ".*"))
+		require.NoError(t, s.broker.PermitTopics(testwait.Context(t), user, s.vhost, exchange, "ladder-retry|#", ".*"))
 	}
-	var log rig.LockedBuffer
-	connection := rig.ConnectionTo(url)
+	var log fixture.LockedBuffer
+	connection := fixture.ConnectionTo(url)
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	seen, _ := s.failing(t, "billing", connection)
 	s.publish("shop", "order.created", amqp.Publishing{})
 	for attempt := 1; attempt <= 2; attempt++ {
-		d := rig.Receive(t, seen)
+		d := fixture.Receive(t, seen)
 		assert.Equal(t, []any{attempt, "order.created"}, []any{d.Attempt, d.RoutingKey})
 	}
-	rig.WaitForCount(t, s.url, "billing.failed", 1)
+	fixture.WaitForCount(t, s.url, "billing.failed", 1)
 	if version.AtLeast(s.broker.Version(), 4, 0, 3) { // earlier versions check only the first key
-		assert.Eventually(t, func() bool { return strings.Contains(log.String(), "a topic permission keeps retries") }, patience.Limit, 50*time.Millisecond)
+		assert.Eventually(t, func() bool { return strings.Contains(log.String(), "a topic permission keeps retries") }, testwait.Limit, 50*time.Millisecond)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -29,18 +29,18 @@ func TestDefinitionsDeclareTheLadder(t *testing.T) {
 				if _, err := ch.QueueDelete(boundQueue, false, false, false); err != nil {
 					return err
 				}
-				return s.ladder.Remove(patience.Context(t), ch)
+				return s.ladder.Remove(testwait.Context(t), ch)
 			})
 			text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Parking: true, Consumers: []ops.ConsumerObjects{
 				{Queue: boundQueue, Destinations: []string{boundDestination}, Arguments: map[string]any{"x-queue-type": string(s.ladder.Config().QueueType)}},
 			}})
 			require.NoError(t, err)
-			require.NoError(t, broker.ImportDefinitions(patience.Context(t), text))
+			require.NoError(t, broker.ImportDefinitions(testwait.Context(t), text))
 			s.healthy()
-			s.do(func(ch *amqp.Channel) error { return s.ladder.Declare(patience.Context(t), ch) }) // with the same arguments
-			require.NoError(t, broker.ImportDefinitions(patience.Context(t), text), "again")
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Declare(testwait.Context(t), ch) }) // with the same arguments
+			require.NoError(t, broker.ImportDefinitions(testwait.Context(t), text), "again")
 			s.healthy()
-			report, err := s.operator.Canary(patience.Context(t), ops.CanaryConfig{MaxDelay: min(s.ladder.Horizon(), 3*time.Second)})
+			report, err := s.operator.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: min(s.ladder.Horizon(), 3*time.Second)})
 			require.NoError(t, err)
 			assertCanary(t, report)
 		})

@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -52,7 +52,7 @@ func TestInspectionChangesNothing(t *testing.T) {
 		// Messages that fall due can pass the one that an inspection holds at that moment.
 		ordered := time.Since(began) < 4*time.Second
 		arrived, parked := got.WaitFor(t, n), s.take(s.ladder.ParkingQueue())
-		rig.RequireOnTime(t, arrived)
+		fixture.RequireOnTime(t, arrived)
 		require.Len(t, parked, n)
 		for i := range n {
 			if ordered {
@@ -73,9 +73,9 @@ func TestInspectionChangesNothing(t *testing.T) {
 
 func TestQueuesWithDelayedRetryAreNotRead(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokerWithDelayedRetry(t), rig.Slow())
+	s := newSite(t, brokerWithDelayedRetry(t), fixture.Slow())
 	brokertest.UseLevels(t, s.url)
-	to := s.beside(rig.Slow(classic, rig.Named("other")))
+	to := s.beside(fixture.Slow(classic, fixture.Named("other")))
 	to.declareConsumers()
 	s.declareConsumers("mailer")
 	delayRetries(s)
@@ -83,7 +83,7 @@ func TestQueuesWithDelayedRetryAreNotRead(t *testing.T) {
 	s.putFailed("mailer", "1")
 	s.publish("", s.ladder.Level(3), amqp.Publishing{})
 
-	ctx, o := rig.Unhurried(t), s.operator
+	ctx, o := fixture.Unhurried(t), s.operator
 	refused := func(_ any, err error) {
 		t.Helper()
 		require.ErrorContains(t, err, "policy retry")
@@ -103,7 +103,7 @@ func TestQueuesWithDelayedRetryAreNotRead(t *testing.T) {
 	s.findsSaying(ops.PolicyDelayedRetry, "policy retry", s.ladder.Level(0))
 	s.findsSaying(ops.PolicyDelayedRetry, "policy retry", "mailer.failed")
 	var waiting *ladder.NotEmptyError
-	require.ErrorAs(t, s.ladder.Remove(ctx, rig.ChannelOn(t, s.conn)), &waiting)
+	require.ErrorAs(t, s.ladder.Remove(ctx, fixture.ChannelOn(t, s.conn)), &waiting)
 	assert.Equal(t, map[string]int{s.ladder.Level(3): 1, s.ladder.ParkingQueue(): 1}, waiting.Messages)
 
 	setPolicy("queues", ".*", true, map[string]any{"delayed-retry-type": "disabled"})(s)
@@ -116,8 +116,8 @@ func TestQueuesWithDelayedRetryAreNotRead(t *testing.T) {
 
 func TestFaultHiddenMessagesAreNotRemoved(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokerWithDelayedRetry(t), rig.Slow())
-	to := s.beside(rig.Slow(classic, rig.Named("other")))
+	s := newSite(t, brokerWithDelayedRetry(t), fixture.Slow())
+	to := s.beside(fixture.Slow(classic, fixture.Named("other")))
 	to.declareConsumers()
 	delayRetries(s)
 	hidden := map[string]int{s.ladder.Level(3): 1, s.ladder.ParkingQueue(): 1}
@@ -132,12 +132,12 @@ func TestFaultHiddenMessagesAreNotRemoved(t *testing.T) {
 			return !found
 		})
 	}
-	require.NoError(t, s.broker.DeletePolicy(patience.Context(t), s.vhost, "retry", false))
+	require.NoError(t, s.broker.DeletePolicy(testwait.Context(t), s.vhost, "retry", false))
 
 	var waiting *ladder.NotEmptyError
-	require.ErrorAs(t, s.operator.Remove(rig.Unhurried(t)), &waiting)
+	require.ErrorAs(t, s.operator.Remove(fixture.Unhurried(t)), &waiting)
 	assert.Equal(t, hidden, waiting.Messages)
-	_, err := s.operator.Move(rig.Unhurried(t), to.operator, nil)
+	_, err := s.operator.Move(fixture.Unhurried(t), to.operator, nil)
 	require.ErrorAs(t, err, &waiting)
 	assert.Equal(t, hidden, waiting.Messages)
 }

@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -27,7 +27,7 @@ func TestFindsVersionsWithFaults(t *testing.T) {
 		overview["rabbitmq_version"] = version
 		return overview
 	}})
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	s.healthy()
 	severities := map[string]ops.Severity{
 		"3.9.29": ops.Error, "3.10.0": "", "3.12.14": "", "3.13.0": ops.Error, "3.13.2": ops.Error, "3.13.3": "", "3.13.7-rc.1": "", "4.0.5": "", "4.2.9": "",
@@ -55,7 +55,7 @@ func TestFindsFeatureFlagsThatAreOff(t *testing.T) {
 	address, on := doctored(t, broker, rewrite{"/api/feature-flags", func(any) any {
 		return []map[string]string{{"name": "quorum_queue", "state": "enabled"}, {"name": "stream_queue", "state": "disabled"}}
 	}})
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	s.healthy()
 	on.Store(true)
 	found := s.finds(ops.FeatureFlagOff, "feature flag stream_queue")
@@ -70,7 +70,7 @@ func TestFindsFeatureFlagsThatAreOff(t *testing.T) {
 func TestInspectReportsItsLastSample(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	level := rig.MustLadder(t, rig.Slow()).Level(1)
+	level := fixture.MustLadder(t, fixture.Slow()).Level(1)
 	var asked atomic.Bool
 	address, on := doctored(t, broker, rewrite{"/api/queues/", func(answer any) any {
 		if queue, _ := answer.(map[string]any); queue["name"] == level {
@@ -82,7 +82,7 @@ func TestInspectReportsItsLastSample(t *testing.T) {
 		}
 		return answer
 	}})
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	on.Store(true)
 	report := s.inspect()
 	require.True(t, asked.Load())
@@ -99,13 +99,13 @@ func TestManagementAPIOfAnotherBroker(t *testing.T) {
 		return answer
 	}})
 	on.Store(true)
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
-	other := s.newOperator(func(c *ops.Config) { c.Ladder = rig.MustLadder(t, rig.Slow(rig.Named("other"))) })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	other := s.newOperator(func(c *ops.Config) { c.Ladder = fixture.MustLadder(t, fixture.Slow(fixture.Named("other"))) })
 	for name, operation := range map[string]func() error{
-		"Inspect":      func() error { _, err := s.operator.Inspect(patience.Context(t)); return err },
-		"Remove":       func() error { return s.operator.Remove(patience.Context(t)) },
-		"ReplayParked": func() error { _, err := s.operator.ReplayParked(patience.Context(t), nil, nil); return err },
-		"Move":         func() error { _, err := other.Move(patience.Context(t), s.operator, nil); return err },
+		"Inspect":      func() error { _, err := s.operator.Inspect(testwait.Context(t)); return err },
+		"Remove":       func() error { return s.operator.Remove(testwait.Context(t)) },
+		"ReplayParked": func() error { _, err := s.operator.ReplayParked(testwait.Context(t), nil, nil); return err },
+		"Move":         func() error { _, err := other.Move(testwait.Context(t), s.operator, nil); return err },
 	} {
 		err := operation()
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig, name)
@@ -121,7 +121,7 @@ func TestManagementAPIOfAnotherBroker(t *testing.T) {
 func TestManagementAPIOfABrokerWithTheSameName(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s, other := newSite(t, broker, rig.Slow()), newSite(t, broker, rig.Slow())
+	s, other := newSite(t, broker, fixture.Slow()), newSite(t, broker, fixture.Slow())
 	target, err := url.Parse(broker.ManagementURL())
 	require.NoError(t, err)
 	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(p *httputil.ProxyRequest) {
@@ -133,7 +133,7 @@ func TestManagementAPIOfABrokerWithTheSameName(t *testing.T) {
 	require.NoError(t, err)
 	address.User = target.User
 	wrong := s.newOperator(func(c *ops.Config) { c.ManagementURL = address.String() })
-	err = wrong.Remove(patience.Context(t))
+	err = wrong.Remove(testwait.Context(t))
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	require.ErrorContains(t, err, "belongs to another broker")
 	s.healthy()

@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -45,14 +45,14 @@ func callWith(method reflect.Value, values ...any) (last any) {
 func TestADryOperatorChangesNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Journal: true})
-	ctx, dry := rig.Unhurried(t), s.operator.DryRun()
+	ctx, dry := fixture.Unhurried(t), s.operator.DryRun()
 	require.NoError(t, s.operator.Declare(ctx))
 	s.fail(2)
 	s.park(2, "late")
 	require.NoError(t, s.operator.Bind(ctx, boundQueue, "late"))
 	exchanges := s.exchanges()
 	call := func(method reflect.Value, other *ops.Operator) any {
-		return callWith(method, patience.Context(t), other, s.ladder, boundQueue, 1, 5*time.Minute, ops.ActionPause,
+		return callWith(method, testwait.Context(t), other, s.ladder, boundQueue, 1, 5*time.Minute, ops.ActionPause,
 			func(*ladder.Delivery) bool { return true }, func(ops.Parked) bool { return true })
 	}
 	requireRefusal := func(name string, result any) {

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -19,16 +19,16 @@ import (
 func TestFaultLostEchoesWithoutALeader(t *testing.T) {
 	t.Parallel()
 	const lost = "ladder.4x10m.echo.lost"
-	s, w := newSite(t, brokertest.Controlled(t), rig.Slow()), new(rig.WatchedConnection)
+	s, w := newSite(t, brokertest.Controlled(t), fixture.Slow()), new(fixture.WatchedConnection)
 	brokertest.UseHolding(t, s.url)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	for range 40 {
 		s.publish(lost, "", amqp.Publishing{})
 	}
-	rig.WaitForCount(t, s.url, lost, 40)
+	fixture.WaitForCount(t, s.url, lost, 40)
 	s.tellMember(lost, "stop")
 	defer s.tellMember(lost, "restart")
-	p := rig.Connecting(t, s.ladder, w.Config(s.user(ops.PublisherPermissions(s.ladder, true)), true))
+	p := fixture.Connecting(t, s.ladder, w.Config(s.user(ops.PublisherPermissions(s.ladder, true)), true))
 	s.until("messages are held", func() bool {
 		held := w.Publish(t, p, time.Hour).Held
 		_, names := w.Seen()
@@ -41,7 +41,7 @@ func TestFaultLostEchoesWithoutALeader(t *testing.T) {
 func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
 	t.Parallel()
 	const lost = "ladder.4x10m.echo.lost"
-	s, w := deployedWithHolding(t, rig.Slow()), new(rig.WatchedConnection)
+	s, w := deployedWithHolding(t, fixture.Slow()), new(fixture.WatchedConnection)
 	deleteQueue(lost)(s)
 	s.do(func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare(lost, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
@@ -50,13 +50,13 @@ func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
 	for range 40 {
 		s.publish("", lost, amqp.Publishing{})
 	}
-	rig.WaitForCount(t, s.url, lost, 40)
-	p := rig.Connecting(t, s.ladder, w.Config(s.url, true))
+	fixture.WaitForCount(t, s.url, lost, 40)
+	p := fixture.Connecting(t, s.ladder, w.Config(s.url, true))
 	s.until("it has connected again", func() bool {
 		_, names := w.Seen()
 		return len(names) >= 3
 	})
-	require.ErrorContains(t, rig.Internals.AwaitHolding(patience.Context(t), p), "purge queue "+lost)
+	require.ErrorContains(t, fixture.Internals.AwaitHolding(testwait.Context(t), p), "purge queue "+lost)
 	assert.False(t, w.Publish(t, p, time.Hour).Held)
 	_, names := w.Seen()
 	assert.Equal(t, []string{"up", "lost", "up"}, names)
@@ -66,17 +66,17 @@ func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
 func TestFaultSlowEchoDoesNotPostponeARepair(t *testing.T) {
 	t.Parallel()
 	const echo = "ladder.4x10m.hold-echo"
-	s, w := deployedWithHolding(t, rig.Slow()), new(rig.WatchedConnection)
+	s, w := deployedWithHolding(t, fixture.Slow()), new(fixture.WatchedConnection)
 	proxy, through := brokertest.Proxied(t, s.url)
-	p := rig.HoldingPublisher(t, s.ladder, w.Config(through, false))
-	ch := rig.ChannelOn(t, s.conn)
+	p := fixture.HoldingPublisher(t, s.ladder, w.Config(through, false))
+	ch := fixture.ChannelOn(t, s.conn)
 	_, err := ch.QueueDeclare("copies", true, false, false, false, nil)
 	require.NoError(t, errors.Join(err, ch.QueueBind("copies", "", echo, false, nil)))
 	deleteExchange(s.ladder.HoldingQueue("work"))(s)
 	require.False(t, w.Publish(t, p, time.Hour).Held)
-	s.until("an echo is on its way", func() bool { return rig.MessagesIn(t, ch, "copies") > 0 })
+	s.until("an echo is on its way", func() bool { return fixture.MessagesIn(t, ch, "copies") > 0 })
 	proxy.StallBoth()
 	time.Sleep(1500 * time.Millisecond) // the fault: it makes the echo slow
 	proxy.Pass()
-	require.Eventually(t, func() bool { return w.Publish(t, p, time.Hour).Held }, patience.Limit, 200*time.Millisecond)
+	require.Eventually(t, func() bool { return w.Publish(t, p, time.Hour).Held }, testwait.Limit, 200*time.Millisecond)
 }

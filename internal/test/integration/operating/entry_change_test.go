@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -28,7 +28,7 @@ func (s *site) declareConsumers(queues ...string) {
 	s.Helper()
 	s.isolatingNew()
 	for _, queue := range queues {
-		require.NoError(s, s.operator.Declare(rig.Unhurried(s), ops.ConsumerObjects{Queue: queue, Destinations: []string{boundDestination}}))
+		require.NoError(s, s.operator.Declare(fixture.Unhurried(s), ops.ConsumerObjects{Queue: queue, Destinations: []string{boundDestination}}))
 	}
 }
 
@@ -71,7 +71,7 @@ func TestParkedByAnEntryReturnsToItsQueueAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1}), rig.Unhurried(t)
+			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1}), fixture.Unhurried(t)
 			s.declareConsumers(c.queue)
 			require.NoError(t, s.operator.Bind(ctx, c.queue, "only"))
 			deleteQueue(c.queue)(s)
@@ -131,7 +131,7 @@ func TestMoveRetriesOfAnEntry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour}), rig.Unhurried(t)
+			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour}), fixture.Unhurried(t)
 			to, queues := s.beside(c.config, c.change...), []string{"orders", hashedQueue}
 			s.declareConsumers(queues...)
 			require.NoError(t, to.operator.Declare(ctx))
@@ -161,12 +161,12 @@ func TestMoveRetriesOfAnEntry(t *testing.T) {
 func (s *site) consumeWithLeastPermissions(t *testing.T, queue string, passive bool) (check func(isolated bool)) {
 	t.Helper()
 	consumer, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
-		Connection: rig.Patient(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))),
+		Connection: fixture.Patient(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))),
 		Queue:      queue, Destinations: consumerDestinations(passive), Passive: passive, Retry: ladder.FixedSteps{50 * time.Millisecond},
 	})
 	require.NoError(t, err)
 	attempts := make(chan string, 10)
-	rig.StartConsumer(t, consumer, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.StartConsumer(t, consumer, func(_ context.Context, d *ladder.Delivery) error {
 		attempts <- fmt.Sprint(d.Attempt, d.Exchange == s.ladder.EntryQueue(queue))
 		if d.Attempt == 1 {
 			return errors.New("busy")
@@ -180,7 +180,7 @@ func (s *site) consumeWithLeastPermissions(t *testing.T, queue string, passive b
 			select {
 			case got := <-attempts:
 				require.Equal(t, want, got, "the attempt, and whether it passed the entry")
-			case <-time.After(patience.Limit):
+			case <-time.After(testwait.Limit):
 				require.Fail(t, brokertest.LostOrEarly+"an attempt did not come")
 			}
 		}
@@ -192,7 +192,7 @@ func TestDefinitionsAndPermissionsForEntries(t *testing.T) {
 	for _, isolated := range []bool{false, true} {
 		t.Run(fmt.Sprint("isolated ", isolated), func(t *testing.T) {
 			t.Parallel()
-			s, ctx := newSite(t, brokertest.For(t).Broker, plus), rig.Unhurried(t)
+			s, ctx := newSite(t, brokertest.For(t).Broker, plus), fixture.Unhurried(t)
 			objects := ops.ConsumerObjects{Queue: "mail.er", Destinations: []string{"mail"}}
 			text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{
 				VHost: s.vhost, Entries: !isolated, Isolated: isolated, Consumers: []ops.ConsumerObjects{objects},
@@ -213,11 +213,11 @@ func TestDefinitionsAndPermissionsForEntries(t *testing.T) {
 
 func TestPermissionsSufficeToIsolate(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, plus), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, plus), fixture.Unhurried(t)
 	check := s.isolatingNew().consumeWithLeastPermissions(t, "mailer", false)
 	check(true)
 	with := func(p ops.Permissions) *ops.Operator {
-		return s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(s.user(p)) })
+		return s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(s.user(p)) })
 	}
 	p := ops.OperatorPermissions(s.ladder)
 	require.ErrorIs(t, isolate(ctx, with(p), undone, "mailer"), ladder.ErrAccessRefused)

@@ -18,8 +18,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -29,47 +29,47 @@ var brief = ladder.Config{Levels: 2, Unit: 100 * time.Millisecond}
 func TestFullQueueDelaysNoOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, c, full := s.ladder, rig.Patient(s.url), sameHoldingQueue(s.ladder, "full", "healthy")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	l, c, full := s.ladder, fixture.Patient(s.url), sameHoldingQueue(s.ladder, "full", "healthy")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
 	_, stop := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: full, Destinations: []string{full}, QueueArguments: refusing()})
 	require.NoError(t, stop())
 	healthy, _ := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: "healthy", Destinations: []string{"healthy"}})
 
 	for sent := 50; sent <= 100; sent += 50 { // a quorum queue accepts a burst beyond its limit
 		sendMany(t, p, l, 50, full, "healthy")
-		assert.Zero(t, rig.AllArrived(t, 2*sent, healthy))
+		assert.Zero(t, fixture.AllArrived(t, 2*sent, healthy))
 	}
-	require.LessOrEqual(t, rig.MessageCount(t, s.url, full), 50)
-	assert.Zero(t, rig.AllArrived(t, 100, rig.Collect(t, rig.ChannelOn(t, s.conn), l, full)), "when it has room again")
+	require.LessOrEqual(t, fixture.MessageCount(t, s.url, full), 50)
+	assert.Zero(t, fixture.AllArrived(t, 100, fixture.Collect(t, fixture.ChannelOn(t, s.conn), l, full)), "when it has room again")
 }
 
 // The queue existed before, so only its retries pass the entry.
 func TestRetriesOfAFullQueueDelayNoOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, c := s.ladder, rig.Patient(s.url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	l, c := s.ladder, fixture.Patient(s.url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
 	s.do(func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare("full", true, false, false, false, refusing())
 		return err
 	})
 	const retries = 40
 	taken, fail := make(chan struct{}, 3*retries), make(chan struct{})
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: c, Queue: "full", Destinations: []string{"full"}, Concurrency: retries, Prefetch: retries,
-		ShutdownTimeout: patience.Limit, Retry: ladder.FixedSteps{brief.Unit},
+		ShutdownTimeout: testwait.Limit, Retry: ladder.FixedSteps{brief.Unit},
 	}, func(context.Context, *ladder.Delivery) error {
 		taken <- struct{}{}
 		<-fail
 		return errors.New("busy")
 	})
 	for range retries {
-		require.NoError(t, p.Publish(patience.Context(t), "full", amqp.Publishing{}))
-		rig.Receive(t, taken)
+		require.NoError(t, p.Publish(testwait.Context(t), "full", amqp.Publishing{}))
+		fixture.Receive(t, taken)
 	}
 	stopped := make(chan error, 1)
 	go func() { stopped <- stop() }()
-	ch := rig.ChannelOn(t, s.conn)
+	ch := fixture.ChannelOn(t, s.conn)
 	require.NoError(t, ch.Confirm(false))
 	s.until("the queue is full", func() bool {
 		confirm, err := ch.PublishWithDeferredConfirm("", "full", false, false, amqp.Publishing{})
@@ -80,25 +80,25 @@ func TestRetriesOfAFullQueueDelayNoOthers(t *testing.T) {
 		fail <- struct{}{}
 		time.Sleep(5 * time.Millisecond) // a quorum queue accepts a burst beyond its limit
 	}
-	require.NoError(t, rig.Receive(t, stopped))
+	require.NoError(t, fixture.Receive(t, stopped))
 
 	sendMany(t, p, l, 50, boundDestination)
-	assert.Zero(t, rig.AllArrived(t, 50, s.collect()))
-	got := rig.Collect(t, ch, l, "full")
+	assert.Zero(t, fixture.AllArrived(t, 50, s.collect()))
+	got := fixture.Collect(t, ch, l, "full")
 	s.until("the retries arrive", func() bool { return entered(l, got.List())[2] == retries })
 }
 
 func TestWhatPassesTheEntry(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, c := s.ladder, rig.Patient(s.url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
-	ch := rig.ChannelOn(t, s.conn)
-	rig.DeclareBound(t, ch, l, "existing")
-	rig.DeclareBound(t, ch, l, "unprepared", "unprepared", l.RetryDestination("unprepared"))
-	rig.DeclareBound(t, ch, l, "pattern")
+	l, c := s.ladder, fixture.Patient(s.url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	ch := fixture.ChannelOn(t, s.conn)
+	fixture.DeclareBound(t, ch, l, "existing")
+	fixture.DeclareBound(t, ch, l, "unprepared", "unprepared", l.RetryDestination("unprepared"))
+	fixture.DeclareBound(t, ch, l, "pattern")
 	require.NoError(t, ch.QueueBind("pattern", "#.pattern", l.DeliveryExchange(), false, nil))
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "passive", Destinations: []string{"passive"}, Arguments: refusing()}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "passive", Destinations: []string{"passive"}, Arguments: refusing()}))
 	_, stop := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: boundQueue})
 	require.NoError(t, stop())
 	_, err := ch.QueueDelete(boundQueue, false, false, false)
@@ -126,7 +126,7 @@ func TestWhatPassesTheEntry(t *testing.T) {
 		}
 		got, _ := retrying(t, l, test.config)
 		sendMany(t, p, l, 1, destination)
-		assert.Zero(t, rig.AllArrived(t, 2, got), destination)
+		assert.Zero(t, fixture.AllArrived(t, 2, got), destination)
 		assert.Equal(t, test.want, entered(l, got.List()), destination)
 		for _, a := range got.List() {
 			assert.Equal(t, destination, a.Destination)
@@ -137,18 +137,18 @@ func TestWhatPassesTheEntry(t *testing.T) {
 func TestRetriesOfACatchAllQueueDoNotMultiply(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, c := s.ladder, rig.Patient(s.url)
+	l, c := s.ladder, fixture.Patient(s.url)
 	s.do(func(ch *amqp.Channel) error { return ch.QueueBind(boundQueue, "#", l.DeliveryExchange(), false, nil) })
 	last := make(chan string, 100)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Concurrency: 1, Retry: ladder.FixedSteps{0, 0, 0}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			if d.Attempt == 4 {
 				last <- d.RoutingKey
 			}
-			return rig.ErrTest
+			return fixture.ErrTest
 		})
-	sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), l, 1, "any")
-	assert.Equal(t, "0.0."+l.RetryDestination(boundQueue), rig.Receive(t, last))
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), l, 1, "any")
+	assert.Equal(t, "0.0."+l.RetryDestination(boundQueue), fixture.Receive(t, last))
 }
 
 func TestConsumersThatStartTogetherAgree(t *testing.T) {
@@ -158,23 +158,23 @@ func TestConsumersThatStartTogetherAgree(t *testing.T) {
 	for i := range consumers {
 		var err error
 		consumers[i], err = ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
-			Connection: rig.Patient(s.url), Queue: "new", Destinations: []string{"new"}, Retry: ladder.FixedSteps{brief.Unit},
+			Connection: fixture.Patient(s.url), Queue: "new", Destinations: []string{"new"}, Retry: ladder.FixedSteps{brief.Unit},
 			QueueArguments: map[string]any{"x-max-length": 100, "x-overflow": "reject-publish"},
 		})
 		require.NoError(t, err)
 	}
-	var got rig.Arrivals
-	rig.StartAtOnce(t, failOnce(&got), consumers...)
-	sendMany(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), s.ladder, 10, "new")
-	assert.Zero(t, rig.AllArrived(t, 20, &got))
+	var got fixture.Arrivals
+	fixture.StartAtOnce(t, failOnce(&got), consumers...)
+	sendMany(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), s.ladder, 10, "new")
+	assert.Zero(t, fixture.AllArrived(t, 20, &got))
 	assert.Equal(t, map[int]int{1: 10, 2: 10}, entered(s.ladder, got.List()))
 }
 
 func TestBindingAnIsolatedQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief).isolatingNew()
-	l, c, ctx := s.ladder, rig.Patient(s.url), rig.Unhurried(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	l, c, ctx := s.ladder, fixture.Patient(s.url), fixture.Unhurried(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "new", Destinations: []string{"twice", "again", "gone"}}))
 	require.NoError(t, s.operator.Bind(ctx, "new", "again", "added"))
 	require.NoError(t, s.operator.Unbind(ctx, "new", "gone"))
@@ -184,8 +184,8 @@ func TestBindingAnIsolatedQueue(t *testing.T) {
 	s.finds(ops.DestinationDoubled, "queue new") // only an operator can unbind without a risk
 	require.NoError(t, isolate(ctx, s.operator, checked, "new"))
 	sendMany(t, p, l, 1, "gone", "twice", "again", "added")
-	rig.WaitForCount(t, s.url, l.ParkingQueue(), 1)
-	assert.Zero(t, rig.AllArrived(t, 6, got))
+	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 1)
+	assert.Zero(t, fixture.AllArrived(t, 6, got))
 	assert.Equal(t, map[int]int{1: 3, 2: 3}, entered(l, got.List()))
 }
 
@@ -200,17 +200,17 @@ func TestConsumerWorksWithoutPermissionForItsEntry(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, brief).isolatingNew()
-			l, c := s.ladder, rig.Patient(rig.AsUser(t, s.url, test.names, test.names, test.names))
+			l, c := s.ladder, fixture.Patient(fixture.AsUser(t, s.url, test.names, test.names, test.names))
 			uri, err := amqp.ParseURI(c.URLs[0])
 			require.NoError(t, err)
-			for _, exchange := range append(rig.HoldingExchanges(t, l, s.url), l.Level(0), l.DeliveryExchange()) {
-				require.NoError(t, s.broker.PermitTopics(patience.Context(t), uri.Username, s.vhost, exchange, test.write, test.read))
+			for _, exchange := range append(fixture.HoldingExchanges(t, l, s.url), l.Level(0), l.DeliveryExchange()) {
+				require.NoError(t, s.broker.PermitTopics(testwait.Context(t), uri.Username, s.vhost, exchange, test.write, test.read))
 			}
-			var log rig.LockedBuffer
+			var log fixture.LockedBuffer
 			c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			got, stop := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: "work", Destinations: []string{"work"}})
-			sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, 1, "work")
-			assert.Zero(t, rig.AllArrived(t, 2, got))
+			sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 1, "work")
+			assert.Zero(t, fixture.AllArrived(t, 2, got))
 			assert.Zero(t, entered(l, got.List())[2])
 			require.NoError(t, stop())
 			assert.Equal(t, 1, strings.Count(log.String(), "retries use no entry queue"), log.String())
@@ -221,14 +221,14 @@ func TestConsumerWorksWithoutPermissionForItsEntry(t *testing.T) {
 // A level that waited for one of the sick queues would try again only after three minutes.
 func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 	t.Parallel()
-	nodes, ctx := brokertest.Cluster(t, 3), rig.Unhurried(t)
+	nodes, ctx := brokertest.Cluster(t, 3), fixture.Unhurried(t)
 	err := nodes[0].Eval(ctx, // RabbitMQ's default
 		`{[ok, ok, ok], []} = rpc:multicall(application, set_env, [rabbit, dead_letter_worker_publisher_confirm_timeout, 180000]).`)
 	require.NoError(t, err)
-	rig.LogQueuesOnFailure(t, nodes[0])
+	fixture.LogQueuesOnFailure(t, nodes[0])
 	vhost := nodes[0].LastingVHost(t)
 	s := newSiteIn(t, nodes[0], nodes[0].URL(vhost), brief).isolatingNew()
-	l, c := s.ladder, rig.Patient(s.url)
+	l, c := s.ladder, fixture.Patient(s.url)
 	sick := map[string][]string{}
 	for queue, arguments := range map[string]amqp.Table{
 		"full":     refusing(),
@@ -238,21 +238,21 @@ func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 		destination := sameHoldingQueue(l, queue, "healthy")
 		sick[queue] = []string{destination, entry.Of(l.String(), queue).Address()}
 		_, stop := retrying(t, l, ladder.ConsumerConfig{
-			Connection: rig.Patient(nodes[2].URL(vhost)), Queue: queue, Destinations: []string{destination}, QueueArguments: arguments,
+			Connection: fixture.Patient(nodes[2].URL(vhost)), Queue: queue, Destinations: []string{destination}, QueueArguments: arguments,
 		})
 		require.NoError(t, stop())
 	}
 	healthy, _ := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: "healthy", Destinations: []string{"healthy"}})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
 	require.NoError(t, nodes[2].Stop(ctx))
 
 	attempts := 0
 	round := func(what string, destinations ...string) {
 		sendMany(t, p, l, 100, append(destinations, "healthy")...)
 		list := healthy.WaitFor(t, attempts+200)[attempts:]
-		rig.RequireOnTime(t, list)
+		fixture.RequireOnTime(t, list)
 		attempts += 200
-		worst := slices.MaxFunc(list, func(a, b rig.Arrival) int { return cmp.Compare(a.Lateness, b.Lateness) })
+		worst := slices.MaxFunc(list, func(a, b fixture.Arrival) int { return cmp.Compare(a.Lateness, b.Lateness) })
 		t.Logf("%s: at most %v late", what, worst.Lateness)
 	}
 	round("alone")
@@ -260,11 +260,11 @@ func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 		round(queue, destinations...)
 	}
 	round("alone again")
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
 	if strings.HasPrefix(s.broker.Version(), "3.") { // it hides the bindings of a stopped classic queue
-		rig.WaitForCount(t, s.url, l.ParkingQueue(), 200)
+		fixture.WaitForCount(t, s.url, l.ParkingQueue(), 200)
 		delete(sick, "classic")
 	}
 	for queue := range sick {

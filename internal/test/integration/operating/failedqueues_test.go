@@ -10,8 +10,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -22,7 +22,7 @@ func (s *site) putFailed(queue, id string) {
 
 func TestPoliciesOfFailedQueues(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.declareConsumers("mailer")
 	for key, code := range map[string]ops.Code{
 		"expires": ops.PolicyExpires, "message-ttl": ops.PolicyTTL, "delivery-limit": ops.PolicyDeliveryLimit,
@@ -38,11 +38,11 @@ func TestPoliciesOfFailedQueues(t *testing.T) {
 
 func TestFailedQueueOutlivesItsQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic))
 	s.declareConsumers("mailer")
-	s.beside(rig.Slow(classic, rig.Named("other"))).declareConsumers("theirs", "payment.failed")
+	s.beside(fixture.Slow(classic, fixture.Named("other"))).declareConsumers("theirs", "payment.failed")
 	queueLike("login.failed", nil)(s) // another program's events
-	require.NoError(t, s.operator.Declare(patience.Context(t), ops.ConsumerObjects{Queue: "order.failed", FailedQueue: "archive"}))
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "order.failed", FailedQueue: "archive"}))
 	for _, queue := range []string{"order", "theirs", "payment", "login", "mailer"} {
 		s.putFailed(queue, "1")
 	}
@@ -51,13 +51,13 @@ func TestFailedQueueOutlivesItsQueue(t *testing.T) {
 
 	for _, o := range []*ops.Operator{s.operator, s.filtered(omitStatistics).operator} {
 		s.until("it shows only this failed queue", func() bool {
-			report, err := o.Glance(patience.Context(t))
+			report, err := o.Glance(testwait.Context(t))
 			require.NoError(t, err)
 			return assert.ObjectsAreEqual([]ops.FailedQueue{{Queue: "mailer.failed", Ready: 1}}, report.FailedQueues)
 		})
 	}
 	assert.Contains(t, s.findsSaying(ops.FailedNotEmpty, "queue mailer.failed", "no queue mailer").Remedy, "start a consumer")
-	result, err := s.operator.ReplayFailed(patience.Context(t), "mailer", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "mailer", nil)
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorIs(t, result.Errors[0], ladder.ErrUnroutable)
@@ -65,17 +65,17 @@ func TestFailedQueueOutlivesItsQueue(t *testing.T) {
 
 	s.declareConsumers("mailer")
 	s.waitForDepth("mailer.failed", 1)
-	_, err = s.operator.ReplayFailed(patience.Context(t), "mailer", nil)
+	_, err = s.operator.ReplayFailed(testwait.Context(t), "mailer", nil)
 	require.NoError(t, err)
 	s.waitForDepth("mailer", 1)
 }
 
 func TestALengthLimitDropsNoFailedMessage(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.putPolicy("short", "failed$", 0, map[string]any{"max-length": 1})
 	s.declareConsumers("declared")
-	retrying(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "consumed"})
+	retrying(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "consumed"})
 	for _, queue := range []string{"declared", "consumed"} {
 		s.putFailed(queue, "first")
 		s.putFailed(queue, "second") // a quorum queue refuses only those after it

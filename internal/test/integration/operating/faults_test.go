@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -32,7 +32,7 @@ func gentle(change ...func(*ladder.Config)) ladder.Config {
 func (s *site) through(change ...func(*ops.Config)) (*ops.Operator, *brokertest.FaultProxy) {
 	s.Helper()
 	proxy, url := brokertest.Proxied(s, s.url)
-	return s.newOperator(append(change, func(c *ops.Config) { c.Connection = rig.ConnectionTo(url) })...), proxy
+	return s.newOperator(append(change, func(c *ops.Config) { c.Connection = fixture.ConnectionTo(url) })...), proxy
 }
 
 // cutting breaks the proxy's connections repeatedly until the test ends.
@@ -64,7 +64,7 @@ func TestFaultLostConnectionsAreErrors(t *testing.T) {
 			cutting(t, proxy)
 			whole, lost := 0, 0
 			for range 40 {
-				report, err := operator.Inspect(patience.Context(t))
+				report, err := operator.Inspect(testwait.Context(t))
 				if err != nil {
 					lost++
 					assertLost(t, err)
@@ -92,7 +92,7 @@ func assertLost(t *testing.T, err error) {
 func TestFaultInterruptedMovesLoseNothing(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, gentle()), newSite(t, broker, gentle(rig.Named("new")))
+	from, to := newSite(t, broker, gentle()), newSite(t, broker, gentle(fixture.Named("new")))
 	const messages = 2000
 	from.fill(messages, 20*time.Minute, time.Hour)
 	for range 10 {
@@ -104,7 +104,7 @@ func TestFaultInterruptedMovesLoseNothing(t *testing.T) {
 		}
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
-	_, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	_, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Zero(t, from.inspect().Waiting)
 	moved := int64(0)
@@ -121,7 +121,7 @@ func TestFaultInterruptedMovesLoseNothing(t *testing.T) {
 func TestMoveKeepsWhatIsTooLongForTheOtherLadder(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 20, Unit: time.Minute})
+	from, to := newSite(t, broker, fixture.Slow()), newSite(t, broker, ladder.Config{Levels: 20, Unit: time.Minute})
 	long := strings.Repeat("d", from.ladder.MaxDestination())
 	for range 3 {
 		route, err := from.ladder.Route(80*time.Minute, long)
@@ -132,7 +132,7 @@ func TestMoveKeepsWhatIsTooLongForTheOtherLadder(t *testing.T) {
 	require.NoError(t, err)
 	from.publish(route.Exchange, route.Key, amqp.Publishing{})
 
-	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 3, result.Kept)
 	assert.Equal(t, 1, result.Done)
@@ -145,8 +145,8 @@ func TestMoveKeepsWhatIsTooLongForTheOtherLadder(t *testing.T) {
 func TestMoveFromAQueueThatIsDeleted(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 20, Unit: time.Minute})
-	ctx := patience.Context(t)
+	from, to := newSite(t, broker, fixture.Slow()), newSite(t, broker, ladder.Config{Levels: 20, Unit: time.Minute})
+	ctx := testwait.Context(t)
 	ended := make(chan error, 1)
 	begun := make(chan struct{}, 1)
 	from.fill(1, time.Hour, 2*time.Hour)
@@ -166,29 +166,29 @@ func TestMoveFromAQueueThatIsDeleted(t *testing.T) {
 
 func TestFindsThatTheManagementAPITellsNothing(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	works := s.operator
 	s.operator = s.newOperator(func(c *ops.Config) { c.ManagementURL = "http://127.0.0.1:1" })
 	found := s.finds(ops.ManagementUnreachable, "management API")
 	assert.Equal(t, ops.Warning, found.Severity)
-	require.NoError(t, s.operator.Verify(patience.Context(t), ops.Error))
+	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Error))
 	var findings *ops.FindingsError
-	require.ErrorAs(t, s.operator.Verify(patience.Context(t), ops.Warning), &findings)
+	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Warning), &findings)
 	s.operator = works
 	s.healthy()
 }
 
 func TestConnectErrors(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	wrong := s.newOperator(func(c *ops.Config) {
-		c.Connection = rig.ConnectionTo(s.broker.UserURL("nobody", "secret", s.vhost))
+		c.Connection = fixture.ConnectionTo(s.broker.UserURL("nobody", "secret", s.vhost))
 	})
-	_, err := wrong.Inspect(patience.Context(t))
+	_, err := wrong.Inspect(testwait.Context(t))
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	require.NotErrorIs(t, err, ladder.ErrNotConnected)
 	assert.NotContains(t, err.Error(), "secret")
-	away := s.newOperator(func(c *ops.Config) { c.Connection = rig.ConnectionTo("amqp://127.0.0.1:1/") })
-	_, err = away.Inspect(patience.Context(t))
+	away := s.newOperator(func(c *ops.Config) { c.Connection = fixture.ConnectionTo("amqp://127.0.0.1:1/") })
+	_, err = away.Inspect(testwait.Context(t))
 	require.ErrorIs(t, err, ladder.ErrNotConnected)
 }

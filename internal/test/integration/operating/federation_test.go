@@ -10,8 +10,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -20,11 +20,11 @@ import (
 func TestFaultFederationPolicy(t *testing.T) {
 	broker := brokertest.Private(t)
 	// Newer versions split the plugin into several.
-	_, err := broker.Ctl(rig.Unhurried(t), "eval", `ok = rabbit:start_apps([A || A <- [rabbitmq_federation_common,
+	_, err := broker.Ctl(fixture.Unhurried(t), "eval", `ok = rabbit:start_apps([A || A <- [rabbitmq_federation_common,
 		rabbitmq_exchange_federation, rabbitmq_queue_federation, rabbitmq_federation], is_list(code:lib_dir(A))]).`)
 	require.NoError(t, err)
 	s := newSite(t, broker, ladder.Config{Levels: 2})
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: boundQueue, Destinations: []string{boundDestination}}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: boundQueue, Destinations: []string{boundDestination}}))
 	for _, c := range []struct {
 		pattern, applyTo, key, says string
 		severity                    ops.Severity
@@ -34,15 +34,15 @@ func TestFaultFederationPolicy(t *testing.T) {
 		{`^inbox`, "queues", "federation-upstream", "the failed queues inbox.failed", ops.Warning},
 	} {
 		p := brokertest.Policy{Pattern: c.pattern, ApplyTo: c.applyTo, Definition: map[string]any{c.key: "all"}}
-		require.NoError(t, broker.SetPolicy(patience.Context(t), s.vhost, "federate", p))
+		require.NoError(t, broker.SetPolicy(testwait.Context(t), s.vhost, "federate", p))
 		found := s.findsSaying(ops.PolicyFederation, "policy federate", c.says)
 		assert.Equal(t, c.severity, found.Severity)
 
 		p.Pattern = regexp.MustCompile(`pattern to (\S+)`).FindStringSubmatch(found.Remedy)[1]
-		require.NoError(t, broker.SetPolicy(patience.Context(t), s.vhost, "federate", p))
+		require.NoError(t, broker.SetPolicy(testwait.Context(t), s.vhost, "federate", p))
 		s.until("the repair has worked", func() bool { return len(s.inspect().Findings) == 0 })
 		// The broker's own matching agrees, and the user's objects are still federated.
-		matched, err := broker.Ctl(patience.Context(t), "eval", fmt.Sprintf(`[N || N <- [%q, %q], re:run(N, %q) =/= nomatch].`, s.ladder.Level(1), boundQueue, p.Pattern))
+		matched, err := broker.Ctl(testwait.Context(t), "eval", fmt.Sprintf(`[N || N <- [%q, %q], re:run(N, %q) =/= nomatch].`, s.ladder.Level(1), boundQueue, p.Pattern))
 		require.NoError(t, err)
 		assert.Contains(t, matched, `["inbox"]`)
 	}
@@ -51,7 +51,7 @@ func TestFaultFederationPolicy(t *testing.T) {
 func TestExpiresPolicyOfADeletedFailedQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2})
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "mailer", Destinations: []string{"mail"}}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "mailer", Destinations: []string{"mail"}}))
 	// No Consumer uses the bound queue, so it is not expected to have a failed queue.
 	s.putPolicy("tidy", `\.failed$`, 0, map[string]any{"expires": 3_600_000})
 	deleteQueue("mailer.failed")(s)

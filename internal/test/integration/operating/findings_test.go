@@ -11,8 +11,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -141,7 +141,7 @@ var faults = []fault{
 		code: ops.PolicyAlternateExchange, severity: ops.Warning, object: "policy harm", says: "amq.fanout",
 	},
 	{
-		name: "a message is overdue", config: rig.Slow(classic, func(c *ladder.Config) { c.Unit = 10 * time.Second }),
+		name: "a message is overdue", config: fixture.Slow(classic, func(c *ladder.Config) { c.Unit = 10 * time.Second }),
 		make: func(s *site) {
 			s.publish("", s.ladder.Level(3), amqp.Publishing{Timestamp: time.Now().Add(-time.Hour)})
 		},
@@ -180,9 +180,9 @@ var faults = []fault{
 		code: ops.FailedNotEmpty, severity: ops.Warning, object: "queue inbox.failed", says: "1 message",
 	},
 	{
-		name: "a quorum queue is behind a classic ladder", config: rig.Slow(classic),
+		name: "a quorum queue is behind a classic ladder", config: fixture.Slow(classic),
 		make: inOrder(queueLike("replicated", amqp.Table{"x-queue-type": "quorum"}), func(s *site) {
-			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(s), ch, "replicated", "some") })
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(s), ch, "replicated", "some") })
 		}),
 		heal: deleteQueue("replicated"),
 		code: ops.ClassicWithQuorum, severity: ops.Warning, object: "queue replicated",
@@ -214,7 +214,7 @@ var faults = []fault{
 	{
 		name: "a bound queue rejects what is too much",
 		make: inOrder(queueLike("small", amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(10), "x-overflow": "reject-publish"}), func(s *site) {
-			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(s), ch, "small", "some") })
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(s), ch, "small", "some") })
 		}),
 		heal: deleteQueue("small"),
 		code: ops.DestinationRejects, severity: ops.Warning, object: "queue small", says: "max-length 10",
@@ -235,14 +235,14 @@ var faults = []fault{
 			config.Levels = 2
 			other, err := ladder.New(config)
 			require.NoError(s, err)
-			s.do(func(ch *amqp.Channel) error { return other.Declare(patience.Context(s), ch) })
+			s.do(func(ch *amqp.Channel) error { return other.Declare(testwait.Context(s), ch) })
 		},
 		heal: func(s *site) {
 			config := s.ladder.Config()
 			config.Levels = 2
 			other, err := ladder.New(config)
 			require.NoError(s, err)
-			s.do(func(ch *amqp.Channel) error { return other.Remove(patience.Context(s), ch) })
+			s.do(func(ch *amqp.Channel) error { return other.Remove(testwait.Context(s), ch) })
 		},
 		code: ops.OtherGeometry, severity: ops.Warning, object: "ladder ladder.2x10m",
 	},
@@ -250,11 +250,11 @@ var faults = []fault{
 		name: "another environment has a queue of the same name",
 		make: func(s *site) {
 			s.do(func(ch *amqp.Channel) error {
-				return errors.Join(staging(s).Declare(patience.Context(s), ch), staging(s).Bind(patience.Context(s), ch, boundQueue, boundDestination))
+				return errors.Join(staging(s).Declare(testwait.Context(s), ch), staging(s).Bind(testwait.Context(s), ch, boundQueue, boundDestination))
 			})
 		},
 		heal: func(s *site) {
-			s.do(func(ch *amqp.Channel) error { return staging(s).Remove(patience.Context(s), ch) })
+			s.do(func(ch *amqp.Channel) error { return staging(s).Remove(testwait.Context(s), ch) })
 		},
 		code: ops.SharedQueue, severity: ops.Warning, object: "queue " + boundQueue, says: "staging.2x10m",
 	},
@@ -293,7 +293,7 @@ func TestFindings(t *testing.T) {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
 			if f.config.Levels == 0 {
-				f.config = rig.Slow()
+				f.config = fixture.Slow()
 			}
 			var change []func(*ops.Config)
 			if f.change != nil {
@@ -307,27 +307,27 @@ func TestFindings(t *testing.T) {
 			found := s.findsSaying(f.code, prefixed(s, f.object), prefixed(s, f.says))
 			assert.Equal(t, f.severity, found.Severity)
 			assert.NotEmpty(t, found.Remedy)
-			require.Error(t, s.operator.Verify(patience.Context(t), ops.Warning))
+			require.Error(t, s.operator.Verify(testwait.Context(t), ops.Warning))
 			f.heal(s)
 			s.healthy()
-			require.NoError(t, s.operator.Verify(patience.Context(t), ops.Warning))
+			require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Warning))
 		})
 	}
 }
 
 func TestVerifyTellsErrorsFromWarnings(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	bind("all", "PREFIX.delivery", "#.delivery")(s)
 	s.finds(ops.DestinationOverlap, "")
-	require.NoError(t, s.operator.Verify(patience.Context(t), ops.Error))
+	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Error))
 	var findings *ops.FindingsError
-	require.ErrorAs(t, s.operator.Verify(patience.Context(t), ops.Warning), &findings)
+	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Warning), &findings)
 	assert.Equal(t, ops.Warning, findings.Report.Worst())
 	require.ErrorContains(t, findings, "destination-overlap")
 	deleteQueue("PREFIX.level-00")(s)
 	s.finds(ops.QueueMissing, "")
-	require.ErrorAs(t, s.operator.Verify(patience.Context(t), ops.Error), &findings)
+	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Error), &findings)
 	assert.Equal(t, ops.Error, findings.Report.Worst())
 }
 
@@ -346,14 +346,14 @@ func TestFaultInspectStuckDeadLetters(t *testing.T) {
 	assert.Equal(t, ops.Error, found.Severity)
 	assert.EqualValues(t, 3, report.Waiting)
 	assert.EqualValues(t, 3, report.Levels[0].Stuck)
-	to := s.beside(rig.Slow(classic, rig.Named("other")))
+	to := s.beside(fixture.Slow(classic, fixture.Named("other")))
 	to.declareConsumers()
-	_, err = s.filtered(omitStatistics).operator.Move(rig.Unhurried(t), to.operator, nil)
+	_, err = s.filtered(omitStatistics).operator.Move(fixture.Unhurried(t), to.operator, nil)
 	assert.ErrorContains(t, err, "3 in "+s.ladder.Level(0), "a move without statistics")
 	s.declare()
 	// Messages that move on before the destination is bound again are parked.
 	s.until("none is stuck", func() bool { return s.depth(boundQueue)+s.depth(s.ladder.ParkingQueue()) == 3 })
-	_, err = s.operator.ReplayParked(patience.Context(t), nil, nil)
+	_, err = s.operator.ReplayParked(testwait.Context(t), nil, nil)
 	require.NoError(t, err)
 	s.healthy()
 }
@@ -361,7 +361,7 @@ func TestFaultInspectStuckDeadLetters(t *testing.T) {
 // A quorum queue can restart without a leader if its node was killed right after the declaration.
 func TestFaultInspectAQueueWithoutALeader(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.Controlled(t), rig.Slow())
+	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
 	s.healthy()
 	for queue, says := range map[string]string{s.ladder.Level(1): "no leader", boundQueue: "a level stands still for all destinations"} {
 		s.tellMember(queue, "stop")
@@ -379,8 +379,8 @@ func TestFaultInspectAfterARestart(t *testing.T) {
 	s := newSite(t, broker, ladder.Config{Levels: 16})
 	brokertest.UseLevels(t, s.url)
 	// According to its key, this message has waited for six minutes.
-	p := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), boundDestination, 3700*time.Second, amqp.Publishing{}, ladder.WithSlack(400*time.Second)))
+	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), boundDestination, 3700*time.Second, amqp.Publishing{}, ladder.WithSlack(400*time.Second)))
 	s.healthy()
 	// This one was published an hour ago.
 	route, err := s.ladder.Route(3*time.Hour, boundDestination)
@@ -390,7 +390,7 @@ func TestFaultInspectAfterARestart(t *testing.T) {
 	assert.Equal(t, ops.Warning, found.Severity)
 	assert.Contains(t, found.Remedy, "realign`")
 	s.fill(50, time.Hour, 2*time.Hour)
-	result, err := s.operator.Realign(patience.Context(t), nil)
+	result, err := s.operator.Realign(testwait.Context(t), nil)
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, result.Done, 52)
 	s.healthy()
@@ -400,11 +400,11 @@ func TestFaultInspectAfterARestart(t *testing.T) {
 // This test does not run in parallel with tests that would notice the alarm.
 func TestFaultInspectAlarms(t *testing.T) {
 	broker := brokertest.Controlled(t)
-	s := newSite(t, broker, rig.Slow())
+	s := newSite(t, broker, fixture.Slow())
 	s.healthy()
-	end := rig.Change(t, broker, []string{"set_disk_free_limit", "1000000000000000"}, []string{"set_disk_free_limit", "1000000"})
+	end := fixture.Change(t, broker, []string{"set_disk_free_limit", "1000000000000000"}, []string{"set_disk_free_limit", "1000000"})
 	assert.Equal(t, ops.Error, s.findsSaying(ops.BrokerAlarm, "", "disk alarm").Severity)
-	assert.ErrorContains(t, s.filtered(omitStatistics).operator.Verify(patience.Context(t), ops.Error), "disk alarm")
+	assert.ErrorContains(t, s.filtered(omitStatistics).operator.Verify(testwait.Context(t), ops.Error), "disk alarm")
 	end()
 	s.healthy()
 }

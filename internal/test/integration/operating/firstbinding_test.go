@@ -12,15 +12,15 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // ruleQueues sets a policy for the queues with a prefix.
 func (s *site) ruleQueues(prefix string, operator bool, definition map[string]any) {
 	s.Helper()
-	require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, prefix,
+	require.NoError(s, s.broker.SetPolicy(testwait.Context(s), s.vhost, prefix,
 		brokertest.Policy{Pattern: "^" + prefix + "[^.]*$", ApplyTo: "queues", Operator: operator, Definition: definition}))
 }
 
@@ -32,7 +32,7 @@ func (s *site) isIsolated(queue string) bool {
 func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	s.ruleQueues("policy", false, map[string]any{"max-length-bytes": 1000, "overflow": "reject-publish"})
 	full := amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish-dlx"}
 	for queue, arguments := range map[string]amqp.Table{
@@ -43,14 +43,14 @@ func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
 	}
 	s.addQueue("temporary", true, full)
 	require.NoError(t, l.Bind(ctx, ch, "bound", "other"))
-	rig.Collect(t, ch, l, "consumed")
+	fixture.Collect(t, ch, l, "consumed")
 
 	for _, queue := range []string{"full", "bound", "drops", "unlimited", "temporary"} {
 		require.NoError(t, s.operator.Bind(ctx, queue, queue))
 	}
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "policy-old"}, ops.ConsumerObjects{Queue: "policy-new"},
 		ops.ConsumerObjects{Queue: "consumed"}, ops.ConsumerObjects{Queue: "ordinary"}))
-	var log rig.LockedBuffer
+	var log fixture.LockedBuffer
 	require.NoError(t, s.newOperator(withoutAPI, func(c *ops.Config) {
 		c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	}).Bind(ctx, "no-api", "no-api"))
@@ -63,14 +63,14 @@ func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
 	}
 
 	got := s.collect()
-	sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, 50, "full", boundDestination)
-	assert.Zero(t, rig.AllArrived(t, 50, got))
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "full", boundDestination)
+	assert.Zero(t, fixture.AllArrived(t, 50, got))
 }
 
 func TestIsolateAllSkipsQueuesThatAPolicyExpires(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	expires := map[string]any{"expires": 3_600_000}
 	s.ruleQueues("user", false, expires)
 	s.ruleQueues("operator", true, expires)

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -30,7 +30,7 @@ func smallFrames(t *testing.T, broker *brokertest.Broker) int {
 	set := func(size int) []string {
 		return []string{"eval", fmt.Sprintf("application:set_env(rabbit, frame_max, %d).", size)}
 	}
-	rig.Change(t, broker, set(size), set(128<<10))
+	fixture.Change(t, broker, set(size), set(128<<10))
 	return size
 }
 
@@ -38,21 +38,21 @@ func smallFrames(t *testing.T, broker *brokertest.Broker) int {
 func TestFaultSmallFrames(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	smallFrames(t, broker)
-	l, url := rig.MustLadder(t, ladder.Config{}), broker.VHost(t)
+	l, url := fixture.MustLadder(t, ladder.Config{}), broker.VHost(t)
 	attempts := make(chan *ladder.Delivery, 10)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{3 * time.Second}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{3 * time.Second}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			attempts <- d
 			return errors.New(strings.Repeat("long", 256))
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for _, delay := range []time.Duration{0, 3 * time.Second, time.Hour, 24 * time.Hour} {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", delay, amqp.Publishing{}))
 	}
 	for range 4 {
-		rig.Receive(t, attempts)
+		fixture.Receive(t, attempts)
 	}
-	for _, d := range rig.FailedMessages(t, l, url, "work.failed", 2) {
+	for _, d := range fixture.FailedMessages(t, l, url, "work.failed", 2) {
 		assert.Equal(t, 2, d.Attempt)
 		assert.Contains(t, d.Failure.Reason, "long")
 	}
@@ -73,8 +73,8 @@ func TestFaultUnreadableInSmallFrames(t *testing.T) {
 		return err
 	})
 	s.publish("", long, amqp.Publishing{Headers: headers, ContentType: long, CorrelationId: long, ReplyTo: long, MessageId: long, Type: long, AppId: long})
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: boundQueue}, func(context.Context, *ladder.Delivery) error { return nil })
-	d := rig.FailedMessages(t, s.ladder, s.url, ladder.FailedQueue(boundQueue), 1)[0]
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(s.url), Queue: boundQueue}, func(context.Context, *ladder.Delivery) error { return nil })
+	d := fixture.FailedMessages(t, s.ladder, s.url, ladder.FailedQueue(boundQueue), 1)[0]
 	require.NotNil(t, d.Failure)
 	assert.Contains(t, d.Failure.Reason, "unreadable headers")
 	assert.Equal(t, long, d.AppId)
@@ -95,11 +95,11 @@ func TestFaultLargestHeadersInSmallFrames(t *testing.T) {
 
 func largestHeaders(t *testing.T, s *site, frame, reserved int) {
 	t.Helper()
-	l, url, ch := s.ladder, s.url, rig.ChannelOn(t, s.conn)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: hashedQueue, Destinations: []string{"work"}}))
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, ch := s.ladder, s.url, fixture.ChannelOn(t, s.conn)
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: hashedQueue, Destinations: []string{"work"}}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	publish := func(destination string, size int) error {
-		return p.PublishDelayed(patience.Context(t), destination, 0, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
+		return p.PublishDelayed(testwait.Context(t), destination, 0, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
 	}
 	refused := sort.Search(frame, func(size int) bool {
 		err := publish("none", size)
@@ -109,14 +109,14 @@ func largestHeaders(t *testing.T, s *site, frame, reserved int) {
 		return err != nil
 	})
 	assert.Greater(t, refused, frame-reserved, "without a delay, only an entry queue adds headers")
-	got := rig.Collect(t, ch, l, hashedQueue)
+	got := fixture.Collect(t, ch, l, hashedQueue)
 	require.NoError(t, publish("work", refused-1))
 	got.WaitFor(t, 1)
 
 	// The number of hops depends on when the message is written, so try some sizes.
 	sent := 0
 	for size := frame / 4; size < frame; size += 50 {
-		err := p.PublishDelayed(patience.Context(t), "work", 4*time.Second, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
+		err := p.PublishDelayed(testwait.Context(t), "work", 4*time.Second, amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}})
 		if err == nil {
 			sent++
 		} else {

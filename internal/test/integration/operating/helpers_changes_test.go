@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // inOrder returns a change that makes several others.
@@ -53,7 +53,7 @@ func queueLike(name string, arguments amqp.Table) func(*site) {
 
 func setPolicy(applyTo, pattern string, operator bool, definition map[string]any) func(*site) {
 	return func(s *site) {
-		require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, "harm", brokertest.Policy{
+		require.NoError(s, s.broker.SetPolicy(testwait.Context(s), s.vhost, "harm", brokertest.Policy{
 			Pattern: pattern, ApplyTo: applyTo, Operator: operator, Definition: definition,
 		}))
 	}
@@ -61,7 +61,7 @@ func setPolicy(applyTo, pattern string, operator bool, definition map[string]any
 
 func deletePolicy(operator bool) func(*site) {
 	return func(s *site) {
-		require.NoError(s, s.broker.DeletePolicy(patience.Context(s), s.vhost, "harm", operator))
+		require.NoError(s, s.broker.DeletePolicy(testwait.Context(s), s.vhost, "harm", operator))
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -26,7 +26,7 @@ func refusing() amqp.Table {
 
 // failOnce returns a handler that fails each first attempt. It collects all attempts, each with its
 // own MessageId.
-func failOnce(got *rig.Arrivals) ladder.Handler {
+func failOnce(got *fixture.Arrivals) ladder.Handler {
 	return func(_ context.Context, d *ladder.Delivery) error {
 		d.MessageId = fmt.Sprint(d.MessageId, "/", d.Attempt)
 		got.Add(d, d.Queue)
@@ -38,10 +38,10 @@ func failOnce(got *rig.Arrivals) ladder.Handler {
 }
 
 // retrying starts a consumer with failOnce. Its retries wait for one unit.
-func retrying(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig) (got *rig.Arrivals, stop func() error) {
+func retrying(t *testing.T, l *ladder.Ladder, config ladder.ConsumerConfig) (got *fixture.Arrivals, stop func() error) {
 	t.Helper()
-	got, config.Retry = &rig.Arrivals{}, ladder.FixedSteps{l.Config().Unit}
-	return got, rig.Start(t, l, config, failOnce(got))
+	got, config.Retry = &fixture.Arrivals{}, ladder.FixedSteps{l.Config().Unit}
+	return got, fixture.Start(t, l, config, failOnce(got))
 }
 
 // sendMany publishes n messages to each destination, with a delay of one unit.
@@ -53,7 +53,7 @@ func sendMany(tb testing.TB, p *ladder.Publisher, l *ladder.Ladder, n int, desti
 			batch = append(batch, ladder.Message{Destination: destination, Delay: l.Config().Unit})
 		}
 	}
-	require.NoError(tb, p.PublishBatch(patience.Context(tb), batch, rig.Internals.WholeDelay()))
+	require.NoError(tb, p.PublishBatch(testwait.Context(tb), batch, fixture.Internals.WholeDelay()))
 }
 
 // keepSending publishes a message every few milliseconds. stop returns how many.
@@ -79,7 +79,7 @@ func keepSending(t *testing.T, p *ladder.Publisher, destination string) (stop fu
 }
 
 // entered counts the arrivals that have passed their queue's entry, by attempt.
-func entered(l *ladder.Ladder, list []rig.Arrival) map[int]int {
+func entered(l *ladder.Ladder, list []fixture.Arrival) map[int]int {
 	counts := map[int]int{}
 	for _, a := range list {
 		if a.Exchange == l.EntryQueue(a.From) {

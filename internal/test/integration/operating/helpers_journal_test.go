@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -20,7 +20,7 @@ var journalled = ladder.Config{Unit: 100 * time.Millisecond, Levels: 10, Journal
 // journal returns the journal as it is now.
 func (s *site) journal() *ops.Journal {
 	s.Helper()
-	j, err := s.operator.JournalReader(time.Time{}).Read(rig.Unhurried(s))
+	j, err := s.operator.JournalReader(time.Time{}).Read(fixture.Unhurried(s))
 	require.NoError(s, err)
 	return j
 }
@@ -33,7 +33,7 @@ func awaitJournal(tb testing.TB, r *ops.JournalReader, check func(*assert.Collec
 		j, err = r.Read(tb.Context())
 		require.NoError(c, err)
 		check(c, j)
-	}, patience.Limit, 200*time.Millisecond)
+	}, testwait.Limit, 200*time.Millisecond)
 	return j
 }
 

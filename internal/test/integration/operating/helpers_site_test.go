@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -71,7 +71,7 @@ func (s *site) beside(config ladder.Config, change ...func(*ops.Config)) *site {
 
 func (s *site) newOperator(change ...func(*ops.Config)) *ops.Operator {
 	s.Helper()
-	config := ops.Config{Ladder: s.ladder, Connection: rig.Patient(s.url), ManagementURL: s.broker.ManagementURL()}
+	config := ops.Config{Ladder: s.ladder, Connection: fixture.Patient(s.url), ManagementURL: s.broker.ManagementURL()}
 	for _, c := range change {
 		c(&config)
 	}
@@ -86,8 +86,8 @@ func withoutAPI(c *ops.Config) { c.ManagementURL = "" }
 // declare declares the ladder and a bound queue.
 func (s *site) declare() {
 	s.Helper()
-	ctx := rig.Unhurried(s)
-	rig.Declaring(s, s.url, func(ch *amqp.Channel) error {
+	ctx := fixture.Unhurried(s)
+	fixture.Declaring(s, s.url, func(ch *amqp.Channel) error {
 		if err := s.ladder.Declare(ctx, ch); err != nil {
 			return err
 		}
@@ -119,16 +119,16 @@ func (s *site) publish(exchange, key string, msg amqp.Publishing) {
 		if err != nil {
 			return err
 		}
-		ack, err := confirm.WaitContext(patience.Context(s))
+		ack, err := confirm.WaitContext(testwait.Context(s))
 		require.True(s, ack)
 		return err
 	})
 }
 
 // collect starts to collect the messages of the bound queue.
-func (s *site) collect() *rig.Arrivals {
+func (s *site) collect() *fixture.Arrivals {
 	s.Helper()
-	return rig.Collect(s, rig.ChannelOn(s, s.conn), s.ladder, boundQueue)
+	return fixture.Collect(s, fixture.ChannelOn(s, s.conn), s.ladder, boundQueue)
 }
 
 // tellMember tells the only member of a quorum queue to "stop" or to "restart".
@@ -148,7 +148,7 @@ func (s *site) tellMember(queue, call string) {
 // withMember runs Erlang code on the broker, with the only member of a quorum queue in Member.
 func (s *site) withMember(queue, code string) {
 	s.Helper()
-	err := s.broker.Eval(patience.Context(s), fmt.Sprintf(
+	err := s.broker.Eval(testwait.Context(s), fmt.Sprintf(
 		`{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)), Member = amqqueue:get_pid(Q), %s.`,
 		s.vhost, queue, code))
 	require.NoError(s, err)
@@ -157,14 +157,14 @@ func (s *site) withMember(queue, code string) {
 // exchanges lists the exchanges of the virtual host.
 func (s *site) exchanges() []string {
 	s.Helper()
-	all, err := s.broker.Exchanges(patience.Context(s), s.vhost)
+	all, err := s.broker.Exchanges(testwait.Context(s), s.vhost)
 	require.NoError(s, err)
 	return all
 }
 
 func (s *site) inspect() *ops.Report {
 	s.Helper()
-	r, err := s.operator.Inspect(patience.Context(s))
+	r, err := s.operator.Inspect(testwait.Context(s))
 	require.NoError(s, err)
 	return r
 }
@@ -209,10 +209,10 @@ func (s *site) reports(code ops.Code, object, says string) (found ops.Finding, r
 	return found, report
 }
 
-// until waits until holds returns true; see patience.Poll.
+// until waits until holds returns true; see testwait.Poll.
 func (s *site) until(what string, holds func() bool) {
 	s.Helper()
-	if !patience.Poll(3*patience.Limit, holds) {
+	if !testwait.Poll(3*testwait.Limit, holds) {
 		require.Fail(s, "not in time: "+what, "the last inspection: %+v", s.inspect().Findings)
 	}
 }
@@ -222,15 +222,15 @@ func (s *site) until(what string, holds func() bool) {
 // that wait must use the operator itself.
 func (s *site) afterStatistics(o *ops.Operator, messages int64) *ops.Operator {
 	s.Helper()
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(s, err)
 	defer api.Close()
-	queues, err := s.broker.Queues(patience.Context(s), s.vhost)
+	queues, err := s.broker.Queues(testwait.Context(s), s.vhost)
 	require.NoError(s, err)
 	s.until(fmt.Sprintf("the statistics show %d messages", messages), func() bool {
 		var sum int64
 		for _, name := range queues {
-			q, err := api.Queue(patience.Context(s), s.vhost, name)
+			q, err := api.Queue(testwait.Context(s), s.vhost, name)
 			if errors.Is(err, management.ErrNotFound) { // it was temporary
 				continue
 			}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -40,12 +40,12 @@ func oneDeadLetter(queue string, detailed time.Duration) rewrite {
 func TestRepeatedSamplesProveNoStandstill(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow())
+	s := newSite(t, broker, fixture.Slow())
 	s.until("it has statistics", func() bool { return s.inspect().Levels[0].DeadLettering != nil })
 	seenWith := func(detailed time.Duration) *site {
 		address, on := doctored(t, broker, oneDeadLetter(s.ladder.Level(0), detailed))
 		on.Store(true)
-		return s.beside(rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+		return s.beside(fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	}
 	seenWith(time.Minute).finds(ops.DeadLettersStuck, "queue "+s.ladder.Level(0))
 	report := seenWith(0).inspect()

@@ -13,17 +13,17 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // withoutStandIn returns a site with holding queues in which ready messages stay ready.
 func withoutStandIn(t *testing.T) *site {
 	t.Helper()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	brokertest.UseLevels(t, s.url)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(rig.Unhurried(t), ch) })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(fixture.Unhurried(t), ch) })
 	return s
 }
 
@@ -46,34 +46,34 @@ func TestRealignUnblocksAHoldingQueue(t *testing.T) {
 	s.putReady("header ignored", 20*time.Minute, 80*time.Minute)
 	s.putReady("long delay", -time.Minute, 2*time.Hour)
 	s.putReady("blocked", 0, time.Millisecond)
-	result, err := s.operator.Realign(rig.Unhurried(t), nil)
+	result, err := s.operator.Realign(fixture.Unhurried(t), nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	require.Len(t, result.Errors, 1)
 	assert.ErrorContains(t, result.Errors[0], "message long delay: it blocks its holding queue")
 	assert.Equal(t, "blocked", got.WaitFor(t, 1)[0].MessageId, brokertest.LostOrEarly)
 	for _, queue := range []string{s.ladder.Level(2), s.ladder.Level(1), s.ladder.HoldingQueue(boundDestination)} {
-		rig.WaitForCount(t, s.url, queue, 1)
+		fixture.WaitForCount(t, s.url, queue, 1)
 	}
 }
 
 func TestMoveWithoutTheAPINamesHoldingQueues(t *testing.T) {
 	t.Parallel()
-	from, to := withoutStandIn(t), newSite(t, brokertest.For(t).Broker, rig.Slow(rig.Named("new")))
+	from, to := withoutStandIn(t), newSite(t, brokertest.For(t).Broker, fixture.Slow(fixture.Named("new")))
 	from.putReady("clock behind", -time.Hour, 40*time.Minute)
-	result, err := from.newOperator(withoutAPI).Move(rig.Unhurried(t), to.operator, nil)
+	result, err := from.newOperator(withoutAPI).Move(fixture.Unhurried(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Contains(t, strings.Join(result.Unseen, "\n"), "messages in holding queues")
-	rig.WaitForCount(t, to.url, to.ladder.Level(2), 1)
+	fixture.WaitForCount(t, to.url, to.ladder.Level(2), 1)
 }
 
 // The message is too new for the statistics when the move begins.
 func TestFaultMoveCountsHeldMessages(t *testing.T) {
 	t.Parallel()
-	from, to := deployedWithHolding(t, rig.Slow()), newSite(t, brokertest.For(t).Broker, rig.Slow(rig.Named("new")))
-	require.NoError(t, from.passiveHolder().PublishDelayed(rig.Unhurried(t), boundDestination, time.Hour, amqp.Publishing{}))
-	result, err := from.operator.Move(rig.Unhurried(t), to.operator, nil)
+	from, to := deployedWithHolding(t, fixture.Slow()), newSite(t, brokertest.For(t).Broker, fixture.Slow(fixture.Named("new")))
+	require.NoError(t, from.passiveHolder().PublishDelayed(fixture.Unhurried(t), boundDestination, time.Hour, amqp.Publishing{}))
+	result, err := from.operator.Move(fixture.Unhurried(t), to.operator, nil)
 	var left *ladder.NotEmptyError
 	require.ErrorAs(t, err, &left)
 	assert.Equal(t, map[string]int{from.ladder.HoldingQueue(boundDestination): 1}, left.Messages)
@@ -84,7 +84,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2})
 	canary := func() *ops.CanaryReport {
-		report, err := s.operator.Canary(rig.Unhurried(t), ops.CanaryConfig{Random: -1, Tolerance: patience.Limit})
+		report, err := s.operator.Canary(fixture.Unhurried(t), ops.CanaryConfig{Random: -1, Tolerance: testwait.Limit})
 		require.NoError(t, err)
 		assertCanary(t, report)
 		require.Len(t, report.Probes, 2)
@@ -94,7 +94,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 		return report
 	}
 	brokertest.UseLevels(t, s.url)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	report := canary()
 	assert.Empty(t, report.Holding)
 	assert.Empty(t, report.HoldingUntested)
@@ -102,7 +102,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	brokertest.UseHolding(t, s.url)
 	assert.Contains(t, canary().HoldingUntested, "ladder declare")
 
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	s.until("the holding queues are tested", func() bool {
 		report = canary()
 		return report.HoldingUntested == ""
@@ -130,7 +130,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 
 func TestPassiveUsersUseImportedHoldingQueues(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow(rig.Named("a+b"))), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow(fixture.Named("a+b"))), fixture.Unhurried(t)
 	brokertest.UseHolding(t, s.url)
 	text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Holding: true})
 	require.NoError(t, err)
@@ -139,16 +139,16 @@ func TestPassiveUsersUseImportedHoldingQueues(t *testing.T) {
 	for _, permissions := range []ops.Permissions{
 		ops.PublisherPermissions(s.ladder, true), ops.ConsumerPermissions(s.ladder, []string{boundQueue}, true),
 	} {
-		p := rig.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.user(permissions)), Passive: true})
+		p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.user(permissions)), Passive: true})
 		require.NoError(t, p.PublishDelayed(ctx, boundDestination, time.Second, amqp.Publishing{}))
 		for _, q := range s.ladder.Holding().Queues {
 			assert.Equal(t, q.Name == "a+b.4x10m.echo.lost", regexp.MustCompile(permissions.Read).MatchString(q.Name), "each echo purges one queue")
 			assert.NotRegexp(t, permissions.Configure, q.Name)
 		}
 	}
-	rig.RequireOnTime(t, got.WaitFor(t, 2)) // the levels would take ten minutes
+	fixture.RequireOnTime(t, got.WaitFor(t, 2)) // the levels would take ten minutes
 
 	s.do(func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(ctx, ch) }) // with the same arguments
 	assert.Equal(t, ops.Permissions{Configure: "^$", Write: `^ladder\.25x1s\.(level-|delivery$)`, Read: "^$"},
-		ops.PublisherPermissions(rig.MustLadder(t, ladder.Config{QueueType: ladder.Classic}), true))
+		ops.PublisherPermissions(fixture.MustLadder(t, ladder.Config{QueueType: ladder.Classic}), true))
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -22,13 +22,13 @@ func deployedWithHolding(t *testing.T, config ladder.Config) *site {
 	t.Helper()
 	s := newSite(t, brokertest.For(t).Broker, config)
 	brokertest.UseHolding(t, s.url)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	return s
 }
 
 func (s *site) passiveHolder() *ladder.Publisher {
 	s.Helper()
-	return rig.HoldingPublisher(s, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url), Passive: true})
+	return fixture.HoldingPublisher(s, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url), Passive: true})
 }
 
 // awaitHoldingKey waits until each holding exchange has just one binding, with this key.
@@ -39,7 +39,7 @@ func (s *site) awaitHoldingKey(key string) {
 	defer api.Close()
 	for _, name := range s.ladder.HoldingQueues() {
 		s.until(name+" is bound with "+key, func() bool {
-			bindings, err := api.BindingsFrom(patience.Context(s), s.vhost, name)
+			bindings, err := api.BindingsFrom(testwait.Context(s), s.vhost, name)
 			require.NoError(s, err)
 			return len(bindings) == 1 && bindings[0].Key == key
 		})
@@ -49,7 +49,7 @@ func (s *site) awaitHoldingKey(key string) {
 // beginRemove returns when the operator's Remove has fenced the holding queues.
 func (s *site) beginRemove() (_ <-chan error, interrupt func()) {
 	s.Helper()
-	ctx, interrupt := context.WithCancel(rig.Unhurried(s))
+	ctx, interrupt := context.WithCancel(fixture.Unhurried(s))
 	ended := make(chan error, 1)
 	go func() { ended <- s.operator.Remove(ctx) }()
 	s.awaitHoldingKey("ladder-remove")
@@ -58,8 +58,8 @@ func (s *site) beginRemove() (_ <-chan error, interrupt func()) {
 
 func requireWhollyGone(t *testing.T, s *site) {
 	t.Helper()
-	rig.RequireGone(t, s.ladder, s.url)
-	left, err := s.operator.HasHolding(patience.Context(t))
+	fixture.RequireGone(t, s.ladder, s.url)
+	left, err := s.operator.HasHolding(testwait.Context(t))
 	require.NoError(t, err)
 	require.False(t, left)
 	exchanges := s.exchanges()
@@ -70,15 +70,15 @@ func requireWhollyGone(t *testing.T, s *site) {
 
 func TestRemoveOnAChannelRefusesHoldingQueues(t *testing.T) {
 	t.Parallel()
-	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	s, ctx := deployedWithHolding(t, fixture.Slow()), fixture.Unhurried(t)
 	before := s.exchanges()
-	err := s.ladder.Remove(ctx, rig.ChannelOn(t, s.conn))
+	err := s.ladder.Remove(ctx, fixture.ChannelOn(t, s.conn))
 	require.ErrorIs(t, err, ladder.ErrHoldingQueues)
 	assert.ErrorContains(t, err, "ops.Operator")
 
 	// A removal that is killed leaves the broker in this state.
 	ended, interrupt := s.beginRemove()
-	require.ErrorIs(t, s.ladder.Remove(ctx, rig.ChannelOn(t, s.conn)), ladder.ErrHoldingQueues)
+	require.ErrorIs(t, s.ladder.Remove(ctx, fixture.ChannelOn(t, s.conn)), ladder.ErrHoldingQueues)
 	interrupt()
 	require.ErrorIs(t, <-ended, context.Canceled)
 	s.awaitHoldingKey("#")
@@ -91,18 +91,18 @@ func TestRemoveOnAChannelRefusesHoldingQueues(t *testing.T) {
 
 func TestRemoveOnAChannelDeletesEchoObjects(t *testing.T) {
 	t.Parallel()
-	s := deployedWithHolding(t, rig.Slow())
+	s := deployedWithHolding(t, fixture.Slow())
 	for _, name := range s.ladder.HoldingQueues() {
 		deleteQueue(name)(s)
 	}
 	s.publish(s.ladder.String()+".hold-echo", "", amqp.Publishing{})
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(rig.Unhurried(t), ch) })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(fixture.Unhurried(t), ch) })
 	requireWhollyGone(t, s)
 }
 
 func TestFaultRemoveKeepsMessagesThatArriveMeanwhile(t *testing.T) {
 	t.Parallel()
-	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	s, ctx := deployedWithHolding(t, fixture.Slow()), fixture.Unhurried(t)
 	p := s.passiveHolder()
 	ended, _ := s.beginRemove()
 	require.NoError(t, p.PublishDelayed(ctx, boundDestination, 40*time.Minute, amqp.Publishing{}))
@@ -115,7 +115,7 @@ func TestFaultRemoveKeepsMessagesThatArriveMeanwhile(t *testing.T) {
 // The statistics hide the message at first, so only the broken fence can save it.
 func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
 	t.Parallel()
-	s, ctx := deployedWithHolding(t, rig.Slow()), rig.Unhurried(t)
+	s, ctx := deployedWithHolding(t, fixture.Slow()), fixture.Unhurried(t)
 	address, stale := doctored(t, s.broker, rewrite{"/api/queues/", func(answer any) any {
 		if queue, ok := answer.(map[string]any); ok {
 			queue["messages"], queue["messages_unacknowledged"] = 0, 0
@@ -141,23 +141,23 @@ func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
 
 func TestFaultRemoveHoldingQueuesBesideAnIdleConsumer(t *testing.T) {
 	t.Parallel()
-	s := deployedWithHolding(t, rig.Slow())
-	connection := rig.Patient(s.url)
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: "idle"}, func(context.Context, *ladder.Delivery) error { return nil })
-	rig.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
+	s := deployedWithHolding(t, fixture.Slow())
+	connection := fixture.Patient(s.url)
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: "idle"}, func(context.Context, *ladder.Delivery) error { return nil })
+	fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
 	deleteExchange(s.ladder.HoldingQueues()[3])(s) // its queue must go, too
 	url := s.user(ops.OperatorPermissions(s.ladder))
-	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).Remove(rig.Unhurried(t)))
+	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }).Remove(fixture.Unhurried(t)))
 	requireWhollyGone(t, s)
 }
 
 func TestRemoveOnAnOldBrokerNeedsNoNewPermission(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	brokertest.UseLevels(t, s.url)
 	s.declare()
 	const names = `^ladder\.4x10m\.(?!hold-|echo)`
 	url := s.user(ops.Permissions{Configure: names, Write: names, Read: names})
-	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }).RemoveByForce(rig.Unhurried(t)))
+	require.NoError(t, s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }).RemoveByForce(fixture.Unhurried(t)))
 	assert.NotContains(t, s.exchanges(), s.ladder.DeliveryExchange())
 }

@@ -11,17 +11,17 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 	t.Parallel()
 	const queue = "new orders" // its entry has only a hash
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Destinations = []string{"order"} })
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(), func(c *ops.Config) { c.Destinations = []string{"order"} })
 	consumer := ops.ConsumerObjects{Queue: queue, Destinations: []string{"order"}}
-	require.NoError(t, s.isolatingNew().operator.Declare(patience.Context(t), consumer))
+	require.NoError(t, s.isolatingNew().operator.Declare(testwait.Context(t), consumer))
 	s.healthy()
 	var got []ops.Destination
 	for _, d := range s.inspect().Destinations {
@@ -34,22 +34,22 @@ func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 	}, got)
 
 	// Only the entry connects the queue to the ladder now.
-	require.NoError(t, s.operator.Unbind(patience.Context(t), queue, s.ladder.RetryDestination(queue)))
-	glance, err := s.operator.Glance(patience.Context(t))
+	require.NoError(t, s.operator.Unbind(testwait.Context(t), queue, s.ladder.RetryDestination(queue)))
+	glance, err := s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Equal(t, []ops.FailedQueue{{Queue: ladder.FailedQueue(queue)}}, glance.FailedQueues)
-	require.NoError(t, s.beside(rig.Slow(rig.Named("other"))).operator.Declare(patience.Context(t), consumer))
+	require.NoError(t, s.beside(fixture.Slow(fixture.Named("other"))).operator.Declare(testwait.Context(t), consumer))
 	s.finds(ops.SharedQueue, "queue "+queue)
 }
 
 // declareOrders declares the isolated queue orders.
 func declareOrders(s *site) {
-	require.NoError(s, s.isolatingNew().operator.Declare(patience.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
+	require.NoError(s, s.isolatingNew().operator.Declare(testwait.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
 }
 
 func TestFindingsOfEntries(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	declareOrders(s)
 	entry := "queue " + s.ladder.EntryQueue("orders")
 
@@ -65,23 +65,23 @@ func TestFindingsOfEntries(t *testing.T) {
 	})
 	s.findsSaying(ops.DestinationDoubled, "queue orders", "matches its retries")
 	unbind("orders", "PREFIX.delivery", "#")(s)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "orders", "order") })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, "orders", "order") })
 	assert.Equal(t, ops.Error, s.findsSaying(ops.DestinationDoubled, "queue orders", "for order come twice").Severity)
 	assert.Contains(t, s.finds(ops.DestinationRejects, "queue orders").Remedy, "isolate orders`")
 	s.do(func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclare(prefixed(s, "PREFIX.level-switching.orders"), "fanout", true, false, true, false, nil)
 	})
 	s.finds(ops.IsolationInterrupted, "queue orders")
-	require.NoError(t, isolate(patience.Context(t), s.operator, checked, "orders"))
+	require.NoError(t, isolate(testwait.Context(t), s.operator, checked, "orders"))
 	s.healthy()
 
 	inOrder(deleteQueue("orders"), queueLike("orders", nil))(s)
 	assert.Equal(t, ops.Error, s.findsSaying(ops.BindingMissing, entry, "declared again").Severity)
-	require.NoError(t, s.operator.Bind(patience.Context(t), "orders", s.ladder.RetryDestination("orders")))
+	require.NoError(t, s.operator.Bind(testwait.Context(t), "orders", s.ladder.RetryDestination("orders")))
 	s.healthy()
 	deleteQueue("orders")(s)
 	assert.Contains(t, s.findsSaying(ops.BindingMissing, entry, "no queue").Remedy, "unbind orders order`")
-	require.NoError(t, s.operator.Unbind(patience.Context(t), "orders", "order"))
+	require.NoError(t, s.operator.Unbind(testwait.Context(t), "orders", "order"))
 	_, report := s.reports(ops.Leftovers, "", "level-entry.orders")
 	assert.Len(t, report.Findings, 1)
 }
@@ -91,7 +91,7 @@ func TestFaultInspectAFullQueue(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	eval := func(code string) {
-		err := broker.Eval(patience.Context(t), code)
+		err := broker.Eval(testwait.Context(t), code)
 		require.NoError(t, err)
 	}
 	retryNow := func(f ops.Finding) {
@@ -108,7 +108,7 @@ func TestFaultInspectAFullQueue(t *testing.T) {
 	}
 	found := s.findsSaying(ops.DeadLettersStuck, "queue "+s.ladder.Level(0), "inbox (full)")
 	assert.Contains(t, found.Remedy, "isolate inbox`")
-	require.NoError(t, isolate(patience.Context(t), s.operator, checked, boundQueue))
+	require.NoError(t, isolate(testwait.Context(t), s.operator, checked, boundQueue))
 	began := time.Now()
 	retryNow(found)
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -24,8 +24,8 @@ func siteWithIdleHolding(t *testing.T, broker *brokertest.Broker, change ...func
 	t.Helper()
 	url := broker.VHost(t)
 	brokertest.UseLevels(t, url)
-	s := newSiteIn(t, broker, url, rig.Slow(), change...)
-	rig.Declaring(t, url, func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(rig.Unhurried(t), ch) })
+	s := newSiteIn(t, broker, url, fixture.Slow(), change...)
+	fixture.Declaring(t, url, func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(fixture.Unhurried(t), ch) })
 	return s
 }
 
@@ -39,20 +39,20 @@ func (s *site) putPlain(queue string, expiry time.Duration) {
 
 func TestFaultInspectCountsHeldMessages(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	brokertest.UseHolding(t, s.url)
 	unmanaged, sibling := s.newOperator(withoutAPI), s.beside(ladder.Config{Levels: 2})
 	glance := func(o *ops.Operator) *ops.Report {
-		report, err := o.Glance(patience.Context(t))
+		report, err := o.Glance(testwait.Context(t))
 		require.NoError(t, err)
 		return report
 	}
 	assert.Empty(t, s.inspect().Holding)
 	assert.Empty(t, glance(unmanaged).Unseen)
 
-	p := rig.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	for range 3 {
-		require.NoError(t, p.PublishDelayed(rig.Unhurried(t), boundDestination, time.Hour, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), boundDestination, time.Hour, amqp.Publishing{}))
 	}
 	s.until("all are counted", func() bool {
 		return glance(s.operator).Waiting == 3 && s.inspect().Waiting == 3 && *glance(sibling.operator).Siblings[0].Waiting == 3
@@ -71,10 +71,10 @@ func TestFaultInspectCountsHeldMessages(t *testing.T) {
 	}
 	require.Len(t, glance(unmanaged).Unseen, 1)
 	assert.Contains(t, glance(unmanaged).Unseen[0], "holding queues")
-	require.NoError(t, unmanaged.Verify(patience.Context(t), ops.Warning))
+	require.NoError(t, unmanaged.Verify(testwait.Context(t), ops.Warning))
 
 	// Versions without holding queues remove only these objects.
-	require.NoError(t, p.Close(patience.Context(t)))
+	require.NoError(t, p.Close(testwait.Context(t)))
 	for _, e := range s.ladder.Topology().Exchanges {
 		deleteExchange(e.Name)(s)
 	}
@@ -86,7 +86,7 @@ func TestFaultInspectCountsHeldMessages(t *testing.T) {
 		assert.Equal(t, ops.Error, found.Severity)
 		assert.Regexp(t, "`ladder (--levels 4 |--unit 10m\\S* ){2}declare`", found.Remedy)
 	}
-	require.ErrorContains(t, unmanaged.Verify(patience.Context(t), ops.Error), string(ops.HoldingOrphaned))
+	require.ErrorContains(t, unmanaged.Verify(testwait.Context(t), ops.Error), string(ops.HoldingOrphaned))
 	s.declare()
 	s.healthy()
 }
@@ -139,7 +139,7 @@ func TestInspectChecksHoldingObjects(t *testing.T) {
 	s.finds(ops.ExchangeDifferent, prefixed(s, "exchange PREFIX.hold-1"))
 	bind(boundQueue, "PREFIX.hold-4", "#")(s)
 	s.finds(ops.BindingSurplus, prefixed(s, "exchange PREFIX.hold-4"))
-	_, err := rig.ChannelOn(t, s.conn).Consume(prefixed(s, "PREFIX.hold-5"), "", false, false, false, false, nil)
+	_, err := fixture.ChannelOn(t, s.conn).Consume(prefixed(s, "PREFIX.hold-5"), "", false, false, false, false, nil)
 	require.NoError(t, err)
 	recent.Store(true)
 	s.finds(ops.HoldingConsumed, prefixed(s, "queue PREFIX.hold-5"))
@@ -181,7 +181,7 @@ func (s *site) keepExpiring(queue, expiration string) (stop func()) {
 	s.Helper()
 	route, err := s.ladder.Route(0, boundDestination)
 	require.NoError(s, err)
-	ch := rig.ChannelOn(s, s.conn)
+	ch := fixture.ChannelOn(s, s.conn)
 	ctx, cancel := context.WithCancel(s.Context())
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -26,7 +26,7 @@ func TestReportOfAHealthyLadder(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
 	for name, config := range map[string]ladder.Config{
-		"quorum": rig.Slow(), "classic": rig.Slow(classic), "default": {}, "other name": {Name: "a/b ?#%", Levels: 3, Unit: time.Minute},
+		"quorum": fixture.Slow(), "classic": fixture.Slow(classic), "default": {}, "other name": {Name: "a/b ?#%", Levels: 3, Unit: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -88,7 +88,7 @@ func TestReportOfAHealthyLadder(t *testing.T) {
 
 func TestGlance(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.FailedQueues = []string{"inbox.dead", "not-there"} })
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(), func(c *ops.Config) { c.FailedQueues = []string{"inbox.dead", "not-there"} })
 	unlimited := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(math.MaxInt32)}
 	queueLike(failedQueue, unlimited)(s)
 	queueLike("inbox.dead", amqp.Table{"x-queue-type": "quorum"})(s) // RabbitMQ 4 drops after 20 requeues
@@ -105,28 +105,28 @@ func TestGlance(t *testing.T) {
 		s.operator: {{Queue: "inbox.dead", Ready: 2, Limited: true}, {Queue: failedQueue, Ready: 1}}, blind: nil,
 	} {
 		s.until("it has counted all", func() bool {
-			report, err := o.Glance(patience.Context(t))
+			report, err := o.Glance(testwait.Context(t))
 			require.NoError(t, err)
 			require.Empty(t, report.Findings)
 			require.Equal(t, o == blind, report.Parking.Limited, "only the API tells")
 			return assert.ObjectsAreEqual(failed, report.FailedQueues) && report.Waiting == 3 && *report.Parking.Ready == 4
 		})
 	}
-	report, err := s.operator.Glance(patience.Context(t))
+	report, err := s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
 	require.Equal(t, []string{"the failed queue not-there: it does not exist"}, report.Unseen)
 	setPolicy("queues", "", false, map[string]any{"delivery-limit": 1000})(s)
-	report, err = s.operator.Glance(patience.Context(t))
+	report, err = s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
 	require.True(t, report.Parking.Limited && report.FailedQueues[1].Limited, "the policy counts at once")
 }
 
 func TestALadderThatIsNotThere(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(patience.Context(t), ch) })
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch) })
 	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
-		report, err := o.Inspect(patience.Context(t))
+		report, err := o.Inspect(testwait.Context(t))
 		require.NoError(t, err)
 		require.Len(t, report.Findings, 1)
 		assert.Equal(t, ops.LadderMissing, report.Findings[0].Code)
@@ -139,11 +139,11 @@ func TestALadderThatIsNotThere(t *testing.T) {
 
 func TestWithoutTheManagementAPI(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	alone := s.newOperator(withoutAPI)
 	unreachable := s.newOperator(func(c *ops.Config) { c.ManagementURL = "http://127.0.0.1:1" })
 	for _, o := range []*ops.Operator{alone, unreachable} {
-		report, err := o.Inspect(patience.Context(t))
+		report, err := o.Inspect(testwait.Context(t))
 		require.NoError(t, err)
 		assert.Empty(t, slices.DeleteFunc(report.Findings, func(f ops.Finding) bool { return o == unreachable && f.Code == ops.ManagementUnreachable }))
 		require.Len(t, report.Unseen, 1)
@@ -158,7 +158,7 @@ func TestWithoutTheManagementAPI(t *testing.T) {
 	s.publish(route.Exchange, route.Key, amqp.Publishing{})
 	inOrder(deleteQueue("PREFIX.level-01"), queueLike("PREFIX.level-01", amqp.Table{"x-queue-type": "quorum", "x-message-ttl": int64(1000)}),
 		deleteQueue("PREFIX.level-03"), deleteExchange("PREFIX.level-02"))(s)
-	report, err := alone.Inspect(patience.Context(t))
+	report, err := alone.Inspect(testwait.Context(t))
 	require.NoError(t, err)
 	got := map[ops.Code]string{}
 	for _, f := range report.Findings {
@@ -175,12 +175,12 @@ func TestWithoutTheManagementAPI(t *testing.T) {
 func TestAUserWhoMayLookAtNothing(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow())
+	s := newSite(t, broker, fixture.Slow())
 	user := fmt.Sprintf("user-%d", time.Now().UnixNano())
-	require.NoError(t, broker.AddUser(patience.Context(t), user, "secret", s.vhost, "^$", "^$", "^$"))
+	require.NoError(t, broker.AddUser(testwait.Context(t), user, "secret", s.vhost, "^$", "^$", "^$"))
 	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), user)) })
 	s.operator = s.newOperator(func(c *ops.Config) {
-		c.Connection, c.ManagementURL = rig.ConnectionTo(broker.UserURL(user, "secret", s.vhost)), ""
+		c.Connection, c.ManagementURL = fixture.ConnectionTo(broker.UserURL(user, "secret", s.vhost)), ""
 	})
 	report := s.inspect()
 	require.Len(t, report.Findings, 1)
@@ -189,7 +189,7 @@ func TestAUserWhoMayLookAtNothing(t *testing.T) {
 	n := len(topology.Exchanges) + len(topology.Queues)
 	assert.Contains(t, report.Findings[0].Problem, fmt.Sprintf("%d of %d objects", n, n))
 	var findings *ops.FindingsError
-	require.ErrorAs(t, s.operator.Verify(patience.Context(t), ops.Error), &findings)
+	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Error), &findings)
 	s.operator = s.newOperator(withoutAPI)
 	assert.Empty(t, s.inspect().Findings)
 }
@@ -198,20 +198,20 @@ func TestAUserWhoMayLookAtNothing(t *testing.T) {
 func TestUsersWhoMayNotSeeAll(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow())
+	s := newSite(t, broker, fixture.Slow())
 	operator := func(tags, configure, write, read string) *ops.Operator {
 		user := fmt.Sprintf("user-%d", time.Now().UnixNano())
-		require.NoError(t, broker.AddTaggedUser(patience.Context(t), user, "p?ss", tags, s.vhost, configure, write, read))
+		require.NoError(t, broker.AddTaggedUser(testwait.Context(t), user, "p?ss", tags, s.vhost, configure, write, read))
 		t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), user)) })
 		address, err := url.Parse(broker.ManagementURL())
 		require.NoError(t, err)
 		address.User = url.UserPassword(user, "p?ss")
 		return s.newOperator(func(c *ops.Config) {
-			c.Connection, c.ManagementURL = rig.ConnectionTo(broker.UserURL(user, "p?ss", s.vhost)), address.String()
+			c.Connection, c.ManagementURL = fixture.ConnectionTo(broker.UserURL(user, "p?ss", s.vhost)), address.String()
 		})
 	}
 	for tags, unseen := range map[string]string{"": "bindings", "management": "which nodes run", "administrator": ""} {
-		report, err := operator(tags, ".*", ".*", ".*").Inspect(patience.Context(t))
+		report, err := operator(tags, ".*", ".*", ".*").Inspect(testwait.Context(t))
 		require.NoError(t, err, tags)
 		assert.Empty(t, slices.DeleteFunc(report.Findings, func(f ops.Finding) bool { return tags == "" && f.Code == ops.ManagementUnreachable }), tags)
 		if unseen == "" {
@@ -221,14 +221,14 @@ func TestUsersWhoMayNotSeeAll(t *testing.T) {
 		assert.Contains(t, fmt.Sprint(report.Unseen), unseen, tags)
 		assert.Contains(t, fmt.Sprint(report.Unseen), "it needs a user with the tag", tags)
 	}
-	report, err := operator("monitoring", ".*", ".*", ".*").Inspect(patience.Context(t))
+	report, err := operator("monitoring", ".*", ".*", ".*").Inspect(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Empty(t, report.Findings)
 	assert.NotNil(t, report.Destinations)
 	for _, u := range report.Unseen { // RabbitMQ 3.10 shows them only to administrators
 		assert.Contains(t, u, "feature flags")
 	}
-	report, err = operator("monitoring", "", "", "").Inspect(patience.Context(t))
+	report, err = operator("monitoring", "", "", "").Inspect(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Empty(t, report.Findings)
 }
@@ -241,7 +241,7 @@ func TestInspectAmongManyQueues(t *testing.T) {
 		assert.NotContains(t, fmt.Sprint(answer), "other.")
 		return answer
 	}})
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	s.do(func(ch *amqp.Channel) error {
 		for i := range 150 {
 			if _, err := ch.QueueDeclare(fmt.Sprintf("other.%d", i), true, false, false, false, nil); err != nil {
@@ -257,7 +257,7 @@ func TestInspectAmongManyQueues(t *testing.T) {
 func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	for name, config := range map[string]ladder.Config{"quorum": rig.Slow(), "classic": rig.Slow(classic)} {
+	for name, config := range map[string]ladder.Config{"quorum": fixture.Slow(), "classic": fixture.Slow(classic)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, broker, config)
@@ -281,7 +281,7 @@ func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 					assert.Equal(t, 4, p.Size)
 				}
 			}
-			listed, err := s.operator.ListParked(patience.Context(t), 100)
+			listed, err := s.operator.ListParked(testwait.Context(t), 100)
 			require.NoError(t, err)
 			assert.Len(t, listed, parked)
 
@@ -305,9 +305,9 @@ func TestInspectShowsSomeOfWhatIsParked(t *testing.T) {
 
 func TestInspectShowsParkedMessagesOfASibling(t *testing.T) {
 	t.Parallel()
-	old := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
+	old := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic))
 	old.park(7, "misspelt")
-	rig.WaitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
+	fixture.WaitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
 	for _, stranger := range []string{"ladder.eu.4x10m.parking", "other.4x10m.parking", "ladder.99x1s.parking"} {
 		queueLike(stranger, nil)(old)
 	}
@@ -317,7 +317,7 @@ func TestInspectShowsParkedMessagesOfASibling(t *testing.T) {
 	assert.Equal(t, old.ladder.Config(), report.Siblings[0].Ladder.Config())
 	require.Len(t, report.Siblings[0].Parking.Sample, 5)
 	assert.Equal(t, "misspelt", report.Siblings[0].Parking.Sample[0].Destination)
-	rig.WaitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
+	fixture.WaitForCount(t, old.url, old.ladder.ParkingQueue(), 7)
 
 	assert.NotContains(t, old.beside(ladder.Config{Levels: 2}).finds(ops.OtherGeometry, "").Remedy, "migrate", "its horizon is too short")
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -30,46 +30,46 @@ func TestParkingPolicy(t *testing.T) {
 		s := newSite(t, broker, config)
 		s.onlyFinds(ops.AlternateExchangeMissing)
 		theirs := s.exchanges()
-		require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+		require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 		s.healthy()
 
 		var batch []ladder.Message
 		for i := range 40 { // more than would block a level
 			batch = append(batch, ladder.Message{Destination: "nobody", Delay: time.Second, Publishing: amqp.Publishing{MessageId: fmt.Sprint(i)}})
 		}
-		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 		require.NoError(t, err)
-		require.NoError(t, p.PublishBatch(patience.Context(t), batch))
-		require.NoError(t, p.Close(patience.Context(t)))
+		require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
+		require.NoError(t, p.Close(testwait.Context(t)))
 		s.waitForDepth(s.ladder.ParkingQueue(), 40)
 		s.finds(ops.ParkingNotEmpty, "queue "+s.ladder.ParkingQueue())
 		assert.Equal(t, "nobody", s.inspect().Parking.Sample[0].Destination)
 
 		var waiting *ladder.NotEmptyError
-		require.ErrorAs(t, s.operator.RemoveParkingPolicy(patience.Context(t)), &waiting)
+		require.ErrorAs(t, s.operator.RemoveParkingPolicy(testwait.Context(t)), &waiting)
 		assert.Equal(t, 40, waiting.Messages[s.ladder.ParkingQueue()])
 
 		// Nor does it change anything while someone consumes them, which AMQP does not show.
-		consumer, all := rig.OpenChannel(t, s.url), s.exchanges()
+		consumer, all := fixture.OpenChannel(t, s.url), s.exchanges()
 		_, err = consumer.Consume(s.ladder.ParkingQueue(), "", false, false, false, false, nil)
 		require.NoError(t, err)
 		s.waitForDepth(s.ladder.ParkingQueue(), 0)
-		require.ErrorAs(t, s.afterStatistics(s.operator, 40).RemoveParkingPolicy(patience.Context(t)), &waiting)
+		require.ErrorAs(t, s.afterStatistics(s.operator, 40).RemoveParkingPolicy(testwait.Context(t)), &waiting)
 		assert.Equal(t, all, s.exchanges())
 		require.NoError(t, consumer.Close())
 		s.waitForDepth(s.ladder.ParkingQueue(), 40)
 
-		result, err := s.operator.ReplayParked(patience.Context(t), func(ops.Parked) string { return boundDestination }, nil)
+		result, err := s.operator.ReplayParked(testwait.Context(t), func(ops.Parked) string { return boundDestination }, nil)
 		require.NoError(t, err)
 		assert.Equal(t, 40, result.Done)
 		s.waitForDepth(boundQueue, 40)
 		s.healthy()
 
 		s.until("it is empty by the management API, too", func() bool {
-			err := s.afterStatistics(s.operator, 40).RemoveParkingPolicy(patience.Context(t))
+			err := s.afterStatistics(s.operator, 40).RemoveParkingPolicy(testwait.Context(t))
 			return !errors.As(err, &waiting) && assert.NoError(t, err)
 		})
-		require.NoError(t, s.operator.RemoveParkingPolicy(patience.Context(t)), "again")
+		require.NoError(t, s.operator.RemoveParkingPolicy(testwait.Context(t)), "again")
 		assert.Equal(t, theirs, s.exchanges())
 		s.onlyFinds(ops.AlternateExchangeMissing)
 	})
@@ -99,7 +99,7 @@ func TestFaultParkingPolicyFreesWhatIsStuck(t *testing.T) {
 	stick("nobody", time.Second)
 	f := s.finds(ops.DeadLettersStuck, "queue nsb.v2.delay-level-00")
 	assert.Contains(t, f.Problem, "stands still")
-	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 	s.waitForDepth(s.ladder.ParkingQueue(), 40)
 	s.onlyFinds(ops.ParkingNotEmpty)
 
@@ -130,34 +130,34 @@ func TestParkingPoliciesThatCannotBe(t *testing.T) {
 	setPolicy("exchanges", `^nsb\.`, false, map[string]any{"alternate-exchange": "amq.fanout"})(s)
 	before := s.exchanges()
 	s.until("it sees the other policy", func() bool {
-		err := s.operator.AddParkingPolicy(patience.Context(t))
+		err := s.operator.AddParkingPolicy(testwait.Context(t))
 		return err != nil && strings.Contains(err.Error(), "policy harm acts on exchange nsb.v2.delay-delivery already")
 	})
 	assert.Equal(t, before, s.exchanges(), "nothing is half done")
-	require.NoError(t, s.operator.RemoveParkingPolicy(patience.Context(t)), "there is none")
+	require.NoError(t, s.operator.RemoveParkingPolicy(testwait.Context(t)), "there is none")
 	// Follow the error's advice and change the other policy.
 	setPolicy("exchanges", `^nsb\.`, false, map[string]any{"alternate-exchange": s.ladder.UnroutableExchange()})(s)
 	s.finds(ops.ParkingUnreachable, "exchange "+s.ladder.UnroutableExchange())
-	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 	s.healthy()
-	require.ErrorContains(t, s.operator.RemoveParkingPolicy(patience.Context(t)), "policy harm leads to exchange ladder.nsb.v2.unroutable")
+	require.ErrorContains(t, s.operator.RemoveParkingPolicy(testwait.Context(t)), "policy harm leads to exchange ladder.nsb.v2.unroutable")
 	s.healthy()
 	blind := s.newOperator(withoutAPI)
-	require.ErrorIs(t, blind.AddParkingPolicy(patience.Context(t)), ladder.ErrInvalidConfig)
-	require.ErrorIs(t, blind.RemoveParkingPolicy(patience.Context(t)), ladder.ErrInvalidConfig)
+	require.ErrorIs(t, blind.AddParkingPolicy(testwait.Context(t)), ladder.ErrInvalidConfig)
+	require.ErrorIs(t, blind.RemoveParkingPolicy(testwait.Context(t)), ladder.ErrInvalidConfig)
 	policy, err := blind.ParkingPolicy()
 	require.NoError(t, err)
 	assert.Equal(t, `rabbitmqctl set_policy -p '`+s.vhost+`' --priority 0 --apply-to exchanges 'ladder.nsb.v2.parking' '^nsb\.v2\.delay-delivery$' '{"alternate-exchange":"ladder.nsb.v2.unroutable"}'`, policy.Command())
 
 	missing := newSite(t, broker, foreign["NServiceBus"])
-	missing.do(func(ch *amqp.Channel) error { return missing.ladder.Remove(patience.Context(t), ch) })
+	missing.do(func(ch *amqp.Channel) error { return missing.ladder.Remove(testwait.Context(t), ch) })
 	before = missing.exchanges()
-	require.ErrorIs(t, missing.operator.AddParkingPolicy(patience.Context(t)), ladder.ErrTopologyMissing)
+	require.ErrorIs(t, missing.operator.AddParkingPolicy(testwait.Context(t)), ladder.ErrTopologyMissing)
 	assert.Equal(t, before, missing.exchanges(), "there is nothing that it could park for")
 
-	own := newSite(t, broker, rig.Slow())
-	require.ErrorIs(t, own.operator.AddParkingPolicy(patience.Context(t)), ladder.ErrInvalidConfig)
-	require.ErrorIs(t, own.operator.RemoveParkingPolicy(patience.Context(t)), ladder.ErrInvalidConfig)
+	own := newSite(t, broker, fixture.Slow())
+	require.ErrorIs(t, own.operator.AddParkingPolicy(testwait.Context(t)), ladder.ErrInvalidConfig)
+	require.ErrorIs(t, own.operator.RemoveParkingPolicy(testwait.Context(t)), ladder.ErrInvalidConfig)
 }
 
 // A message that is parked after the request to the management API is not deleted.
@@ -172,16 +172,16 @@ func TestParkingPolicyIsRemovedInOrder(t *testing.T) {
 		}
 		late.Do(func() {
 			s.do(func(ch *amqp.Channel) error {
-				return ch.PublishWithContext(patience.Context(t), "", s.ladder.ParkingQueue(), true, false, amqp.Publishing{})
+				return ch.PublishWithContext(testwait.Context(t), "", s.ladder.ParkingQueue(), true, false, amqp.Publishing{})
 			})
 		})
 		return answer
 	}})
 	s = newSite(t, broker, foreign["Celery, quorum"], func(c *ops.Config) { c.ManagementURL = address })
-	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 	on.Store(true)
 	var waiting *ladder.NotEmptyError
-	require.ErrorAs(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(patience.Context(t)), &waiting)
+	require.ErrorAs(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(testwait.Context(t)), &waiting)
 	s.waitForDepth(s.ladder.ParkingQueue(), 1)
 }
 
@@ -197,7 +197,7 @@ func TestParkingPolicyThatIsNotSeen(t *testing.T) {
 	finds := func(codes ...ops.Code) {
 		t.Helper()
 		s.until(fmt.Sprint("it finds ", codes), func() bool {
-			report, err := mayNotSee.Inspect(patience.Context(t))
+			report, err := mayNotSee.Inspect(testwait.Context(t))
 			require.NoError(t, err)
 			require.Contains(t, fmt.Sprint(report.Unseen), "policies")
 			var found []ops.Code
@@ -208,9 +208,9 @@ func TestParkingPolicyThatIsNotSeen(t *testing.T) {
 		})
 	}
 	finds(ops.AlternateExchangeMissing)
-	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 	finds()
-	require.NoError(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.afterStatistics(s.operator, 0).RemoveParkingPolicy(testwait.Context(t)))
 	finds(ops.AlternateExchangeMissing)
 	setPolicy("exchanges", `^nsb\.`, false, map[string]any{"alternate-exchange": "amq.fanout"})(s)
 	finds()
@@ -222,7 +222,7 @@ func TestFindingsOfForeignLadders(t *testing.T) {
 	broker := brokertest.For(t).Broker
 	onForeignLadders(t, func(t *testing.T, config ladder.Config) { //nolint:thelper // a subtest
 		s := newSite(t, broker, config)
-		require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+		require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 		s.healthy()
 		assert.Equal(t, boundDestination, s.inspect().Destinations[0].Destination)
 		level := s.ladder.Level(3)
@@ -241,18 +241,18 @@ func TestFindingsOfForeignLadders(t *testing.T) {
 		s.healthy()
 		s.do(func(ch *amqp.Channel) error { return ch.ExchangeDelete(s.ladder.UnroutableExchange(), false, false) })
 		s.finds(ops.ParkingUnreachable, "")
-		require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+		require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 		s.healthy()
 
 		// Other programs bind like this: the key also matches longer destinations, and an
 		// exchange is in between.
 		s.do(func(ch *amqp.Channel) error {
-			return s.ladder.Bind(patience.Context(t), ch, boundQueue, "late."+boundDestination)
+			return s.ladder.Bind(testwait.Context(t), ch, boundQueue, "late."+boundDestination)
 		})
 		f := s.finds(ops.DestinationOverlap, fmt.Sprintf("binding key %q of exchange %s", "#."+boundDestination, s.ladder.DeliveryExchange()))
 		assert.Contains(t, f.Problem, "late."+boundDestination)
 		s.do(func(ch *amqp.Channel) error {
-			return s.ladder.Unbind(patience.Context(t), ch, boundQueue, "late."+boundDestination)
+			return s.ladder.Unbind(testwait.Context(t), ch, boundQueue, "late."+boundDestination)
 		})
 		s.healthy()
 		s.do(func(ch *amqp.Channel) error {
@@ -271,12 +271,12 @@ func TestFindingsOfForeignLadders(t *testing.T) {
 		s.operator = s.newOperator(func(c *ops.Config) { c.Destinations = []string{"billing", boundDestination} })
 		s.healthy()
 
-		canary, err := s.operator.Canary(patience.Context(t), ops.CanaryConfig{MaxDelay: 3 * time.Second})
+		canary, err := s.operator.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: 3 * time.Second})
 		require.NoError(t, err)
 		assertCanary(t, canary)
 		s.healthy()
 		blind := s.newOperator(withoutAPI)
-		report, err := blind.Inspect(patience.Context(t))
+		report, err := blind.Inspect(testwait.Context(t))
 		require.NoError(t, err)
 		assert.Empty(t, report.Findings)
 	})
@@ -288,7 +288,7 @@ func theirs(s *site, id string, delay time.Duration) (exchange, key string, msg 
 	now := time.Now().UTC().Truncate(time.Microsecond)
 	if s.ladder.Config().Format == ladder.FormatCelery {
 		due = now.Add(delay)
-		return "celery_delayed_27", rig.TheirBits(int(delay/time.Second)) + boundDestination, amqp.Publishing{
+		return "celery_delayed_27", fixture.TheirBits(int(delay/time.Second)) + boundDestination, amqp.Publishing{
 			CorrelationId: id, MessageId: id, Headers: amqp.Table{"id": id, "task": "t", "eta": due.Format("2006-01-02T15:04:05.000000+00:00")},
 		}, due
 	}
@@ -297,7 +297,7 @@ func theirs(s *site, id string, delay time.Duration) (exchange, key string, msg 
 	for seconds>>(top+1) > 0 {
 		top++
 	}
-	return fmt.Sprintf("nsb.v2.delay-level-%02d", top), rig.TheirBits(int(seconds)) + boundDestination, amqp.Publishing{
+	return fmt.Sprintf("nsb.v2.delay-level-%02d", top), fixture.TheirBits(int(seconds)) + boundDestination, amqp.Publishing{
 		MessageId: id, Headers: amqp.Table{
 			"NServiceBus.Transport.RabbitMQ.DelayInSeconds": int32(seconds),
 			"NServiceBus.TimeSent":                          strings.Replace(now.Format("2006-01-02 15:04:05.000000 Z"), ".", ":", 1),
@@ -328,12 +328,12 @@ func TestFaultMoveFromForeignLadders(t *testing.T) {
 				require.NoError(t, err)
 			}
 			for _, confirm := range confirms {
-				ok, err := confirm.WaitContext(patience.Context(t))
+				ok, err := confirm.WaitContext(testwait.Context(t))
 				require.NoError(t, err)
 				require.True(t, ok)
 			}
 			here, there := to.collect(), from.collect()
-			result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+			result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 			require.NoError(t, err)
 			assert.Zero(t, result.Kept, "%v", result.Errors)
 			assert.Positive(t, result.Done)
@@ -356,7 +356,7 @@ func TestMoveLeavesWhatIsTooLong(t *testing.T) {
 		exchange, key, msg, _ := theirs(from, delay.String(), delay)
 		from.publish(exchange, key, msg)
 	}
-	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 1, result.Kept)
@@ -376,7 +376,7 @@ func TestMoveByTheKey(t *testing.T) {
 		msg.Headers = headers
 		from.publish(exchange, key, msg)
 	}
-	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	left := map[string]time.Duration{}
@@ -389,6 +389,6 @@ func TestMoveByTheKey(t *testing.T) {
 		}
 		return nil
 	})
-	assert.InDelta(t, 5000, left["silent"].Seconds(), patience.Limit.Seconds())
-	assert.InDelta(t, 904, left["old"].Seconds(), patience.Limit.Seconds())
+	assert.InDelta(t, 5000, left["silent"].Seconds(), testwait.Limit.Seconds())
+	assert.InDelta(t, 904, left["old"].Seconds(), testwait.Limit.Seconds())
 }

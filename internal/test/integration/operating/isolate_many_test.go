@@ -17,8 +17,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -38,7 +38,7 @@ func (s *site) declareCrowd() (queues, bound []string) {
 			require.NoError(s, err)
 			if queues = append(queues, queue); i%2 == 0 {
 				bound = append(bound, queue)
-				require.NoError(s, s.ladder.Bind(patience.Context(s), ch, queue, crowdDestination))
+				require.NoError(s, s.ladder.Bind(testwait.Context(s), ch, queue, crowdDestination))
 			}
 		}
 		return nil
@@ -56,13 +56,13 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	queues, bound := s.declareCrowd()
-	got := rig.Collect(t, rig.ChannelOn(t, s.conn), s.ladder, bound...)
-	stop := keepSending(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), crowdDestination)
+	got := fixture.Collect(t, fixture.ChannelOn(t, s.conn), s.ladder, bound...)
+	stop := keepSending(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), crowdDestination)
 	var listings atomic.Int64
 	operator := s.filtered(func(r *http.Request) bool {
 		// No queue can finish without the second listing.
 		if strings.Contains(r.URL.Path, ".delivery/bindings") && listings.Add(1) == 2 {
-			assert.Eventually(t, func() bool { return s.marked("switching") == crowd }, patience.Limit, patience.Limit/1000)
+			assert.Eventually(t, func() bool { return s.marked("switching") == crowd }, testwait.Limit, testwait.Limit/1000)
 			// A marked queue asks for a listing after BindingTime. This one is still running then, so the
 			// others must share the next.
 			time.Sleep(2 * entry.BindingTime)
@@ -71,7 +71,7 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 	}).operator
 
 	var done []int
-	require.NoError(t, isolate(rig.Unhurried(t), operator, ops.IsolateConfig{Force: true, Progress: func(n, total int) {
+	require.NoError(t, isolate(fixture.Unhurried(t), operator, ops.IsolateConfig{Force: true, Progress: func(n, total int) {
 		assert.Equal(t, crowd, total)
 		done = append(done, n)
 	}}, queues...))
@@ -97,7 +97,7 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 func TestIsolateOverlapsLessUnderALimitOnQueues(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	ctx := rig.Unhurried(t)
+	ctx := fixture.Unhurried(t)
 	queues, _ := s.declareCrowd()
 	existing, err := s.broker.Queues(ctx, s.vhost)
 	require.NoError(t, err)
@@ -110,7 +110,7 @@ func TestCanceledIsolateFinishesTheQueuesThatItHasBegun(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	queues, _ := s.declareCrowd()
-	ctx, cancel := context.WithCancel(rig.Unhurried(t))
+	ctx, cancel := context.WithCancel(fixture.Unhurried(t))
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- isolate(ctx, s.operator, forced, queues[:2]...) }()

@@ -21,17 +21,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // nextPassEntry waits for first attempts that show where the destinations lead.
-func (s *site) nextPassEntry(got *rig.Arrivals, want bool) {
+func (s *site) nextPassEntry(got *fixture.Arrivals, want bool) {
 	s.Helper()
 	since := len(got.List())
 	s.until("messages take the new way", func() bool {
-		return slices.ContainsFunc(got.List()[since:], func(a rig.Arrival) bool {
+		return slices.ContainsFunc(got.List()[since:], func(a fixture.Arrival) bool {
 			return a.Attempt == 1 && (a.Exchange == s.ladder.EntryQueue(a.From)) == want
 		})
 	})
@@ -41,16 +41,16 @@ func (s *site) nextPassEntry(got *rig.Arrivals, want bool) {
 func TestIsolateNeitherLosesNorDoubles(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, c, ctx := s.ladder, rig.Patient(s.url), rig.Unhurried(t)
-	rig.DeclareBound(t, rig.ChannelOn(t, s.conn), l, "second", boundDestination)
+	l, c, ctx := s.ladder, fixture.Patient(s.url), fixture.Unhurried(t)
+	fixture.DeclareBound(t, fixture.ChannelOn(t, s.conn), l, "second", boundDestination)
 	config := ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination}, Retry: ladder.FixedSteps{0}}
-	var got rig.Arrivals
-	rig.Start(t, l, config, failOnce(&got))
-	stop := keepSending(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), boundDestination)
+	var got fixture.Arrivals
+	fixture.Start(t, l, config, failOnce(&got))
+	stop := keepSending(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), boundDestination)
 	before := s.exchanges()
 	proxy, through := brokertest.Proxied(t, s.url)
 	proxy.Slow(brokertest.Upstream, 1500) // messages pass between any two calls
-	operator := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(through) })
+	operator := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
 
 	for i, how := range []ops.IsolateConfig{checked, undone} {
 		done := make(chan error, 1)
@@ -58,11 +58,11 @@ func TestIsolateNeitherLosesNorDoubles(t *testing.T) {
 		s.until("it has begun", func() bool {
 			return len(done) > 0 || slices.Contains(s.exchanges(), string(entry.Of(l.String(), boundQueue).Switching()))
 		})
-		rig.Start(t, l, config, failOnce(&got))
+		fixture.Start(t, l, config, failOnce(&got))
 		require.NoError(t, <-done)
 		s.nextPassEntry(&got, i == 0)
 	}
-	assert.Zero(t, rig.AllArrived(t, 2*stop(), &got), "doubled")
+	assert.Zero(t, fixture.AllArrived(t, 2*stop(), &got), "doubled")
 	assert.ElementsMatch(t, before, s.exchanges())
 }
 
@@ -80,10 +80,10 @@ func TestFaultIsolateOutlastsASlowCall(t *testing.T) {
 		}
 		return true
 	}, func(c *ops.Config) {
-		c.Connection = rig.Patient(through)
-		c.Connection.Heartbeat = patience.Limit
+		c.Connection = fixture.Patient(through)
+		c.Connection.Heartbeat = testwait.Limit
 	}).operator
-	require.NoError(t, isolate(deadline.PerCall(rig.Unhurried(t), limit), operator, forced, boundQueue))
+	require.NoError(t, isolate(deadline.PerCall(fixture.Unhurried(t), limit), operator, forced, boundQueue))
 	assert.True(t, stalled.Load())
 	s.healthy()
 }
@@ -98,7 +98,7 @@ func TestInterruptedIsolateCanBeFinishedOrUndone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, brief)
-			ctx, got, bypass := rig.Unhurried(t), s.collect(), entry.Of(s.ladder.String(), boundQueue).Bypass()
+			ctx, got, bypass := fixture.Unhurried(t), s.collect(), entry.Of(s.ladder.String(), boundQueue).Bypass()
 			api, err := url.Parse(s.broker.ManagementURL())
 			require.NoError(t, err)
 			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: api.Scheme, Host: api.Host})
@@ -115,7 +115,7 @@ func TestInterruptedIsolateCanBeFinishedOrUndone(t *testing.T) {
 			}))
 			defer server.Close()
 			api.Host = server.Listener.Addr().String()
-			stop := keepSending(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), boundDestination)
+			stop := keepSending(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), boundDestination)
 
 			failing := s.newOperator(func(c *ops.Config) { c.ManagementURL = api.String() })
 			require.ErrorContains(t, isolate(ctx, failing, forced, boundQueue), "run the command again")
@@ -126,7 +126,7 @@ func TestInterruptedIsolateCanBeFinishedOrUndone(t *testing.T) {
 				require.NoError(t, isolate(ctx, s.operator, undone, boundQueue))
 			}
 			s.nextPassEntry(got, test.finish)
-			assert.Zero(t, rig.AllArrived(t, stop(), got), "doubled")
+			assert.Zero(t, fixture.AllArrived(t, stop(), got), "doubled")
 			assert.NotContains(t, s.exchanges(), bypass)
 		})
 	}
@@ -136,12 +136,12 @@ func TestFaultConsumerStartsAfterAnInterruptedIsolate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	s.mark(entry.Of(s.ladder.String(), boundQueue).Switching())
-	var log rig.LockedBuffer
-	c := rig.Patient(s.url)
+	var log fixture.LockedBuffer
+	c := fixture.Patient(s.url)
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	got, _ := retrying(t, s.ladder, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination, "added"}})
-	sendMany(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: c}), s.ladder, 1, boundDestination, "added")
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+	sendMany(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: c}), s.ladder, 1, boundDestination, "added")
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 	got.WaitFor(t, 2)
 	assert.Contains(t, log.String(), "if it was interrupted, run it again")
 }
@@ -149,15 +149,15 @@ func TestFaultConsumerStartsAfterAnInterruptedIsolate(t *testing.T) {
 func TestIsolateRefuses(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	ctx, before := rig.Unhurried(t), s.exchanges()
+	ctx, before := fixture.Unhurried(t), s.exchanges()
 	s.collect()
 	require.ErrorIs(t, s.operator.Unbind(ctx, "", boundDestination), ladder.ErrInvalidConfig)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, boundQueue), ops.ErrOtherConsumers)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, "typo"), ladder.ErrTopologyMissing)
-	require.ErrorIs(t, isolate(ctx, s.beside(rig.Slow()).operator, checked, boundQueue), ladder.ErrTopologyMissing)
+	require.ErrorIs(t, isolate(ctx, s.beside(fixture.Slow()).operator, checked, boundQueue), ladder.ErrTopologyMissing)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, s.ladder.Level(0)), ladder.ErrInvalidConfig)
 	require.ErrorIs(t, isolate(ctx, s.newOperator(withoutAPI), checked, boundQueue), ladder.ErrInvalidConfig)
-	require.ErrorIs(t, isolate(ctx, s.beside(rig.Slow(classic)).operator, checked, boundQueue), ladder.ErrInvalidConfig)
+	require.ErrorIs(t, isolate(ctx, s.beside(fixture.Slow(classic)).operator, checked, boundQueue), ladder.ErrInvalidConfig)
 	s.do(func(ch *amqp.Channel) error {
 		return ch.QueueBind(boundQueue, "#."+boundQueue, s.ladder.DeliveryExchange(), false, nil)
 	})
@@ -168,8 +168,8 @@ func TestIsolateRefuses(t *testing.T) {
 func TestIsolateAll(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)})
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
 	_, err := ch.QueueDeclare("temporary", false, false, true, false, nil)
 	require.NoError(t, err)
 	require.NoError(t, l.Bind(ctx, ch, "temporary", boundDestination))
@@ -179,7 +179,7 @@ func TestIsolateAll(t *testing.T) {
 	assert.Equal(t, []string{boundQueue}, queues)
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "later"}))
 	require.NoError(t, s.operator.Bind(ctx, "later", boundDestination))
-	got := rig.Collect(t, ch, l, boundQueue, "later")
+	got := fixture.Collect(t, ch, l, boundQueue, "later")
 	sendMany(t, p, l, 1, boundDestination)
 	s.until("both pass their entries", func() bool { return entered(l, got.List())[1] == 2 })
 
@@ -195,33 +195,33 @@ func TestIsolateAll(t *testing.T) {
 func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	for _, queue := range []string{"before", "bind", "declare", "refused", "consumed"} {
-		rig.DeclareBound(t, ch, l, queue)
+		fixture.DeclareBound(t, ch, l, queue)
 	}
-	rig.DeclareBound(t, ch, l, "direct", "news")
+	fixture.DeclareBound(t, ch, l, "direct", "news")
 	_, err := ch.QueueDeclare("temporary", true, false, false, false, amqp.Table{"x-expires": int64(3_600_000)})
 	require.NoError(t, err)
 	require.NoError(t, s.operator.Bind(ctx, "before", "news"))
 	s.isolatingNew()
 
-	got := rig.Collect(t, ch, l, "consumed") // such a consumer could bind its queue
+	got := fixture.Collect(t, ch, l, "consumed") // such a consumer could bind its queue
 	for _, queue := range []string{"bind", "direct", "temporary", "consumed"} {
 		require.NoError(t, s.operator.Bind(ctx, queue, "news"))
 	}
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "declare", Destinations: []string{"news"}}))
-	var log rig.LockedBuffer
+	var log fixture.LockedBuffer
 	withoutEntries := s.newOperator(func(c *ops.Config) {
-		c.Connection = rig.Patient(rig.AsUser(t, s.url, `^(?!.*entry)`, ".*", ".*"))
+		c.Connection = fixture.Patient(fixture.AsUser(t, s.url, `^(?!.*entry)`, ".*", ".*"))
 		c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	})
 	require.NoError(t, withoutEntries.Bind(ctx, "refused", "news"))
 	assert.Contains(t, log.String(), "isolate refused")
 
 	want := map[string]bool{"before": false, "bind": true, "declare": true, "direct": false, "temporary": false, "refused": false}
-	others := rig.Collect(t, ch, l, slices.Collect(maps.Keys(want))...)
+	others := fixture.Collect(t, ch, l, slices.Collect(maps.Keys(want))...)
 	want["consumed"] = false
-	sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, 1, "news")
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 1, "news")
 	s.until("each queue gets the message", func() bool { return len(got.List())+len(others.List()) >= len(want) })
 	isolated := map[string]bool{}
 	for _, a := range append(got.List(), others.List()...) {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -30,14 +30,14 @@ func TestFaultJournalListsWhatReallyWaits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const messages = 3000
-			s, ctx := newSite(t, brokertest.For(t).Broker, journalled), rig.Unhurried(t)
+			s, ctx := newSite(t, brokertest.For(t).Broker, journalled), fixture.Unhurried(t)
 			use(t, s.url)
 			require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "hooks", Destinations: []string{"hook"}}))
 			var batch []ladder.Message
 			for i := range messages {
 				batch = append(batch, ladder.Message{Destination: "hook", Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}})
 			}
-			require.NoError(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)}).PublishBatch(ctx, batch))
+			require.NoError(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}).PublishBatch(ctx, batch))
 
 			type retry struct {
 				Reason string
@@ -46,8 +46,8 @@ func TestFaultJournalListsWhatReallyWaits(t *testing.T) {
 			var mu sync.Mutex
 			arrived, repaired := map[string]retry{}, make(chan struct{})
 			for range 3 {
-				config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "hooks", Retry: ladder.FixedSteps{1600 * time.Millisecond}}
-				rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+				config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "hooks", Retry: ladder.FixedSteps{1600 * time.Millisecond}}
+				fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
 					if i, _ := strconv.Atoi(d.MessageId); d.Attempt == 1 {
 						return fmt.Errorf("order %d: %s", i, []string{"timeout", "status 503", "no such host"}[i%3])
 					}
@@ -89,7 +89,7 @@ type sufferer struct {
 	consumer  *ladder.Consumer
 	publisher *ladder.Publisher
 	stop      func() error
-	log       rig.LockedBuffer
+	log       fixture.LockedBuffer
 	retries   chan *ladder.Delivery
 
 	dropped, disturbed atomic.Int64
@@ -102,21 +102,21 @@ func (w *sufferer) Blocked(ladder.ConnectionEvent)        { w.disturbed.Add(1) }
 func newSufferer(t *testing.T, s *site, url string, passive bool) *sufferer {
 	t.Helper()
 	w := &sufferer{site: s, retries: make(chan *ladder.Delivery, 100)}
-	connection := rig.Patient(url)
+	connection := fixture.Patient(url)
 	connection.Observer, connection.Logger = w, slog.New(slog.NewTextHandler(&w.log, nil))
 	var err error
 	w.consumer, err = ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
 		Connection: connection, Queue: "hooks", Passive: passive, Retry: ladder.FixedSteps{200 * time.Millisecond},
 	})
 	require.NoError(t, err)
-	w.stop = rig.StartConsumer(t, w.consumer, func(_ context.Context, d *ladder.Delivery) error {
+	w.stop = fixture.StartConsumer(t, w.consumer, func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt == 1 {
 			return errors.New("busy")
 		}
 		w.retries <- d
 		return nil
 	})
-	w.publisher = rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url), Passive: true})
+	w.publisher = fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url), Passive: true})
 	return w
 }
 
@@ -124,8 +124,8 @@ func newSufferer(t *testing.T, s *site, url string, passive bool) *sufferer {
 func (w *sufferer) retriesOnTime(id string) {
 	t := w.site
 	t.Helper()
-	require.NoError(t, w.publisher.Publish(rig.Unhurried(t), t.ladder.RetryDestination("hooks"), amqp.Publishing{MessageId: id}))
-	d := rig.Receive(t, w.retries)
+	require.NoError(t, w.publisher.Publish(fixture.Unhurried(t), t.ladder.RetryDestination("hooks"), amqp.Publishing{MessageId: id}))
+	d := fixture.Receive(t, w.retries)
 	assert.Equal(t, id, d.MessageId)
 	assert.Equal(t, 200*time.Millisecond, d.NotBefore.Sub(d.Failure.Last))
 	assert.GreaterOrEqual(t, d.Lateness, time.Duration(0))
@@ -136,7 +136,7 @@ func (w *sufferer) retriesOnTime(id string) {
 
 func (w *sufferer) awaitLog(text string) {
 	w.site.Helper()
-	require.True(w.site, patience.Poll(2*patience.Limit, func() bool { return strings.Contains(w.log.String(), text) }), "%q is not in %s", text, &w.log)
+	require.True(w.site, testwait.Poll(2*testwait.Limit, func() bool { return strings.Contains(w.log.String(), text) }), "%q is not in %s", text, &w.log)
 }
 
 func (w *sufferer) awaitStory(id string) {
@@ -160,11 +160,11 @@ func TestJournalIsDeclaredAgainWhenItWasDeleted(t *testing.T) {
 func TestJournalThatIsRefusedHarmsNoMessage(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, journalled)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "hooks"}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "hooks"}))
 	without := journalled
 	without.Journal = false
-	p := ops.ConsumerPermissions(rig.MustLadder(t, without), []string{"hooks"}, true)
-	w := newSufferer(t, s, rig.AsUser(t, s.url, p.Configure, p.Write, p.Read), true)
+	p := ops.ConsumerPermissions(fixture.MustLadder(t, without), []string{"hooks"}, true)
+	w := newSufferer(t, s, fixture.AsUser(t, s.url, p.Configure, p.Write, p.Read), true)
 	w.awaitLog("cannot write to the journal")
 	assert.Contains(t, w.log.String(), "--journal")
 	w.retriesOnTime("unnoted")
@@ -197,7 +197,7 @@ func TestFaultJournalWithoutAMajorityHarmsNoMessage(t *testing.T) {
 				c.Connection.URLs = append(c.Connection.URLs, node.AMQPURL())
 			}
 		})
-		_, err := o.JournalReader(time.Time{}).Read(patience.Context(t))
+		_, err := o.JournalReader(time.Time{}).Read(testwait.Context(t))
 		return err
 	}
 	member, other := nodes[1], nodes[2]
@@ -209,7 +209,7 @@ func TestFaultJournalWithoutAMajorityHarmsNoMessage(t *testing.T) {
 		require.NoError(t, read(other, member))
 	}
 
-	require.NoError(t, member.Stop(patience.Context(t)))
+	require.NoError(t, member.Stop(testwait.Context(t)))
 	w.retriesOnTime("unconfirmed")
 	w.awaitLog("cannot write to the journal")
 	w.retriesOnTime("buffered")
@@ -226,7 +226,7 @@ func TestFaultWithoutAJournalTheBrokerSeesNothingOfIt(t *testing.T) {
 	t.Parallel()
 	without := journalled
 	without.Journal = false
-	s, ctx := newSite(t, brokertest.Controlled(t), without), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.Controlled(t), without), fixture.Unhurried(t)
 	w := newSufferer(t, s, s.url, false)
 	w.retriesOnTime("unnoted")
 	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {

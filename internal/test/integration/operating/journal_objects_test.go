@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -28,7 +28,7 @@ func withJournal(config ladder.Config) ladder.Config {
 func (s *site) operatorOf(p ops.Permissions) *ops.Operator {
 	s.Helper()
 	url := s.user(p)
-	return s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = rig.Patient(url) })
+	return s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = fixture.Patient(url) })
 }
 
 // The journal of a definitions file suits active and passive consumers with the least permissions.
@@ -44,27 +44,27 @@ func TestJournalWithDefinitionsAndPermissions(t *testing.T) {
 			queues := map[bool]string{false: "active", true: "passive"}
 			text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Consumers: []ops.ConsumerObjects{{Queue: queues[true]}}})
 			require.NoError(t, err)
-			require.NoError(t, broker.ImportDefinitions(rig.Unhurried(t), text))
+			require.NoError(t, broker.ImportDefinitions(fixture.Unhurried(t), text))
 			s.do(func(ch *amqp.Channel) error {
 				_, err := ch.QueueDeclare(s.ladder.JournalStream(), true, false, false, false, s.ladder.Journal().Queues[0].Arguments)
 				return err
 			})
 
 			reader := s.operatorOf(ops.JournalReaderPermissions(s.ladder)).JournalReader(time.Time{})
-			empty, err := reader.Read(rig.Unhurried(t))
+			empty, err := reader.Read(fixture.Unhurried(t))
 			require.NoError(t, err)
 			assert.Empty(t, retriesIn(empty))
 
 			for passive, queue := range queues {
-				connection := rig.Patient(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive)))
-				rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: queue, Passive: passive}, func(context.Context, *ladder.Delivery) error {
+				connection := fixture.Patient(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive)))
+				fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: queue, Passive: passive}, func(context.Context, *ladder.Delivery) error {
 					return ladder.Permanent(errors.New("no such user"))
 				})
 				s.publish("", queue, amqp.Publishing{MessageId: queue})
 			}
 			operator := s.operatorOf(ops.OperatorPermissions(s.ladder))
-			require.NoError(t, operator.Declare(rig.Unhurried(t)))
-			operator.NoteAction(rig.Unhurried(t), "test", 1)
+			require.NoError(t, operator.Declare(fixture.Unhurried(t)))
+			operator.NoteAction(fixture.Unhurried(t), "test", 1)
 			awaitJournal(t, reader, func(c *assert.CollectT, j *ops.Journal) {
 				for _, queue := range queues {
 					assert.Equal(c, []ops.NoteKind{ops.NoteFailed}, storyOf(j, queue))
@@ -79,7 +79,7 @@ func TestJournalWithDefinitionsAndPermissions(t *testing.T) {
 // journalFindings returns the code and the object of each finding.
 func (s *site) journalFindings(o *ops.Operator) (all []string) {
 	s.Helper()
-	r, err := o.Survey(rig.Unhurried(s))
+	r, err := o.Survey(fixture.Unhurried(s))
 	require.NoError(s, err)
 	for _, f := range r.Findings {
 		assert.Equal(s, ops.Warning, f.Severity, f)
@@ -98,20 +98,20 @@ func TestInspectAJournal(t *testing.T) {
 	unaware.healthy()
 	assert.Nil(t, unaware.inspect().Journal)
 
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
-	s.operator.NoteAction(rig.Unhurried(t), "test", 1)
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
+	s.operator.NoteAction(fixture.Unhurried(t), "test", 1)
 	j := unaware.inspect().Journal
 	require.NotNil(t, j)
 	assert.Equal(t, 7*24*time.Hour, j.MaxAge)
 	assert.EqualValues(t, 300<<20, j.MaxBytes)
-	report, err := blind.Survey(rig.Unhurried(t))
+	report, err := blind.Survey(fixture.Unhurried(t))
 	require.NoError(t, err)
 	assert.Empty(t, report.Findings)
 	assert.Equal(t, name, report.Journal.Stream)
 
 	// The policy matches all names of the ladder, but RabbitMQ applies it only to the stream.
 	setPolicy("queues", `^a\+b\.`, false, map[string]any{"max-age": "1M", "max-length-bytes": 1 << 30})(s)
-	cleaned, err := s.operator.Clean(rig.Unhurried(t))
+	cleaned, err := s.operator.Clean(fixture.Unhurried(t))
 	require.NoError(t, err)
 	assert.Empty(t, slices.Concat(cleaned.Queues, cleaned.Exchanges))
 	s.until("it has statistics", func() bool {
@@ -135,8 +135,8 @@ func TestInspectAJournal(t *testing.T) {
 	assert.Equal(t, []string{"journal-different of queue " + name}, s.journalFindings(s.operator))
 	unaware.healthy()
 
-	require.NoError(t, s.operator.RemoveByForce(rig.Unhurried(t)))
-	assert.Zero(t, rig.MessageCount(t, s.url, name), "a queue that is not a stream stays")
+	require.NoError(t, s.operator.RemoveByForce(fixture.Unhurried(t)))
+	assert.Zero(t, fixture.MessageCount(t, s.url, name), "a queue that is not a stream stays")
 }
 
 func TestRemoveAJournal(t *testing.T) {
@@ -144,38 +144,38 @@ func TestRemoveAJournal(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, withJournal(plus))
 	unaware, name := s.beside(plus), s.ladder.JournalStream()
 	declare := func() {
-		require.NoError(t, s.operator.Declare(rig.Unhurried(t)))
-		s.operator.NoteAction(rig.Unhurried(t), "test", 1)
+		require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
+		s.operator.NoteAction(fixture.Unhurried(t), "test", 1)
 	}
 	isThere := func() bool {
-		exists, err := s.operator.HasJournal(rig.Unhurried(t))
+		exists, err := s.operator.HasJournal(fixture.Unhurried(t))
 		require.NoError(t, err)
 		return exists || slices.Contains(s.exchanges(), name)
 	}
 	declare()
-	s.do(func(ch *amqp.Channel) error { return unaware.ladder.Remove(rig.Unhurried(t), ch, ladder.Force()) })
+	s.do(func(ch *amqp.Channel) error { return unaware.ladder.Remove(fixture.Unhurried(t), ch, ladder.Force()) })
 	require.True(t, isThere())
 	unaware.findsSaying(ops.LadderMissing, "", "Its journal is still there.")
-	require.NoError(t, unaware.operatorOf(ops.OperatorPermissions(unaware.ladder)).RemoveByForce(rig.Unhurried(t)))
+	require.NoError(t, unaware.operatorOf(ops.OperatorPermissions(unaware.ladder)).RemoveByForce(fixture.Unhurried(t)))
 	assert.False(t, isThere(), "without the management API")
 
 	declare()
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(rig.Unhurried(t), ch, ladder.Force()) })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(fixture.Unhurried(t), ch, ladder.Force()) })
 	assert.False(t, isThere(), "by the ladder")
 
 	declare()
 	deleteQueue(name)(s)
-	require.NoError(t, unaware.operator.RemoveByForce(rig.Unhurried(t)))
+	require.NoError(t, unaware.operator.RemoveByForce(fixture.Unhurried(t)))
 	assert.False(t, isThere(), "the exchange of a deleted stream")
 
 	const others = `^a\+b\.4x50ms\.(?!journal)`
 	s.declare()
-	require.NoError(t, unaware.operatorOf(ops.Permissions{Configure: others, Write: others, Read: others}).RemoveByForce(rig.Unhurried(t)))
+	require.NoError(t, unaware.operatorOf(ops.Permissions{Configure: others, Write: others, Read: others}).RemoveByForce(fixture.Unhurried(t)))
 
 	declare()
 	s.park(1, "nobody")
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, s.operator.Remove(rig.Unhurried(t)), &notEmpty)
+	require.ErrorAs(t, s.operator.Remove(fixture.Unhurried(t)), &notEmpty)
 	assert.Equal(t, map[string]int{s.ladder.ParkingQueue(): 1}, notEmpty.Messages)
 	assert.True(t, isThere(), "it stays with its ladder")
 }
@@ -186,14 +186,14 @@ func TestCopyJournal(t *testing.T) {
 	next := old.beside(ladder.Config{Name: "next", Levels: 1, Journal: true})
 	copied := func(want int) {
 		t.Helper()
-		batches, err := old.operator.CopyJournal(rig.Unhurried(t), next.operator)
+		batches, err := old.operator.CopyJournal(fixture.Unhurried(t), next.operator)
 		require.NoError(t, err)
 		assert.Equal(t, want, batches)
 	}
-	require.NoError(t, old.operator.Declare(rig.Unhurried(t)))
-	_, err := old.operator.CopyJournal(rig.Unhurried(t), next.operator)
+	require.NoError(t, old.operator.Declare(fixture.Unhurried(t)))
+	_, err := old.operator.CopyJournal(fixture.Unhurried(t), next.operator)
 	require.ErrorIs(t, err, ops.ErrNoJournal)
-	require.NoError(t, next.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, next.operator.Declare(fixture.Unhurried(t)))
 
 	const batches = 1200 // more than wait for their confirms together
 	old.do(func(ch *amqp.Channel) (err error) {
@@ -208,13 +208,13 @@ func TestCopyJournal(t *testing.T) {
 
 	name := next.ladder.JournalStream()
 	unbind(name, name, "")(next)
-	_, err = old.operator.CopyJournal(rig.Unhurried(t), next.operator)
+	_, err = old.operator.CopyJournal(fixture.Unhurried(t), next.operator)
 	require.ErrorContains(t, err, "write to "+name)
 	require.ErrorContains(t, err, "binding")
-	_, err = old.operator.CopyJournal(rig.Unhurried(t), next.operatorOf(ops.JournalReaderPermissions(next.ladder)))
+	_, err = old.operator.CopyJournal(fixture.Unhurried(t), next.operatorOf(ops.JournalReaderPermissions(next.ladder)))
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 
-	require.NoError(t, next.operator.Declare(rig.Unhurried(t)))
+	require.NoError(t, next.operator.Declare(fixture.Unhurried(t)))
 	copied(batches)
 	copied(0)
 	j := next.journal()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -32,7 +32,7 @@ func (s *site) writeNotes(writer string, batches, padding int) {
 				last.Wait() // each is a chunk of its own
 			}
 		}
-		_, err := last.WaitContext(rig.Unhurried(s))
+		_, err := last.WaitContext(fixture.Unhurried(s))
 		return err
 	})
 }
@@ -54,7 +54,7 @@ func messagesIn(j *ops.Journal) (ids []string) {
 
 func TestJournalReaderFollowsItsStream(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, journalled, withoutAPI), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, journalled, withoutAPI), fixture.Unhurried(t)
 	require.NoError(t, s.operator.Declare(ctx))
 	r := s.operator.JournalReader(time.Time{})
 	read := func() *ops.Journal {
@@ -99,7 +99,7 @@ func TestJournalReaderForgetsWhatTheStreamHasDeleted(t *testing.T) {
 			amqp.Table{"x-queue-type": "stream", "x-max-length-bytes": 500_000, "x-stream-max-segment-size-bytes": 50_000})
 		return err
 	})
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t)), "a stream with other arguments is accepted")
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)), "a stream with other arguments is accepted")
 	s.writeNotes("old", 40, 10_000)
 	r := s.operator.JournalReader(time.Time{})
 	awaitJournal(t, r, func(c *assert.CollectT, j *ops.Journal) { assert.Len(c, messagesIn(j), 40) })

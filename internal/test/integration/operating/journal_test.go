@@ -16,19 +16,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestJournalTellsTheStoryOfAMessage(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, journalled)
-	_, err := s.operator.JournalReader(time.Time{}).Read(rig.Unhurried(t))
+	_, err := s.operator.JournalReader(time.Time{}).Read(fixture.Unhurried(t))
 	require.ErrorIs(t, err, ops.ErrNoJournal)
 
 	var calls atomic.Int64
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "hooks", Destinations: []string{"hook"}, Retry: ladder.FixedSteps{0}}
-	rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "hooks", Destinations: []string{"hook"}, Retry: ladder.FixedSteps{0}}
+	fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
 		if d.MessageId == "ordinary" {
 			return nil
 		}
@@ -40,12 +40,12 @@ func TestJournalTellsTheStoryOfAMessage(t *testing.T) {
 		}
 		return nil
 	})
-	p := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection})
+	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection})
 	for _, id := range []string{"ordinary", "order-17"} {
-		require.NoError(t, p.Publish(rig.Unhurried(t), "hook", amqp.Publishing{MessageId: id, Body: []byte("secret")}))
+		require.NoError(t, p.Publish(fixture.Unhurried(t), "hook", amqp.Publishing{MessageId: id, Body: []byte("secret")}))
 	}
-	rig.WaitForCount(t, s.url, "hooks.failed", 1)
-	result, err := s.operator.With(ops.Intent{By: "anna", Filter: "all", Note: "it is back"}).ReplayFailed(rig.Unhurried(t), "hooks", nil)
+	fixture.WaitForCount(t, s.url, "hooks.failed", 1)
+	result, err := s.operator.With(ops.Intent{By: "anna", Filter: "all", Note: "it is back"}).ReplayFailed(fixture.Unhurried(t), "hooks", nil)
 	require.NoError(t, err)
 	require.Equal(t, 1, result.Done)
 
@@ -78,13 +78,13 @@ func TestJournalTellsTheStoryOfAMessage(t *testing.T) {
 func TestJournalShowsWhoHoldsBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, journalled)
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "hooks", Destinations: []string{"hook"}}
-	stop := rig.Start(t, s.ladder, config, func(context.Context, *ladder.Delivery) error {
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "hooks", Destinations: []string{"hook"}}
+	stop := fixture.Start(t, s.ladder, config, func(context.Context, *ladder.Delivery) error {
 		return ladder.UnavailableFor(errors.New("the provider is down"), time.Hour)
 	})
 	before := time.Now().Truncate(time.Millisecond)
-	p := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection})
-	require.NoError(t, p.Publish(rig.Unhurried(t), "hook", amqp.Publishing{}))
+	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection})
+	require.NoError(t, p.Publish(fixture.Unhurried(t), "hook", amqp.Publishing{}))
 
 	r := s.operator.JournalReader(time.Time{})
 	j := awaitJournal(t, r, func(c *assert.CollectT, j *ops.Journal) { assert.Len(c, retriesIn(j), 1) })
@@ -99,7 +99,7 @@ func TestJournalShowsWhoHoldsBack(t *testing.T) {
 
 func TestJournalNotesActionsWithoutBeingToldOfIt(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, journalled), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, journalled), fixture.Unhurried(t)
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "hooks"}))
 	for _, id := range []string{"a", "b"} {
 		s.publish("", "hooks.failed", amqp.Publishing{MessageId: id, Headers: amqp.Table{ladder.HeaderFailureQueue: "hooks", ladder.HeaderFailureReason: "gone"}})
@@ -138,7 +138,7 @@ func TestJournalNotesActionsWithoutBeingToldOfIt(t *testing.T) {
 func TestJournalNotesALateFirstAttempt(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, journalled)
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "hooks"}, func(context.Context, *ladder.Delivery) error { return nil })
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "hooks"}, func(context.Context, *ladder.Delivery) error { return nil })
 	due := time.Now().Add(-time.Hour).UnixMilli()
 	s.publish("", "hooks", amqp.Publishing{MessageId: "late", Headers: amqp.Table{ladder.HeaderNotBefore: due}})
 	j := awaitJournal(t, s.operator.JournalReader(time.Time{}), func(c *assert.CollectT, j *ops.Journal) {
@@ -151,14 +151,14 @@ func TestJournalNotesALateFirstAttempt(t *testing.T) {
 func TestJournalHasNoNoteOfMessagesThatOnlyWaitedForAHold(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, journalled)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "hooks"}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "hooks"}))
 	const messages = 5
 	for i := range messages {
 		s.publish("", "hooks", amqp.Publishing{MessageId: strconv.Itoa(i)})
 	}
 	var calls atomic.Int64
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "hooks", Concurrency: 1, Prefetch: messages}
-	rig.Start(t, s.ladder, config, func(context.Context, *ladder.Delivery) error {
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "hooks", Concurrency: 1, Prefetch: messages}
+	fixture.Start(t, s.ladder, config, func(context.Context, *ladder.Delivery) error {
 		if calls.Add(1) == 1 {
 			return ladder.UnavailableFor(errors.New("down"), time.Second)
 		}
@@ -175,7 +175,7 @@ func TestJournalHasNoNoteOfMessagesThatOnlyWaitedForAHold(t *testing.T) {
 
 func TestJournalEndsTheWaitOfAParkedRetryThatIsDropped(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, journalled), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, journalled), fixture.Unhurried(t)
 	require.NoError(t, s.operator.Declare(ctx))
 	due := time.Now().Add(-time.Hour).UnixMilli()
 	s.publish(s.ladder.JournalStream(), "", amqp.Publishing{Body: fmt.Appendf(nil,

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -24,7 +24,7 @@ func liveBytes() int64 {
 
 // The small messages make the reader ask for many at once.
 func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it measures the heap
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	var want []string
 	s.do(func(ch *amqp.Channel) error {
 		for i, size := range slices.Concat(slices.Repeat([]int{1}, 40), slices.Repeat([]int{1 << 20}, 100)) {
@@ -39,7 +39,7 @@ func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it m
 	for _, drop := range []bool{false, true} {
 		var seen []string
 		var peak int64
-		_, err := s.operator.DropParked(rig.Unhurried(t), "test", func(p ops.Parked) bool {
+		_, err := s.operator.DropParked(fixture.Unhurried(t), "test", func(p ops.Parked) bool {
 			seen, peak = append(seen, p.MessageID), max(peak, liveBytes()-before)
 			return drop
 		})

@@ -17,8 +17,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -26,7 +26,7 @@ import (
 func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	const hashed = "pod with spaces"
 	for _, queue := range []string{"gone", hashed, "has-failed", "returns"} {
 		require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: queue, Arguments: refusing(), Destinations: []string{"for." + queue[:3]}}))
@@ -49,7 +49,7 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 		cleaned, err = s.operator.Clean(ctx)
 		done <- err
 	}()
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
 	s.until("the entry is unbound", func() bool {
@@ -57,38 +57,38 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 		return err == nil && len(bindings) == 1
 	})
 	s.addQueue("returns", false, nil)
-	require.NoError(t, rig.Receive(t, done))
+	require.NoError(t, fixture.Receive(t, done))
 
 	assert.ElementsMatch(t, []string{
 		l.EntryQueue("gone"), l.EntryQueue(hashed), l.EntryQueue("has-failed"), "gone.failed", hashed + ".failed",
 	}, cleaned.Queues)
 	assert.Contains(t, cleaned.Exchanges, string(mark))
 	assert.NotRegexp(t, "gone|marked|has-failed|-[0-9a-f]{64}", strings.Join(s.exchanges(), " "))
-	assert.Equal(t, 1, rig.MessageCount(t, s.url, "has-failed.failed"), brokertest.LostOrEarly)
+	assert.Equal(t, 1, fixture.MessageCount(t, s.url, "has-failed.failed"), brokertest.LostOrEarly)
 	bindings, err := api.BindingsTo(ctx, s.vhost, l.EntryQueue("returns"))
 	require.NoError(t, err)
 	assert.Len(t, bindings, 3, "those of the default exchange, the retries and the destination")
 	assert.False(t, slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.Leftovers }))
 
 	// A retry that has waited meanwhile is parked.
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
 	require.NoError(t, p.PublishDelayed(ctx, entry.Of(l.String(), "gone").Address(), 100*time.Millisecond, amqp.Publishing{}))
-	rig.WaitForCount(t, s.url, l.ParkingQueue(), 1)
+	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 1)
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "gone"}))
 	_, err = s.operator.ReplayParked(ctx, nil, nil)
 	require.NoError(t, err)
-	rig.WaitForCount(t, s.url, "gone", 1)
+	fixture.WaitForCount(t, s.url, "gone", 1)
 }
 
 func TestFailedQueueWithAnotherNameIsNoLeftover(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	require.NoError(t, s.operator.Declare(rig.Unhurried(t),
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t),
 		ops.ConsumerObjects{Queue: "billing", FailedQueue: "shared.failed"},
 		ops.ConsumerObjects{Queue: "payments"}, ops.ConsumerObjects{Queue: "payments-v2", FailedQueue: "payments.failed"},
 		ops.ConsumerObjects{Queue: "pod"}))
 	for _, queue := range []string{"payments", "pod"} {
-		_, err := rig.ChannelOn(t, s.conn).QueueDelete(queue, false, false, false)
+		_, err := fixture.ChannelOn(t, s.conn).QueueDelete(queue, false, false, false)
 		require.NoError(t, err)
 	}
 	found := s.findsSaying(ops.Leftovers, "", "pod.failed")
@@ -99,7 +99,7 @@ func TestFailedQueueWithAnotherNameIsNoLeftover(t *testing.T) {
 func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	l, ctx, ch := s.ladder, rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	const hashed = "pod with spaces"
 	for _, queue := range []string{"relinked", hashed, "switching"} {
 		require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: queue, Arguments: refusing(), Destinations: []string{"for." + queue[:3]}}))
@@ -109,7 +109,7 @@ func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 	bypass := entry.Of(l.String(), "switching").Bypass()
 	require.NoError(t, ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, nil))
 	require.NoError(t, ch.ExchangeBind(bypass, "*.bypassed", l.DeliveryExchange(), false, nil))
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
 	bindings, err := api.BindingsFrom(ctx, s.vhost, l.DeliveryExchange())
@@ -141,7 +141,7 @@ func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 func TestCleanAndRemoveDeleteTheExchangesOfReplays(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	name, other := s.ladder.String()+wire.ReplayInfix+"ABCDEFGHIJ", "other.1x1s"+wire.ReplayInfix+"ABCDEFGHIJ"
 	interrupt := func(name string) {
 		require.NoError(t, ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil))
@@ -163,13 +163,13 @@ func TestCleanAndRemoveDeleteTheExchangesOfReplays(t *testing.T) {
 func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, s.conn)
+	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	const n = 20
-	stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(s.url), Queue: "orders", Retry: ladder.NoRetry{}},
-		func(context.Context, *ladder.Delivery) error { return rig.ErrTest })
+	stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "orders", Retry: ladder.NoRetry{}},
+		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
 	require.NoError(t, ch.QueueBind("orders", "order.*", "amq.topic", false, nil))
 	s.putThrough("amq.topic", "order.created", n, func(int) amqp.Publishing { return amqp.Publishing{} })
-	rig.WaitForCount(t, s.url, "orders.failed", n)
+	fixture.WaitForCount(t, s.url, "orders.failed", n)
 	require.NoError(t, stop())
 
 	var result ops.Result
@@ -179,12 +179,12 @@ func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
 		result, err = s.operator.Rate(4).ReplayFailed(ctx, "orders", nil)
 		done <- err
 	}()
-	s.until("the replay runs", func() bool { return rig.MessageCount(t, s.url, "orders") > 0 })
+	s.until("the replay runs", func() bool { return fixture.MessageCount(t, s.url, "orders") > 0 })
 	_, err := s.operator.Clean(ctx)
 	require.NoError(t, err)
-	if err := rig.Receive(t, done); err == nil && result.Done < n {
+	if err := fixture.Receive(t, done); err == nil && result.Done < n {
 		assert.NotEmpty(t, result.Errors)
 	}
-	rig.WaitForCount(t, s.url, "orders", result.Done)
-	rig.WaitForCount(t, s.url, "orders.failed", n-result.Done)
+	fixture.WaitForCount(t, s.url, "orders", result.Done)
+	fixture.WaitForCount(t, s.url, "orders.failed", n-result.Done)
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -56,8 +56,8 @@ func TestLegacyLadderWorks(t *testing.T) {
 			s.makeLegacy(queues...)
 
 			retried := make(chan *ladder.Delivery, 1)
-			stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{
-				Connection: rig.Patient(s.url), Queue: "mailer", Destinations: []string{"welcome"}, Retry: ladder.FixedSteps{700 * time.Millisecond},
+			stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{
+				Connection: fixture.Patient(s.url), Queue: "mailer", Destinations: []string{"welcome"}, Retry: ladder.FixedSteps{700 * time.Millisecond},
 			}, func(_ context.Context, d *ladder.Delivery) error {
 				if d.Attempt == 1 {
 					return assert.AnError
@@ -65,15 +65,15 @@ func TestLegacyLadderWorks(t *testing.T) {
 				retried <- d
 				return nil
 			})
-			p := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)})
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "welcome", 700*time.Millisecond, amqp.Publishing{}))
-			assert.GreaterOrEqual(t, rig.Receive(t, retried).Lateness, time.Duration(0), brokertest.LostOrEarly)
+			p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "welcome", 700*time.Millisecond, amqp.Publishing{}))
+			assert.GreaterOrEqual(t, fixture.Receive(t, retried).Lateness, time.Duration(0), brokertest.LostOrEarly)
 			require.NoError(t, stop())
 
-			require.NoError(t, s.operator.Declare(patience.Context(t)))
+			require.NoError(t, s.operator.Declare(testwait.Context(t)))
 			s.healthy()
 			for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
-				report, err := o.Inspect(patience.Context(t))
+				report, err := o.Inspect(testwait.Context(t))
 				require.NoError(t, err)
 				assert.Empty(t, report.Findings)
 				require.Len(t, report.Notes, 1)
@@ -86,22 +86,22 @@ func TestLegacyLadderWorks(t *testing.T) {
 // The early version must still be able to declare its ladder after a repair.
 func TestLegacyLadderIsRepairedInKind(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.makeLegacy(0, 1, 2, 3, 4)
 	deleteQueue("PREFIX.level-02")(s)
-	require.NoError(t, s.operator.Declare(patience.Context(t)))
+	require.NoError(t, s.operator.Declare(testwait.Context(t)))
 	s.healthy()
 	for _, q := range s.ladder.Topology().Queues {
 		queueLike(q.Name, legacyArguments(q))(s)
 	}
 
-	err := s.ladder.Declare(patience.Context(t), rig.OpenChannel(t, s.url))
+	err := s.ladder.Declare(testwait.Context(t), fixture.OpenChannel(t, s.url))
 	assert.ErrorContains(t, err, "ops.Operator", "the refusal has closed the caller's channel")
 }
 
 func TestLegacyLadderHidesNoOtherDifference(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.makeLegacy(0, 1)
 	level := s.ladder.Topology().Queues[2]
 	for argument, value := range map[string]any{"x-message-ttl": int64(1), "x-delivery-limit": int64(3), "x-queue-leader-locator": "client-local"} {
@@ -109,7 +109,7 @@ func TestLegacyLadderHidesNoOtherDifference(t *testing.T) {
 		arguments[argument] = value
 		inOrder(deleteQueue(level.Name), queueLike(level.Name, arguments))(s)
 		var mismatch *ladder.TopologyMismatchError
-		require.ErrorAs(t, s.operator.Declare(patience.Context(t)), &mismatch, argument)
+		require.ErrorAs(t, s.operator.Declare(testwait.Context(t)), &mismatch, argument)
 		assert.Equal(t, level.Name, mismatch.Object)
 		assert.Equal(t, argument, mismatch.Argument)
 		s.findsSaying(ops.QueueDifferent, "queue "+level.Name, argument)
@@ -118,13 +118,13 @@ func TestLegacyLadderHidesNoOtherDifference(t *testing.T) {
 
 func TestLegacyParkingQueueOfAForeignLadder(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow()).beside(ladder.Config{Format: ladder.FormatNServiceBusV2})
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow()).beside(ladder.Config{Format: ladder.FormatNServiceBusV2})
 	s.do(func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclare(s.ladder.DeliveryExchange(), "topic", true, false, false, false, nil)
 	})
 	parking := s.ladder.Parking().Queues[0]
 	queueLike(parking.Name, legacyArguments(parking))(s)
-	require.NoError(t, s.operator.AddParkingPolicy(patience.Context(t)))
+	require.NoError(t, s.operator.AddParkingPolicy(testwait.Context(t)))
 	assert.Contains(t, s.exchanges(), s.ladder.UnroutableExchange())
 }
 
@@ -152,11 +152,11 @@ func TestLegacyChainOfExchanges(t *testing.T) {
 // RabbitMQ cuts its refusal at 255 bytes. With these lengths, the cut is in or near the last value.
 func TestLegacyQueueWithALongName(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic))
 	for length := 98; length <= 100; length++ {
 		long := s.beside(ladder.Config{Levels: 1, Name: strings.Repeat("n", length-len(s.vhost+".1x1s.parking"))})
 		parking := long.ladder.Parking().Queues[0]
 		queueLike(parking.Name, legacyArguments(parking))(long)
-		require.NoError(t, long.operator.Declare(patience.Context(t)))
+		require.NoError(t, long.operator.Declare(testwait.Context(t)))
 	}
 }

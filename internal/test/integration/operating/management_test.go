@@ -13,7 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func newManagementClient(tb testing.TB, address string) *management.Client {
@@ -36,7 +36,7 @@ func TestObjectsOfAnyName(t *testing.T) { //nolint:tparallel // all share a chan
 	ch, err := conn.Channel()
 	require.NoError(t, err)
 	c := newManagementClient(t, env.Broker.ManagementURL())
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	for _, name := range strangeNames {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, ch.ExchangeDeclare(name, "topic", true, false, true, false, amqp.Table{"alternate-exchange": "elsewhere"}))
@@ -66,7 +66,7 @@ func TestNamesWithoutAnAddress(t *testing.T) {
 	env := brokertest.For(t)
 	c := newManagementClient(t, env.Broker.ManagementURL())
 	for _, name := range []string{".", ".."} {
-		_, err := c.Queue(patience.Context(t), env.VHost, name)
+		_, err := c.Queue(testwait.Context(t), env.VHost, name)
 		require.ErrorIs(t, err, management.ErrNotFound)
 		require.ErrorContains(t, err, "no address")
 	}
@@ -76,7 +76,7 @@ func TestVHostsOfAnyName(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
 	c := newManagementClient(t, broker.ManagementURL())
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	for _, name := range []string{"/", "a/b", "100% ?#"} {
 		vhost := name
 		if name != "/" {
@@ -106,13 +106,13 @@ func TestListingHasAllPages(t *testing.T) {
 		require.NoError(t, err)
 	}
 	c := newManagementClient(t, env.Broker.ManagementURL())
-	found, err := c.Queues(patience.Context(t), env.VHost, `^page\.[0-9]+$`)
+	found, err := c.Queues(testwait.Context(t), env.VHost, `^page\.[0-9]+$`)
 	require.NoError(t, err)
 	assert.Len(t, found, queues)
-	found, err = c.Queues(patience.Context(t), env.VHost, `^page\.1[0-9]$`)
+	found, err = c.Queues(testwait.Context(t), env.VHost, `^page\.1[0-9]$`)
 	require.NoError(t, err)
 	assert.Len(t, found, 10)
-	found, err = c.Queues(patience.Context(t), env.VHost, `^no such$`)
+	found, err = c.Queues(testwait.Context(t), env.VHost, `^no such$`)
 	require.NoError(t, err)
 	assert.Empty(t, found)
 }
@@ -120,7 +120,7 @@ func TestListingHasAllPages(t *testing.T) {
 func TestWhatIsRefusedSaysWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	c := newManagementClient(t, env.Broker.ManagementURL())
 	_, err := c.Queue(ctx, env.VHost, "no such queue")
 	require.ErrorIs(t, err, management.ErrNotFound)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -41,7 +41,7 @@ func moveAndExit(text string) error {
 		if err != nil {
 			return nil, err
 		}
-		return ops.New(ops.Config{Ladder: l, Connection: rig.ConnectionTo(url), ManagementURL: m.ManagementURL})
+		return ops.New(ops.Config{Ladder: l, Connection: fixture.ConnectionTo(url), ManagementURL: m.ManagementURL})
 	}
 	from, err := operator(m.From, m.FromURL)
 	if err != nil {
@@ -66,7 +66,7 @@ func (m mover) run(t *testing.T, batches int) bool {
 	t.Helper()
 	text, err := json.Marshal(m)
 	require.NoError(t, err)
-	process := exec.CommandContext(patience.Context(t), os.Args[0])
+	process := exec.CommandContext(testwait.Context(t), os.Args[0])
 	process.Env = append(os.Environ(), moverVariable+"="+string(text))
 	process.Stderr = os.Stderr
 	progress, err := process.StdoutPipe()
@@ -101,7 +101,7 @@ func TestFaultMoveKilledAgainAndAgain(t *testing.T) {
 		}
 	}
 	m.run(t, 0)
-	doubled := rig.AllArrived(t, len(due), there, here)
+	doubled := fixture.AllArrived(t, len(due), there, here)
 	t.Logf("%d of %d messages were moved, %d of them twice, and %d processes killed", here.Different(), messages, doubled, killed)
 	assert.Positive(t, killed)
 	// Each process had one batch in flight. The broker may not have processed the acknowledgements

@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -28,7 +28,7 @@ func (s *site) fill(n int, least, most time.Duration) map[string]time.Time {
 // fillFrom is like fill, with IDs that begin at a number.
 func (s *site) fillFrom(first, n int, least, most time.Duration) map[string]time.Time {
 	s.Helper()
-	p, err := openLevelPublisher(s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	p, err := openLevelPublisher(s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	require.NoError(s, err)
 	due := make(map[string]time.Time, n)
 	for start := 0; start < n; start += 5000 {
@@ -39,9 +39,9 @@ func (s *site) fillFrom(first, n int, least, most time.Duration) map[string]time
 			due[id] = at
 			batch[i] = ladder.Message{Destination: boundDestination, At: at, Publishing: amqp.Publishing{MessageId: id}}
 		}
-		require.NoError(s, p.PublishBatch(patience.Context(s), batch))
+		require.NoError(s, p.PublishBatch(testwait.Context(s), batch))
 	}
-	require.NoError(s, p.Close(patience.Context(s)))
+	require.NoError(s, p.Close(testwait.Context(s)))
 	return due
 }
 
@@ -58,16 +58,16 @@ func TestMove(t *testing.T) {
 			from, to := newSite(t, broker, configs[0]), newSite(t, broker, configs[1])
 			there, here := from.collect(), to.collect()
 			due := from.fill(120, 2*time.Second, 10*time.Second)
-			result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+			result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 			require.NoError(t, err)
 			assert.Zero(t, result.Kept, "%v", result.Errors)
-			assert.Zero(t, rig.AllArrived(t, len(due), there, here))
+			assert.Zero(t, fixture.AllArrived(t, len(due), there, here))
 			assert.Equal(t, here.Different(), result.Done)
 			assert.Positive(t, result.Done)
 			// Old statistics can still count the messages that the move had read. A real copy stops
 			// counting only when it is delivered, and then fails the check after this one.
 			from.until("nothing waits", func() bool { return from.inspect().Waiting == 0 })
-			assert.Zero(t, rig.AllArrived(t, len(due), there, here), "copies that arrived during the inspection")
+			assert.Zero(t, fixture.AllArrived(t, len(due), there, here), "copies that arrived during the inspection")
 		})
 	}
 }
@@ -77,13 +77,13 @@ func TestMoveOfStrangeMessages(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	from, to := newSite(t, broker, fixture.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
 	from.publish("", from.ladder.Level(2), amqp.Publishing{MessageId: "strange"})
 	route, err := from.ladder.Route(70*time.Minute, boundDestination) // 4 + 2 + 1 units
 	require.NoError(t, err)
 	from.publish(route.Exchange, route.Key, amqp.Publishing{MessageId: "without an instant"})
 	before := time.Now()
-	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 1, result.Kept)
@@ -102,8 +102,8 @@ func TestMoveOfStrangeMessages(t *testing.T) {
 func TestMoveKeepsWhatTheOtherLadderRefuses(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
-	to.do(func(ch *amqp.Channel) error { return to.ladder.Remove(patience.Context(t), ch) })
+	from, to := newSite(t, broker, fixture.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	to.do(func(ch *amqp.Channel) error { return to.ladder.Remove(testwait.Context(t), ch) })
 	due := from.fill(3, time.Hour, 2*time.Hour)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -116,13 +116,13 @@ func TestMoveKeepsWhatTheOtherLadderRefuses(t *testing.T) {
 func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	from, to := newSite(t, broker, rig.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
+	from, to := newSite(t, broker, fixture.Slow()), newSite(t, broker, ladder.Config{Levels: 6, Unit: 5 * time.Minute})
 	for _, destination := range []string{"elsewhere", boundDestination, "elsewhere"} {
 		route, err := from.ladder.Route(time.Hour, destination)
 		require.NoError(t, err)
 		from.publish(route.Exchange, route.Key, amqp.Publishing{})
 	}
-	result, err := from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 2, result.Kept)
@@ -131,9 +131,9 @@ func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
 	require.ErrorContains(t, result.Errors[0], "elsewhere")
 	from.until("they are back", func() bool { return from.inspect().Waiting == 2 })
 	to.do(func(ch *amqp.Channel) error {
-		return to.ladder.Bind(patience.Context(t), ch, boundQueue, "elsewhere")
+		return to.ladder.Bind(testwait.Context(t), ch, boundQueue, "elsewhere")
 	})
-	result, err = from.operator.Move(patience.Context(t), to.operator, nil)
+	result, err = from.operator.Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	assert.Zero(t, result.Kept)
@@ -142,15 +142,15 @@ func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
 func TestMovesThatCannotBe(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	s := newSite(t, broker, rig.Slow())
+	s := newSite(t, broker, fixture.Slow())
 	short := newSite(t, broker, ladder.Config{Levels: 4})
 	for says, to := range map[string]*ops.Operator{"is nil": nil, "horizon": short.operator, "same ladder": s.operator} {
-		_, err := s.operator.Move(patience.Context(t), to, nil)
+		_, err := s.operator.Move(testwait.Context(t), to, nil)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 		require.ErrorContains(t, err, says)
 	}
 }
 
 func openLevelPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*ladder.Publisher, error) {
-	return ladder.NewPublisher(rig.Internals.WithoutHolding(l), config)
+	return ladder.NewPublisher(fixture.Internals.WithoutHolding(l), config)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -52,7 +52,7 @@ func TestReplayTakesNoMessageThatFailsAgain(t *testing.T) {
 				s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, i%2*9, time.Now().Add(skew)) })
 				seen := map[string]int{}
 				var first []string
-				result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, func(d *ladder.Delivery) bool {
+				result, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, func(d *ladder.Delivery) bool {
 					seen[d.MessageId]++
 					if len(first) < 50 && d.Priority > 0 {
 						first = append(first, d.MessageId)
@@ -80,7 +80,7 @@ func TestDropSparesNewcomersThatOvertake(t *testing.T) {
 			s.durableQueue(failedQueue, arguments)
 			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, i%3, time.Now()) })
 			seen := map[string]int{}
-			result, err := s.operator.DropFailed(patience.Context(t), boundQueue, "a test", func(d *ladder.Delivery) bool {
+			result, err := s.operator.DropFailed(testwait.Context(t), boundQueue, "a test", func(d *ladder.Delivery) bool {
 				seen[d.MessageId]++
 				if len(seen) == 1 {
 					s.put(failedQueue, 250, func(i int) amqp.Publishing {
@@ -106,7 +106,7 @@ func TestScanMissesNothingBehindUndatedNewcomers(t *testing.T) {
 			s.durableQueue(failedQueue, arguments)
 			s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(i, 0, time.Time{}) })
 			seen := map[string]int{}
-			scan, err := s.operator.ScanFailed(patience.Context(t), boundQueue, func(d *ladder.Delivery) bool {
+			scan, err := s.operator.ScanFailed(testwait.Context(t), boundQueue, func(d *ladder.Delivery) bool {
 				seen[d.MessageId]++
 				if len(seen) == 1 {
 					s.put(failedQueue, backlog, func(i int) amqp.Publishing { return urgent(fmt.Sprint("new ", i), 9, time.Time{}) })
@@ -129,7 +129,7 @@ func TestReplayTakesTwins(t *testing.T) {
 			s := newSmallSite(t)
 			s.durableQueue(failedQueue, arguments)
 			s.put(failedQueue, backlog, func(int) amqp.Publishing { return urgent("", 5, time.Now().Add(time.Second)) })
-			result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+			result, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil)
 			require.NoError(t, err)
 			assert.Equal(t, ops.Result{Done: backlog}, result)
 			s.waitForDepth(boundQueue, backlog)
@@ -147,7 +147,7 @@ func TestRealignTakesEachPriorityOnce(t *testing.T) {
 	s.putThrough(route.Exchange, route.Key, backlog, func(i int) amqp.Publishing {
 		return amqp.Publishing{MessageId: fmt.Sprint(i), Priority: uint8(i % 2 * 9), Headers: amqp.Table{ladder.HeaderNotBefore: due, "CC": []any{}}}
 	})
-	result, err := s.operator.Realign(patience.Context(t), nil)
+	result, err := s.operator.Realign(testwait.Context(t), nil)
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: backlog}, result)
 	s.waitForDepth(s.ladder.Level(0), backlog)

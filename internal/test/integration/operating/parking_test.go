@@ -15,15 +15,15 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // park publishes messages without a delay to destinations without a binding.
 func (s *site) park(n int, destination string) {
 	s.Helper()
-	p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	require.NoError(s, err)
 	batch := make([]ladder.Message, n)
 	for i := range batch {
@@ -31,8 +31,8 @@ func (s *site) park(n int, destination string) {
 			MessageId: fmt.Sprintf("%s-%d", destination, i), Body: []byte(strconv.Itoa(i)), Headers: amqp.Table{"kept": "yes"},
 		}}
 	}
-	require.NoError(s, p.PublishBatch(patience.Context(s), batch))
-	require.NoError(s, p.Close(patience.Context(s)))
+	require.NoError(s, p.PublishBatch(testwait.Context(s), batch))
+	require.NoError(s, p.Close(testwait.Context(s)))
 }
 
 // depth returns the number of ready messages in a queue.
@@ -48,7 +48,7 @@ func (s *site) depth(queue string) (n int) {
 
 func (s *site) waitForDepth(queue string, n int) {
 	s.Helper()
-	require.Eventually(s, func() bool { return s.depth(queue) == n }, patience.Limit, 20*time.Millisecond, "%s does not come to %d", queue, n)
+	require.Eventually(s, func() bool { return s.depth(queue) == n }, testwait.Limit, 20*time.Millisecond, "%s does not come to %d", queue, n)
 }
 
 // take receives all messages of a queue.
@@ -68,11 +68,11 @@ func (s *site) take(queue string) (all []*ladder.Delivery) {
 
 func TestListParkedTakesNothing(t *testing.T) {
 	t.Parallel()
-	for name, config := range map[string]ladder.Config{"quorum": rig.Slow(), "classic": rig.Slow(classic)} {
+	for name, config := range map[string]ladder.Config{"quorum": fixture.Slow(), "classic": fixture.Slow(classic)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, config)
-			listed, err := s.operator.ListParked(patience.Context(t), 10)
+			listed, err := s.operator.ListParked(testwait.Context(t), 10)
 			require.NoError(t, err)
 			assert.Empty(t, listed)
 			before := time.Now()
@@ -80,18 +80,18 @@ func TestListParkedTakesNothing(t *testing.T) {
 			s.waitForDepth(s.ladder.ParkingQueue(), 5)
 			// More often than RabbitMQ 4 lets a message be requeued by default.
 			for range 25 {
-				listed, err = s.operator.ListParked(patience.Context(t), 3)
+				listed, err = s.operator.ListParked(testwait.Context(t), 3)
 				require.NoError(t, err)
 				require.Len(t, listed, 3)
 			}
 			s.waitForDepth(s.ladder.ParkingQueue(), 5)
-			listed, err = s.operator.ListParked(patience.Context(t), 100)
+			listed, err = s.operator.ListParked(testwait.Context(t), 100)
 			require.NoError(t, err)
 			require.Len(t, listed, 5)
 			for i, p := range listed {
 				assert.Equal(t, fmt.Sprintf("nobody-%d", i), p.MessageID, "in their order")
 				assert.Equal(t, "nobody", p.Destination)
-				assert.WithinDuration(t, before, p.NotBefore, patience.Limit)
+				assert.WithinDuration(t, before, p.NotBefore, testwait.Limit)
 				assert.Equal(t, s.ladder.DeliveryExchange(), p.Exchange)
 				assert.Equal(t, "0.0.0.0.nobody", p.Key)
 				assert.Equal(t, "yes", p.Message.Headers["kept"])
@@ -104,12 +104,12 @@ func TestListParkedTakesNothing(t *testing.T) {
 func TestReplayParked(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.park(150, "nobody")
 	s.park(1, boundDestination+".typo")
 	s.waitForDepth(s.ladder.ParkingQueue(), 151)
 
-	result, err := s.operator.ReplayParked(patience.Context(t), nil, nil)
+	result, err := s.operator.ReplayParked(testwait.Context(t), nil, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 0, result.Done)
 	assert.Equal(t, 151, result.Kept)
@@ -117,9 +117,9 @@ func TestReplayParked(t *testing.T) {
 	require.ErrorIs(t, result.Errors[0], ops.ErrUnbound)
 	s.waitForDepth(s.ladder.ParkingQueue(), 151)
 
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, boundQueue, "nobody") })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, boundQueue, "nobody") })
 	var steps []int
-	result, err = s.operator.ReplayParked(patience.Context(t), func(p ops.Parked) string {
+	result, err = s.operator.ReplayParked(testwait.Context(t), func(p ops.Parked) string {
 		if p.Destination == "nobody" {
 			return "nobody"
 		}
@@ -140,7 +140,7 @@ func TestReplayParked(t *testing.T) {
 	}
 	assert.Len(t, seen, 150)
 
-	result, err = s.operator.ReplayParked(patience.Context(t), func(ops.Parked) string { return boundDestination }, nil)
+	result, err = s.operator.ReplayParked(testwait.Context(t), func(ops.Parked) string { return boundDestination }, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	s.waitForDepth(boundQueue, 1)
@@ -151,7 +151,7 @@ func TestReplayParked(t *testing.T) {
 // A replayed retry goes only to its own queue, and keeps its count of attempts.
 func TestReplayParkedKeepsWhatIsKnownOfAttempts(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	retry := s.ladder.RetryDestination(boundQueue)
 	route, err := s.ladder.Route(0, retry)
 	require.NoError(t, err)
@@ -159,11 +159,11 @@ func TestReplayParkedKeepsWhatIsKnownOfAttempts(t *testing.T) {
 		ladder.HeaderAttempt: int64(3), ladder.HeaderDestination: boundDestination, ladder.HeaderFailureQueue: boundQueue, ladder.HeaderFailureReason: "it failed",
 	}})
 	s.waitForDepth(s.ladder.ParkingQueue(), 1)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, boundQueue, retry) })
-	listed, err := s.operator.ListParked(patience.Context(t), 1)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, boundQueue, retry) })
+	listed, err := s.operator.ListParked(testwait.Context(t), 1)
 	require.NoError(t, err)
 	require.Len(t, listed, 1)
-	result, err := s.operator.ReplayParked(patience.Context(t), nil, nil)
+	result, err := s.operator.ReplayParked(testwait.Context(t), nil, nil)
 	require.NoError(t, err)
 	require.Empty(t, result.Errors)
 	require.Equal(t, 1, result.Done)
@@ -178,15 +178,15 @@ func TestReplayParkedKeepsWhatIsKnownOfAttempts(t *testing.T) {
 // A replay loses no messages, however often it is interrupted.
 func TestFaultReplayParkedInterrupted(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const messages = 1000
 	s.park(messages, "nobody")
 	s.waitForDepth(s.ladder.ParkingQueue(), messages)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, boundQueue, "nobody") })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, boundQueue, "nobody") })
 	proxy, through := brokertest.Proxied(t, s.url)
-	broken := s.newOperator(func(c *ops.Config) { c.Connection = rig.ConnectionTo(through) })
+	broken := s.newOperator(func(c *ops.Config) { c.Connection = fixture.ConnectionTo(through) })
 	for cut := range 8 {
-		_, err := broken.ReplayParked(patience.Context(t), nil, func(ops.Result) {
+		_, err := broken.ReplayParked(testwait.Context(t), nil, func(ops.Result) {
 			if cut < 7 {
 				proxy.Cut()
 			}
@@ -210,14 +210,14 @@ func TestDropParked(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	var log bytes.Buffer
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	s.park(3, "nobody")
 	s.park(2, "other")
 	s.waitForDepth(s.ladder.ParkingQueue(), 5)
-	_, err := s.operator.DropParked(patience.Context(t), " ", nil)
+	_, err := s.operator.DropParked(testwait.Context(t), " ", nil)
 	require.ErrorContains(t, err, "note is empty")
 	s.waitForDepth(s.ladder.ParkingQueue(), 5)
-	result, err := s.operator.DropParked(patience.Context(t), "ticket 7", func(p ops.Parked) bool { return p.Destination == "other" })
+	result, err := s.operator.DropParked(testwait.Context(t), "ticket 7", func(p ops.Parked) bool { return p.Destination == "other" })
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: 2, Kept: 3}, result)
 	s.waitForDepth(s.ladder.ParkingQueue(), 3)
@@ -230,19 +230,19 @@ func TestDropParked(t *testing.T) {
 func TestMoveParked(t *testing.T) {
 	t.Parallel()
 	const n = 250 // several batches
-	old := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	old := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	old.park(n, "late.consumer")
 	old.park(1, "a.b.c.d.1")
-	rig.WaitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
-	before, err := old.operator.ListParked(patience.Context(t), n)
+	fixture.WaitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
+	before, err := old.operator.ListParked(testwait.Context(t), n)
 	require.NoError(t, err)
 	s := old.beside(ladder.Config{Levels: 5, Unit: 10 * time.Minute})
 	move := func() (ops.Result, error) {
-		rig.WaitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
-		return old.operator.MoveParked(patience.Context(t), s.operator, nil)
+		fixture.WaitForCount(t, old.url, old.ladder.ParkingQueue(), n+1)
+		return old.operator.MoveParked(testwait.Context(t), s.operator, nil)
 	}
 	for _, to := range []*ops.Operator{nil, old.operator, old.beside(foreign["NServiceBus"]).operator} {
-		_, err := old.operator.MoveParked(patience.Context(t), to, nil)
+		_, err := old.operator.MoveParked(testwait.Context(t), to, nil)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	}
 	s.declare()
@@ -253,24 +253,24 @@ func TestMoveParked(t *testing.T) {
 	assert.Less(t, result.Kept, n, "it stops after one batch")
 
 	s.declare()
-	require.NoError(t, s.operator.Bind(patience.Context(t), boundQueue, "late.consumer"))
+	require.NoError(t, s.operator.Bind(testwait.Context(t), boundQueue, "late.consumer"))
 	result, err = move()
 	require.NoError(t, err)
 	assert.Equal(t, n, result.Done)
 	require.Len(t, result.Errors, 1)
 	assert.Regexp(t, "^message a.b.c.d.1-0: .* would take word 5 for a bit", result.Errors[0].Error())
-	rig.WaitForCount(t, s.url, old.ladder.ParkingQueue(), 1)
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), n)
+	fixture.WaitForCount(t, s.url, old.ladder.ParkingQueue(), 1)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), n)
 	assert.Zero(t, s.depth(boundQueue), "only an operator decides that parked messages are delivered")
 
-	after, err := s.operator.ListParked(patience.Context(t), n)
+	after, err := s.operator.ListParked(testwait.Context(t), n)
 	require.NoError(t, err)
 	for i := range before {
 		before[i].Exchange, before[i].Key = s.ladder.Level(0), "late.consumer"
 	}
 	assert.ElementsMatch(t, before, after)
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), n)
-	_, err = s.operator.ReplayParked(patience.Context(t), nil, nil)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), n)
+	_, err = s.operator.ReplayParked(testwait.Context(t), nil, nil)
 	require.NoError(t, err)
-	rig.WaitForCount(t, s.url, boundQueue, n)
+	fixture.WaitForCount(t, s.url, boundQueue, n)
 }

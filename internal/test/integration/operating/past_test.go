@@ -12,14 +12,14 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestBacklogsShowThePastOfQueues(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const name = "Größe (a|b)/ ?#%"
 	ch, err := s.conn.Channel()
 	require.NoError(t, err)
@@ -37,7 +37,7 @@ func TestBacklogsShowThePastOfQueues(t *testing.T) {
 		// The queue keeps growing, because a rate covers only half a minute.
 		require.NoError(t, ch.Publish("", name, false, false, amqp.Publishing{}))
 		published++
-		all, err = s.operator.Backlogs(patience.Context(t), time.Hour, append(names, name)...)
+		all, err = s.operator.Backlogs(testwait.Context(t), time.Hour, append(names, name)...)
 		require.NoError(t, err)
 		b := all[name]
 		return b.Published > 0 && b.Growth > 0 && b.Lengths[len(b.Lengths)-1] > b.Lengths[0]
@@ -50,7 +50,7 @@ func TestBacklogsShowThePastOfQueues(t *testing.T) {
 	assert.Equal(t, time.Minute, b.Step)
 	assert.WithinDuration(t, time.Now(), b.From.Add(time.Duration(len(b.Lengths)-1)*b.Step), 2*time.Minute)
 
-	_, err = s.operator.Backlogs(patience.Context(t), 2*time.Hour, name)
+	_, err = s.operator.Backlogs(testwait.Context(t), 2*time.Hour, name)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	assert.ErrorContains(t, err, "age 2h0m0s: must be from 5m to 1h")
 }

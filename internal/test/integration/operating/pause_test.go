@@ -11,19 +11,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func (s *site) pause(queue string) {
 	s.Helper()
-	require.NoError(s, s.operator.Pause(patience.Context(s), queue))
+	require.NoError(s, s.operator.Pause(testwait.Context(s), queue))
 }
 
 func (s *site) resume() {
 	s.Helper()
-	require.NoError(s, s.operator.Resume(patience.Context(s), workQueue))
+	require.NoError(s, s.operator.Resume(testwait.Context(s), workQueue))
 }
 
 // addQueue declares a durable queue, and binds it to nothing.
@@ -42,7 +42,7 @@ func (s *site) pauseMarks() []string {
 
 func TestPauseIsReported(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), patience.Context(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), testwait.Context(t)
 	const unusual = "zwölf uhr"
 	s.addQueue("x.failed", false, amqp.Table{"x-message-ttl": 60_000, "x-max-length": 5})
 	s.addQueue(unusual, false, nil)
@@ -92,7 +92,7 @@ func TestPauseIsReported(t *testing.T) {
 
 func TestPauseRefuses(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow(classic)), patience.Context(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic)), testwait.Context(t)
 	s.addQueue("auto", true, nil)
 	s.addQueue("expiring", false, amqp.Table{"x-queue-type": "quorum", "x-expires": 600_000})
 	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
@@ -107,16 +107,16 @@ func TestPauseRefuses(t *testing.T) {
 	}
 	setPolicy("queues", "^inbox$", false, map[string]any{"expires": 600_000})(s)
 	require.ErrorIs(t, s.operator.Pause(ctx, boundQueue), ladder.ErrInvalidConfig)
-	require.ErrorContains(t, s.beside(rig.Slow(rig.Named(strings.Repeat("n", 235)))).operator.Pause(ctx, boundQueue), "at most 255 bytes")
+	require.ErrorContains(t, s.beside(fixture.Slow(fixture.Named(strings.Repeat("n", 235)))).operator.Pause(ctx, boundQueue), "at most 255 bytes")
 	assert.Empty(t, s.pauseMarks())
 }
 
 func TestPauseWithOperatorPermissions(t *testing.T) {
 	t.Parallel()
-	s, ctx := sharedShift(t, nil), patience.Context(t)
-	_, err := rig.ChannelOn(t, s.conn).Consume(workQueue, "raw", false, false, false, false, nil)
+	s, ctx := sharedShift(t, nil), testwait.Context(t)
+	_, err := fixture.ChannelOn(t, s.conn).Consume(workQueue, "raw", false, false, false, false, nil)
 	require.NoError(t, err)
-	limited := func(c *ops.Config) { c.Connection = rig.Patient(s.user(ops.OperatorPermissions(s.ladder))) }
+	limited := func(c *ops.Config) { c.Connection = fixture.Patient(s.user(ops.OperatorPermissions(s.ladder))) }
 	require.ErrorContains(t, s.newOperator(limited, withoutAPI).Pause(ctx, workQueue), "may be temporary")
 	require.Empty(t, s.pauseMarks())
 	o := s.newOperator(limited)

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -37,7 +37,7 @@ type shift struct {
 	*site
 	t         *testing.T
 	publisher *ladder.Publisher
-	log       rig.LockedBuffer // of all consumers
+	log       fixture.LockedBuffer // of all consumers
 	sent      int
 }
 
@@ -45,11 +45,11 @@ func newShift(t *testing.T, broker *brokertest.Broker, url string, arguments map
 	t.Helper()
 	s := &shift{t: t, site: newSiteIn(t, broker, url, ladder.Config{Unit: 50 * time.Millisecond, Levels: 2})}
 	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
-		Connection: rig.Patient(s.url), Queue: workQueue, Destinations: []string{workQueue}, QueueArguments: arguments,
+		Connection: fixture.Patient(s.url), Queue: workQueue, Destinations: []string{workQueue}, QueueArguments: arguments,
 	})
 	require.NoError(t, err)
-	require.NoError(t, rig.StartConsumer(t, c, idle)())
-	s.publisher = rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)})
+	require.NoError(t, fixture.StartConsumer(t, c, idle)())
+	s.publisher = fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
 	return s
 }
 
@@ -68,7 +68,7 @@ func (s *shift) config(kind string) ladder.ConsumerConfig {
 	if kind == earlyPassiveUser {
 		permissions = ops.Permissions{Configure: "^$", Write: `^(ladder\.2x50ms\.(level-|delivery$)|amq\.default$)`, Read: "^work$"}
 	}
-	config := ladder.ConsumerConfig{Connection: rig.Patient(s.user(permissions)), Queue: workQueue, Passive: passive, Retry: ladder.FixedSteps{briskly}}
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.user(permissions)), Queue: workQueue, Passive: passive, Retry: ladder.FixedSteps{briskly}}
 	config.Connection.Logger = slog.New(slog.NewTextHandler(&s.log, nil))
 	if !passive {
 		config.Destinations = []string{workQueue}
@@ -81,8 +81,8 @@ func (s *shift) start(config ladder.ConsumerConfig, handler ladder.Handler) (c *
 	s.Helper()
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(s, err)
-	rig.Internals.Subscriber(c).SetPauseInterval(briskly)
-	return c, rig.StartConsumer(s.t, c, handler)
+	fixture.Internals.Subscriber(c).SetPauseInterval(briskly)
+	return c, fixture.StartConsumer(s.t, c, handler)
 }
 
 func (s *shift) send(n int) {
@@ -92,12 +92,12 @@ func (s *shift) send(n int) {
 		batch[i] = ladder.Message{Destination: workQueue, Publishing: amqp.Publishing{MessageId: fmt.Sprint(s.sent)}}
 		s.sent++
 	}
-	require.NoError(s, s.publisher.PublishBatch(patience.Context(s), batch))
+	require.NoError(s, s.publisher.PublishBatch(testwait.Context(s), batch))
 }
 
 func (s *shift) eventually(what string, holds func() bool) {
 	s.Helper()
-	for end := time.Now().Add(patience.Limit); !holds(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Limit); !holds(); time.Sleep(20 * time.Millisecond) {
 		require.True(s, time.Now().Before(end), "not in time: %s\n%s", what, &s.log)
 	}
 }
@@ -110,12 +110,12 @@ func (s *shift) logged(text string, times int) {
 
 func (s *shift) unsubscribed() {
 	s.Helper()
-	consumers, err := s.operator.AwaitPause(rig.Unhurried(s), workQueue, patience.Limit)
+	consumers, err := s.operator.AwaitPause(fixture.Unhurried(s), workQueue, testwait.Limit)
 	require.NoError(s, err)
 	require.Zero(s, consumers)
 }
 
-func (s *shift) ready() int { return rig.MessageCount(s, s.url, workQueue) }
+func (s *shift) ready() int { return fixture.MessageCount(s, s.url, workQueue) }
 
 func forUsers(t *testing.T, test func(*testing.T, string), kinds ...string) {
 	t.Helper()
@@ -165,7 +165,7 @@ func TestFaultPauseUnderLoad(t *testing.T) {
 				if d.Redelivered {
 					redelivered.Add(1)
 				}
-				time.Sleep(time.Duration(50+rig.NumberOf(d)%100) * time.Millisecond)
+				time.Sleep(time.Duration(50+fixture.NumberOf(d)%100) * time.Millisecond)
 				mu.Lock()
 				defer mu.Unlock()
 				calls[d.MessageId]++
@@ -185,7 +185,7 @@ func TestFaultPauseUnderLoad(t *testing.T) {
 			s.eventually("the others wait", func() bool { return int(done.Load())+s.ready() == s.sent })
 			before = started.Load()
 			s.send(30)
-			rig.WaitForCount(t, s.url, workQueue, s.sent-int(before))
+			fixture.WaitForCount(t, s.url, workQueue, s.sent-int(before))
 			require.Equal(t, before, started.Load(), "a handler has started during the pause")
 			for _, c := range replicas {
 				require.NoError(t, c.Healthy())
@@ -197,7 +197,7 @@ func TestFaultPauseUnderLoad(t *testing.T) {
 		defer mu.Unlock()
 		assert.Len(t, calls, s.sent, brokertest.LostOrEarly)
 		assert.EqualValues(t, s.sent, started.Load(), "some came twice")
-		assert.Zero(t, rig.MessageCount(t, s.url, "work.failed"))
+		assert.Zero(t, fixture.MessageCount(t, s.url, "work.failed"))
 		assert.NotContains(t, s.log.String(), "not consuming")
 		t.Logf("%s: %d messages, %d redelivered", kind, s.sent, redelivered.Load())
 	}, declaringUser, passiveUser)
@@ -217,16 +217,16 @@ func TestPauseFinishesAndKeepsRetries(t *testing.T) {
 				return nil
 			}
 			_ = g.handle(ctx, d)
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		_, stop := s.start(config, handler)
 		s.send(5)
-		rig.WaitForCount(t, s.url, workQueue, 1)
+		fixture.WaitForCount(t, s.url, workQueue, 1)
 		s.pause(workQueue)
 		s.logged("queue is paused", 1)
 		close(g.open)
 		s.unsubscribed()
-		rig.WaitForCount(t, s.url, workQueue, 5) // four are retries
+		fixture.WaitForCount(t, s.url, workQueue, 5) // four are retries
 		assert.EqualValues(t, 4, g.done.Load())
 		require.NoError(t, stop())
 
@@ -251,7 +251,7 @@ func TestResumeAndShutdownWhileFinishing(t *testing.T) {
 		config.ShutdownTimeout = 3 * time.Second
 		var others atomic.Int64
 		_, stop := s.start(config, func(ctx context.Context, d *ladder.Delivery) error {
-			if rig.NumberOf(d) == 0 {
+			if fixture.NumberOf(d) == 0 {
 				return g.handle(ctx, d)
 			}
 			others.Add(1)
@@ -271,7 +271,7 @@ func TestResumeAndShutdownWhileFinishing(t *testing.T) {
 			require.ErrorIs(t, err, ladder.ErrShutdownTimeout)
 		}
 		s.eventually("its context ends", func() bool { return g.cut.Load() == 1 })
-		rig.WaitForCount(t, s.url, workQueue, 1)
+		fixture.WaitForCount(t, s.url, workQueue, 1)
 	}, declaringUser, passiveUser)
 }
 
@@ -284,18 +284,18 @@ func TestPauseKeepsASingleConsumerActive(t *testing.T) {
 	var beside atomic.Bool
 	standby, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
-	rig.Internals.Subscriber(standby).SetPauseInterval(time.Hour) // it misses the pause
+	fixture.Internals.Subscriber(standby).SetPauseInterval(time.Hour) // it misses the pause
 	s.send(5)
-	rig.WaitForCount(t, s.url, workQueue, 3)
+	fixture.WaitForCount(t, s.url, workQueue, 3)
 	var taken atomic.Int64
-	rig.StartConsumer(t, standby, func(context.Context, *ladder.Delivery) error {
+	fixture.StartConsumer(t, standby, func(context.Context, *ladder.Delivery) error {
 		beside.CompareAndSwap(false, g.done.Load() < 2)
 		taken.Add(1)
 		return nil
 	})
 	s.pause(workQueue)
 	s.logged("queue is paused", 1)
-	consumers, err := s.operator.AwaitPause(patience.Context(t), workQueue, 5*briskly)
+	consumers, err := s.operator.AwaitPause(testwait.Context(t), workQueue, 5*briskly)
 	require.NoError(t, err)
 	assert.Positive(t, consumers) // RabbitMQ 3.10 counts only the active one
 	close(g.open)
@@ -310,17 +310,17 @@ func TestPauseOfAPassiveConsumerWithSlowHandlers(t *testing.T) {
 	config.Concurrency = 2
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
-	rig.Internals.Subscriber(c).SetPauseInterval(briskly)
-	rig.Internals.Subscriber(c).SetLongestHold(0)
-	rig.StartConsumer(t, c, g.handle)
+	fixture.Internals.Subscriber(c).SetPauseInterval(briskly)
+	fixture.Internals.Subscriber(c).SetLongestHold(0)
+	fixture.StartConsumer(t, c, g.handle)
 	s.send(10)
-	rig.WaitForCount(t, s.url, workQueue, 6)
+	fixture.WaitForCount(t, s.url, workQueue, 6)
 	s.eventually("two start", func() bool { return g.started.Load() == 2 })
 	s.pause(workQueue)
 	s.logged("queue is paused", 1)
 	close(g.open)
 	s.unsubscribed()
-	rig.WaitForCount(t, s.url, workQueue, 8)
+	fixture.WaitForCount(t, s.url, workQueue, 8)
 	assert.EqualValues(t, 2, g.started.Load())
 	s.resume()
 	s.eventually("all are handled", func() bool { return g.done.Load() == 10 })
@@ -336,31 +336,31 @@ func TestPauseKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
 		config.Concurrency = 1
 		c, err := ladder.NewConsumer(s.ladder, config)
 		require.NoError(t, err)
-		rig.Internals.Subscriber(c).SetPauseInterval(interval)
-		rig.Internals.Subscriber(c).SetLongestHold(0)
-		rig.StartConsumer(t, c, func(ctx context.Context, d *ladder.Delivery) error {
-			handled <- rig.NumberOf(d)
+		fixture.Internals.Subscriber(c).SetPauseInterval(interval)
+		fixture.Internals.Subscriber(c).SetLongestHold(0)
+		fixture.StartConsumer(t, c, func(ctx context.Context, d *ladder.Delivery) error {
+			handled <- fixture.NumberOf(d)
 			return g.handle(ctx, d)
 		})
 	}
 	s.send(cap(handled))
-	require.Zero(t, rig.Receive(t, handled))
+	require.Zero(t, fixture.Receive(t, handled))
 	s.pause(workQueue)
 	s.logged("queue is paused", 1)
 	close(g.open)
 	for i := 1; i < cap(handled); i++ {
-		require.Equal(t, i, rig.Receive(t, handled))
+		require.Equal(t, i, fixture.Receive(t, handled))
 	}
 }
 
 func TestPauseWithPrintedPermissionsInEachKindOfLadder(t *testing.T) {
 	t.Parallel()
-	for name, config := range map[string]ladder.Config{"classic": rig.Slow(classic), "celery": {Format: ladder.FormatCelery, QueueType: ladder.Classic}} {
+	for name, config := range map[string]ladder.Config{"classic": fixture.Slow(classic), "celery": {Format: ladder.FormatCelery, QueueType: ladder.Classic}} {
 		for _, kind := range []string{declaringUser, passiveUser} {
 			t.Run(name+" "+kind, func(t *testing.T) {
 				t.Parallel()
 				s := &shift{t: t, site: newSite(t, brokertest.For(t).Broker, config)}
-				require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: workQueue}))
+				require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: workQueue}))
 				permissions := ops.ConsumerPermissions(s.ladder, []string{workQueue}, kind == passiveUser)
 				assert.Regexp(t, permissions.Configure, s.ladder.String()+".echo-paused.work")
 				s.start(s.config(kind), idle)
@@ -400,7 +400,7 @@ func TestPausedConsumerRecovers(t *testing.T) {
 		}
 		s.eventually("the queue is back", func() bool { return c.Healthy() == nil })
 		s.send(1)
-		rig.WaitForCount(t, s.url, workQueue, 1)
+		fixture.WaitForCount(t, s.url, workQueue, 1)
 		assert.Zero(t, g.started.Load())
 		s.resume()
 		s.eventually("it resumes", func() bool { return g.done.Load() == 1 })
@@ -451,7 +451,7 @@ func TestLostPermissionEndsNoPause(t *testing.T) {
 	s.logged("queue is paused", 1)
 	uri, err := amqp.ParseURI(config.Connection.URLs[0])
 	require.NoError(t, err)
-	require.NoError(t, s.broker.AddUser(patience.Context(t), uri.Username, uri.Password, s.vhost, "^$", "^$", "^work$"))
+	require.NoError(t, s.broker.AddUser(testwait.Context(t), uri.Username, uri.Password, s.vhost, "^$", "^$", "^work$"))
 	time.Sleep(10 * briskly) // looks are refused while it finishes
 	close(g.open)
 	s.eventually("it reports the refusal", func() bool { return errors.Is(c.Healthy(), ladder.ErrAccessRefused) })
@@ -461,7 +461,7 @@ func TestLostPermissionEndsNoPause(t *testing.T) {
 // TestFaultPauseOnItsOwnBroker is the only test in which a consumer looks at the real interval.
 func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 	t.Parallel()
-	broker, ctx := brokertest.Private(t), rig.Unhurried(t)
+	broker, ctx := brokertest.Private(t), fixture.Unhurried(t)
 	s, g := newShift(t, broker, broker.URL(broker.LastingVHost(t)), nil), newGate()
 	close(g.open)
 	configs := []ladder.ConsumerConfig{s.config(declaringUser), s.config(passiveUser)}
@@ -478,7 +478,7 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 
 	slowest, err := ladder.NewConsumer(s.ladder, s.config(earlyPassiveUser))
 	require.NoError(t, err)
-	stopSlowest := rig.StartConsumer(t, slowest, g.handle)
+	stopSlowest := fixture.StartConsumer(t, slowest, g.handle)
 	began := time.Now()
 	s.pause(workQueue)
 	s.unsubscribed()
@@ -488,16 +488,16 @@ func TestFaultPauseOnItsOwnBroker(t *testing.T) {
 	require.NoError(t, broker.Stop(ctx))
 	require.NoError(t, broker.Start(t.Context()))
 	s.eventually("they reconnect", func() bool { return a.Healthy() == nil && b.Healthy() == nil && slowest.Healthy() == nil })
-	rig.WaitForCount(t, s.url, workQueue, 3)
+	fixture.WaitForCount(t, s.url, workQueue, 3)
 	assert.Zero(t, g.started.Load())
 	s.logged("queue is paused", 3)
 
 	require.NoError(t, stopSlowest())
 	var publishers []*ladder.Publisher
 	for _, config := range configs {
-		publishers = append(publishers, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection, Passive: true}))
+		publishers = append(publishers, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: config.Connection, Passive: true}))
 	}
-	end := rig.MemoryAlarm(t, broker)
+	end := fixture.MemoryAlarm(t, broker)
 	defer end()
 	for _, p := range publishers { // block the connections on which the consumers look for the hint
 		s.eventually("it is blocked", func() bool {
@@ -522,8 +522,8 @@ func TestLateMessageIsLogged(t *testing.T) {
 	close(g.open)
 	config := s.config(declaringUser)
 	config.LateAfter = briskly
-	require.NoError(t, s.publisher.PublishDelayed(patience.Context(t), workQueue, briskly, amqp.Publishing{MessageId: "tardy"}, rig.Internals.WholeDelay()))
-	rig.WaitForCount(t, s.url, workQueue, 1)
+	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), workQueue, briskly, amqp.Publishing{MessageId: "tardy"}, fixture.Internals.WholeDelay()))
+	fixture.WaitForCount(t, s.url, workQueue, 1)
 	time.Sleep(time.Second + briskly)
 	s.start(config, g.handle)
 	s.logged("ladder: message is late", 1)

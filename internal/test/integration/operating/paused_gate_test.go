@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestPauseAtAClosedGate pauses consumers whose next turn is an hour away, twice. A consumer that
@@ -40,20 +40,20 @@ func TestPauseAtAClosedGate(t *testing.T) {
 					if c.rate.Messages > 0 {
 						return ladder.RetryAfter(0)
 					}
-					return ladder.UnavailableFor(rig.ErrTest, time.Hour)
+					return ladder.UnavailableFor(fixture.ErrTest, time.Hour)
 				})
 				s.eventually("a call", func() bool { return calls.Load() > 0 })
-				require.NoError(t, s.operator.Pause(patience.Context(t), workQueue))
+				require.NoError(t, s.operator.Pause(testwait.Context(t), workQueue))
 				s.logged("queue is paused", round)
 				s.unsubscribed()
-				rig.WaitForCount(t, s.url, workQueue, 30)
-				require.NoError(t, s.operator.Resume(patience.Context(t), workQueue))
+				fixture.WaitForCount(t, s.url, workQueue, 30)
+				require.NoError(t, s.operator.Resume(testwait.Context(t), workQueue))
 				s.logged("queue is resumed", round)
 				require.NoError(t, consumer.Healthy())
 				require.NoError(t, stop())
 				assert.EqualValues(t, 1, calls.Load(), "the gate is still closed")
 			}
-			rig.WaitForCount(t, s.url, workQueue, 30)
+			fixture.WaitForCount(t, s.url, workQueue, 30)
 		})
 	}
 }
@@ -69,9 +69,9 @@ func TestPauseBetweenTwoTurns(t *testing.T) {
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
 	var calls atomic.Int64
-	rig.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { calls.Add(1); return nil })
+	fixture.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { calls.Add(1); return nil })
 	s.eventually("a call", func() bool { return calls.Load() > 0 })
-	require.NoError(t, s.operator.Pause(patience.Context(t), workQueue))
+	require.NoError(t, s.operator.Pause(testwait.Context(t), workQueue))
 	s.unsubscribed()
 	before := calls.Load()
 	s.logged("queue is paused", 1)

@@ -15,15 +15,15 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // reported returns what a glance says about a queue.
 func (s *site) reported(queue string) ops.ConsumerQueue {
 	s.Helper()
-	report, err := s.operator.Glance(patience.Context(s))
+	report, err := s.operator.Glance(testwait.Context(s))
 	require.NoError(s, err)
 	i := slices.IndexFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == queue })
 	require.GreaterOrEqual(s, i, 0)
@@ -33,16 +33,16 @@ func (s *site) reported(queue string) ops.ConsumerQueue {
 // pauseObjects returns the exchanges and queues of all pauses.
 func (s *site) pauseObjects() []string {
 	s.Helper()
-	queues, err := s.broker.Queues(patience.Context(s), s.vhost)
+	queues, err := s.broker.Queues(testwait.Context(s), s.vhost)
 	require.NoError(s, err)
 	return slices.DeleteFunc(append(s.exchanges(), queues...), func(name string) bool { return !strings.Contains(name, "pause") })
 }
 
 func TestTheBrokerEndsAPause(t *testing.T) {
 	t.Parallel()
-	s, g, ctx := sharedShift(t, nil), newGate(), rig.Unhurried(t)
+	s, g, ctx := sharedShift(t, nil), newGate(), fixture.Unhurried(t)
 	close(g.open)
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
 	require.NoError(t, o.PauseFor(ctx, workQueue, 2*time.Hour))
 	s.send(3)
 	for _, kind := range []string{declaringUser, passiveUser, earlyPassiveUser} {
@@ -69,7 +69,7 @@ func TestTheBrokerEndsAPause(t *testing.T) {
 
 func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), fixture.Unhurried(t)
 	blind, began := s.newOperator(withoutAPI), time.Now()
 	require.NoError(t, blind.With(ops.Intent{By: "anna", Note: "<b>down</b>\n"}).PauseFor(ctx, boundQueue, time.Hour))
 	first := s.reported(boundQueue)
@@ -109,7 +109,7 @@ func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 
 func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), fixture.Unhurried(t)
 	names := entry.Of(s.ladder.String(), boundQueue)
 	s.mark(names.PauseHint())
 	s.mark(names.Paused())
@@ -142,10 +142,10 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 // Permissions that were written by hand for the two marks have been enough for Pause and Resume.
 func TestPauseNeedsNoPermissionForItsNote(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow()), rig.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), fixture.Unhurried(t)
 	marks := `(level|echo)-paused|^` + regexp.QuoteMeta(boundQueue) + `$`
 	o := s.newOperator(withoutAPI, func(c *ops.Config) {
-		c.Connection = rig.Patient(s.user(ops.Permissions{Configure: marks, Write: marks, Read: marks}))
+		c.Connection = fixture.Patient(s.user(ops.Permissions{Configure: marks, Write: marks, Read: marks}))
 	})
 	require.NoError(t, o.With(ops.Intent{Note: "why"}).Pause(ctx, boundQueue))
 	assert.True(t, s.reported(boundQueue).Paused)
@@ -155,7 +155,7 @@ func TestPauseNeedsNoPermissionForItsNote(t *testing.T) {
 
 func TestPauseForRefuses(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, rig.Slow(classic)), patience.Context(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic)), testwait.Context(t)
 	for _, d := range []time.Duration{-time.Hour, 0, time.Millisecond, 366 * 24 * time.Hour} {
 		err := s.operator.PauseFor(ctx, boundQueue, d)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
@@ -184,7 +184,7 @@ func TestFaultPauseEndsAfterARestart(t *testing.T) {
 		paused, err = s.operator.IsPaused(ctx, workQueue)
 		require.NoError(t, err)
 		require.True(t, paused || time.Now().After(q.PausedUntil), "the pause ended early")
-		require.Less(t, time.Since(q.PausedUntil), d+patience.Limit)
+		require.Less(t, time.Since(q.PausedUntil), d+testwait.Limit)
 	}
 	t.Logf("ended %s late", time.Since(q.PausedUntil))
 	assert.Empty(t, s.pauseObjects())

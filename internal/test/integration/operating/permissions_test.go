@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -21,7 +21,7 @@ import (
 func (s *site) user(p ops.Permissions) string {
 	s.Helper()
 	name := fmt.Sprintf("user-%d", time.Now().UnixNano())
-	require.NoError(s, s.broker.AddUser(patience.Context(s), name, "secret", s.vhost, p.Configure, p.Write, p.Read))
+	require.NoError(s, s.broker.AddUser(testwait.Context(s), name, "secret", s.vhost, p.Configure, p.Write, p.Read))
 	s.Cleanup(func() { assert.NoError(s, s.broker.DeleteUser(context.Background(), name)) })
 	return s.broker.UserURL(name, "secret", s.vhost)
 }
@@ -79,15 +79,15 @@ func TestPermissionsSuffice(t *testing.T) {
 			if passive {
 				text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Consumers: []ops.ConsumerObjects{{Queue: queue, Destinations: []string{"mail"}}}})
 				require.NoError(t, err)
-				require.NoError(t, broker.ImportDefinitions(patience.Context(t), text))
+				require.NoError(t, broker.ImportDefinitions(testwait.Context(t), text))
 			}
 			attempts := make(chan int, 10)
 			consumer, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{
-				Connection: rig.ConnectionTo(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))), Queue: queue, Destinations: consumerDestinations(passive), Passive: passive,
+				Connection: fixture.ConnectionTo(s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive))), Queue: queue, Destinations: consumerDestinations(passive), Passive: passive,
 				Retry: ladder.FixedSteps{100 * time.Millisecond},
 			})
 			require.NoError(t, err)
-			ctx, cancel := context.WithCancel(patience.Context(t))
+			ctx, cancel := context.WithCancel(testwait.Context(t))
 			done := make(chan error, 1)
 			go func() {
 				done <- consumer.Run(ctx, func(_ context.Context, d *ladder.Delivery) error {
@@ -96,12 +96,12 @@ func TestPermissionsSuffice(t *testing.T) {
 				})
 			}()
 			publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{
-				Connection: rig.ConnectionTo(s.user(ops.PublisherPermissions(s.ladder, passive))), Passive: passive,
+				Connection: fixture.ConnectionTo(s.user(ops.PublisherPermissions(s.ladder, passive))), Passive: passive,
 			})
 			require.NoError(t, err)
-			require.Eventually(t, func() bool { return consumer.Healthy() == nil }, patience.Limit, 10*time.Millisecond)
-			require.NoError(t, publisher.PublishDelayed(patience.Context(t), "mail", 200*time.Millisecond, amqp.Publishing{}))
-			require.NoError(t, publisher.PublishDelayed(patience.Context(t), "mail", 0, amqp.Publishing{}))
+			require.Eventually(t, func() bool { return consumer.Healthy() == nil }, testwait.Limit, 10*time.Millisecond)
+			require.NoError(t, publisher.PublishDelayed(testwait.Context(t), "mail", 200*time.Millisecond, amqp.Publishing{}))
+			require.NoError(t, publisher.PublishDelayed(testwait.Context(t), "mail", 0, amqp.Publishing{}))
 			for range 4 {
 				select {
 				case <-attempts:
@@ -110,7 +110,7 @@ func TestPermissionsSuffice(t *testing.T) {
 				}
 			}
 			s.waitForDepth(ladder.FailedQueue(queue), 2)
-			require.NoError(t, publisher.Close(patience.Context(t)))
+			require.NoError(t, publisher.Close(testwait.Context(t)))
 			cancel()
 			require.NoError(t, <-done)
 		})
@@ -139,24 +139,24 @@ func operatorPermissionsSuffice(s *site) {
 	s.Helper()
 	t := s.TB
 	url := s.user(ops.OperatorPermissions(s.ladder))
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.ConnectionTo(url) })
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.ConnectionTo(url) })
 	if s.ladder.Config().Format != ladder.FormatLadder {
-		require.NoError(t, o.AddParkingPolicy(patience.Context(t)))
+		require.NoError(t, o.AddParkingPolicy(testwait.Context(t)))
 		s.healthy()
 	}
-	report, err := o.Inspect(patience.Context(t))
+	report, err := o.Inspect(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Empty(t, report.Findings)
-	canary, err := o.Canary(patience.Context(t), ops.CanaryConfig{MaxDelay: min(s.ladder.Horizon(), 3*time.Second)})
+	canary, err := o.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: min(s.ladder.Horizon(), 3*time.Second)})
 	require.NoError(t, err)
 	assertCanary(t, canary)
 	assert.Equal(t, ops.PathPassed, pathOf(t, canary, ops.PathParking).Result, "%+v", canary.Paths)
 	assert.Equal(t, s.ladder.EntryQueue("any") != "", pathOf(t, canary, ops.PathEntry).Result == ops.PathPassed, "%+v", canary.Paths)
 	s.park(2, "nobody")
-	listed, err := o.ListParked(patience.Context(t), 10)
+	listed, err := o.ListParked(testwait.Context(t), 10)
 	require.NoError(t, err)
 	assert.Len(t, listed, 2)
-	result, err := o.ReplayParked(patience.Context(t), func(p ops.Parked) string {
+	result, err := o.ReplayParked(testwait.Context(t), func(p ops.Parked) string {
 		if p.MessageID == "nobody-0" {
 			return boundDestination
 		}
@@ -164,11 +164,11 @@ func operatorPermissionsSuffice(s *site) {
 	}, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done, "%v", result.Errors)
-	result, err = o.DropParked(patience.Context(t), "test", nil)
+	result, err = o.DropParked(testwait.Context(t), "test", nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	if s.ladder.Config().Format == ladder.FormatLadder {
-		_, err = o.Realign(patience.Context(t), nil)
+		_, err = o.Realign(testwait.Context(t), nil)
 		require.NoError(t, err)
 	}
 }

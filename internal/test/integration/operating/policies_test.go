@@ -15,14 +15,14 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func (s *site) putPolicy(name, pattern string, priority int, definition map[string]any) {
 	s.Helper()
-	require.NoError(s, s.broker.SetPolicy(patience.Context(s), s.vhost, name,
+	require.NoError(s, s.broker.SetPolicy(testwait.Context(s), s.vhost, name,
 		brokertest.Policy{Pattern: pattern, ApplyTo: "all", Priority: priority, Definition: definition}))
 }
 
@@ -80,14 +80,14 @@ func TestPoliciesAreChosenAsTheBrokerDoes(t *testing.T) {
 				s.putPolicy(s.ladder.Level(k), s.ladder.Level(k), 10, definition)
 			}
 			s.putPolicy("next", `^(?!amq\.).*level`, 0, map[string]any{"message-ttl": 1000})
-			api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+			api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 			require.NoError(t, err)
 			defer api.Close()
 			reports := []*ops.Report{s.inspect(), s.filtered(omitStatistics).inspect()}
 			for k := range keys {
 				var q management.Queue
 				s.until("the level names its policy", func() bool {
-					q, err = api.Queue(patience.Context(t), s.vhost, s.ladder.Level(k))
+					q, err = api.Queue(testwait.Context(t), s.vhost, s.ladder.Level(k))
 					return err == nil && q.Policy != ""
 				})
 				for _, report := range reports {
@@ -106,7 +106,7 @@ func TestPoliciesAreChosenAsTheBrokerDoes(t *testing.T) {
 // Amazon MQ limits all queues of a cluster, and lets them reject messages.
 func TestLargeLimitOfAHostedBroker(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	declareOrders(s)
 	for key, limit := range map[string]int64{"max-length": 500_000, "max-length-bytes": 1 << 30} {
 		s.putPolicy("default", ".*", 1, map[string]any{key: limit, "overflow": "reject-publish"})
@@ -116,12 +116,12 @@ func TestLargeLimitOfAHostedBroker(t *testing.T) {
 		assert.False(t, report.Has(ops.Error), "%+v", report.Findings)
 	}
 
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
 	s.park(1, "nobody")
 	s.until("a listing has the bytes to compare with the limit", func() bool {
-		queues, err := api.Queues(patience.Context(t), s.vhost, "parking$")
+		queues, err := api.Queues(testwait.Context(t), s.vhost, "parking$")
 		require.NoError(t, err)
 		return queues[0].ReadyBytes != nil && *queues[0].ReadyBytes > 0
 	})
@@ -129,7 +129,7 @@ func TestLargeLimitOfAHostedBroker(t *testing.T) {
 
 func TestDefaultPolicyOfAHostedBroker(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	declareOrders(s)
 	s.putPolicy("default", ".*", 10, map[string]any{"queue-mode": "lazy", "max-length": 8_000_000})
 	require.Empty(t, objectsWith(s.inspect(), ops.PolicyMaxLength))
@@ -137,7 +137,7 @@ func TestDefaultPolicyOfAHostedBroker(t *testing.T) {
 
 	s.putPolicy("next", ".*", 0, map[string]any{"delivery-limit": 5})
 	for _, o := range []*ops.Operator{s.operator, s.filtered(omitStatistics).operator} {
-		report, err := o.Glance(patience.Context(t))
+		report, err := o.Glance(testwait.Context(t))
 		require.NoError(t, err)
 		assert.True(t, report.Parking.Limited)
 		assert.True(t, report.FailedQueues[0].Limited)

@@ -14,21 +14,21 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // limited returns a consumer with a RateLimit.
 func (s *site) limited(url, queue string, passive bool, rate ladder.Rate) *ladder.Consumer {
 	s.Helper()
-	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: queue, Passive: passive, RateLimit: rate})
+	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: queue, Passive: passive, RateLimit: rate})
 	require.NoError(s, err)
 	return c
 }
 
 // collecting returns a handler that adds each message to got.
-func collecting(got *rig.Arrivals) ladder.Handler {
+func collecting(got *fixture.Arrivals) ladder.Handler {
 	return func(_ context.Context, d *ladder.Delivery) error {
 		got.Add(d, d.Queue)
 		return nil
@@ -39,7 +39,7 @@ func numbered(i int) amqp.Publishing { return amqp.Publishing{MessageId: fmt.Spr
 
 func (s *site) hasQueue(name string) bool {
 	s.Helper()
-	_, err := rig.ChannelOn(s, s.conn).QueueDeclarePassive(name, true, false, false, false, nil)
+	_, err := fixture.ChannelOn(s, s.conn).QueueDeclarePassive(name, true, false, false, false, nil)
 	if err != nil {
 		require.ErrorContains(s, err, "NOT_FOUND - no queue")
 	}
@@ -49,17 +49,17 @@ func (s *site) hasQueue(name string) bool {
 func TestPermissionsSufficeForARateLimit(t *testing.T) {
 	t.Parallel()
 	for name, config := range map[string]ladder.Config{
-		"quorum": plus, "classic": rig.Slow(classic), "NServiceBus": foreign["NServiceBus"], "Celery": plusCelery, "Celery, classic": foreign["Celery, classic"],
+		"quorum": plus, "classic": fixture.Slow(classic), "NServiceBus": foreign["NServiceBus"], "Celery": plusCelery, "Celery, classic": foreign["Celery, classic"],
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, config)
 			// The roster of the second queue has a hash in its name.
 			for queue, passive := range map[string]bool{"active": false, "pass ive": true} {
-				require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: queue}))
+				require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: queue}))
 				s.put(queue, 3, numbered)
-				url, got := s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive)), &rig.Arrivals{}
-				stop := rig.StartConsumer(t, s.limited(url, queue, passive, ladder.Rate{Messages: 20}), collecting(got))
+				url, got := s.user(ops.ConsumerPermissions(s.ladder, []string{queue}, passive)), &fixture.Arrivals{}
+				stop := fixture.StartConsumer(t, s.limited(url, queue, passive, ladder.Rate{Messages: 20}), collecting(got))
 				got.WaitFor(t, 3)
 				require.NoError(t, stop())
 			}
@@ -73,27 +73,27 @@ func TestRateLimitWithEarlierPermissions(t *testing.T) {
 	start := func(t *testing.T, config ladder.Config, permissions func(prefix string) ops.Permissions) (*site, *ladder.Consumer) {
 		t.Helper()
 		s := newSite(t, brokertest.For(t).Broker, config)
-		require.NoError(t, s.operator.Declare(rig.Unhurried(t), ops.ConsumerObjects{Queue: "mailer"}))
+		require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "mailer"}))
 		s.put("mailer", 3, numbered)
 		c := s.limited(s.user(permissions(regexp.QuoteMeta(s.ladder.String()+"."))), "mailer", true, ladder.Rate{Messages: 20})
 		return s, c
 	}
 	t.Run("they suffice on a quorum ladder", func(t *testing.T) {
 		t.Parallel()
-		_, c := start(t, rig.Slow(), func(l string) ops.Permissions {
+		_, c := start(t, fixture.Slow(), func(l string) ops.Permissions {
 			return ops.Permissions{Configure: "^" + l + "echo-", Write: "^(" + l + `(level-|hold-|echo-|delivery$)|amq\.default$)`, Read: "^(" + l + "echo|mailer$)"}
 		})
-		got := &rig.Arrivals{}
-		rig.StartConsumer(t, c, collecting(got))
+		got := &fixture.Arrivals{}
+		fixture.StartConsumer(t, c, collecting(got))
 		got.WaitFor(t, 3)
 	})
 	for lacking, configure := range map[string]string{"configure": "echo-paused", "read": "echo-"} {
 		t.Run("Run fails without "+lacking, func(t *testing.T) {
 			t.Parallel()
-			s, c := start(t, rig.Slow(classic), func(l string) ops.Permissions {
+			s, c := start(t, fixture.Slow(classic), func(l string) ops.Permissions {
 				return ops.Permissions{Configure: "^" + l + configure, Write: "^(" + l + `(level-|delivery$)|amq\.default$)`, Read: "^mailer$"}
 			})
-			err := c.Run(rig.Unhurried(t), collecting(&rig.Arrivals{}))
+			err := c.Run(fixture.Unhurried(t), collecting(&fixture.Arrivals{}))
 			require.ErrorIs(t, err, ladder.ErrAccessRefused)
 			assert.Regexp(t, "RateLimit.*echo-rate.mailer.*; try `ladder .*permissions consumer --queue mailer --passive`", err.Error())
 			assert.Equal(t, 3, s.depth("mailer"))
@@ -107,7 +107,7 @@ func TestRosterIsNeitherAFaultNorAUsersQueue(t *testing.T) {
 	// Their rosters end like the names of a failed queue and of a parking queue.
 	queues := []string{"payment.failed", "car.parking"}
 	for _, queue := range queues {
-		stop := rig.StartConsumer(t, s.limited(s.url, queue, false, ladder.Rate{Messages: 20}), collecting(&rig.Arrivals{}))
+		stop := fixture.StartConsumer(t, s.limited(s.url, queue, false, ladder.Rate{Messages: 20}), collecting(&fixture.Arrivals{}))
 		if queue == queues[0] {
 			require.NoError(t, stop())
 		}
@@ -116,13 +116,13 @@ func TestRosterIsNeitherAFaultNorAUsersQueue(t *testing.T) {
 	report := s.inspect()
 	assert.NotContains(t, fmt.Sprintf("%+v", *report), entry.RosterInfix)
 	assert.Len(t, report.Queues, len(queues)+1)
-	cleaned, err := s.operator.Clean(patience.Context(t))
+	cleaned, err := s.operator.Clean(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Empty(t, cleaned.Queues)
 	for _, queue := range queues {
 		roster := entry.Of(s.ladder.String(), queue).Roster()
 		assert.True(t, s.hasQueue(roster))
-		require.ErrorContains(t, s.operator.Pause(patience.Context(t), roster), "belongs to the ladder")
+		require.ErrorContains(t, s.operator.Pause(testwait.Context(t), roster), "belongs to the ladder")
 	}
 }
 
@@ -132,26 +132,26 @@ func TestFaultRemovalTakesTheRosters(t *testing.T) {
 		config ladder.Config
 		remove func(*ops.Operator, context.Context) error
 	}{
-		"Remove":                {rig.Slow(classic), (*ops.Operator).Remove},
-		"RemoveByForce":         {rig.Slow(), (*ops.Operator).RemoveByForce},
+		"Remove":                {fixture.Slow(classic), (*ops.Operator).Remove},
+		"RemoveByForce":         {fixture.Slow(), (*ops.Operator).RemoveByForce},
 		"RemoveByForce, Celery": {foreign["Celery, classic"], (*ops.Operator).RemoveByForce},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, c.config)
-			other := s.beside(rig.Slow(classic, rig.Named("other")))
+			other := s.beside(fixture.Slow(classic, fixture.Named("other")))
 			for _, s := range []*site{s, other} {
-				stop := rig.StartConsumer(t, s.limited(s.url, "mailer", false, ladder.Rate{Messages: 20}), collecting(&rig.Arrivals{}))
+				stop := fixture.StartConsumer(t, s.limited(s.url, "mailer", false, ladder.Rate{Messages: 20}), collecting(&fixture.Arrivals{}))
 				require.NoError(t, stop())
 			}
 			roster := entry.Of(s.ladder.String(), "mailer").Roster()
 			require.True(t, s.hasQueue(roster))
 			url := s.user(ops.OperatorPermissions(s.ladder))
-			require.NoError(t, c.remove(s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) }), rig.Unhurried(t)))
+			require.NoError(t, c.remove(s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }), fixture.Unhurried(t)))
 			assert.False(t, s.hasQueue(roster))
 
 			// Ladder.Remove cannot list rosters, and leaves them to expire.
-			require.NoError(t, other.ladder.Remove(rig.Unhurried(t), rig.ChannelOn(t, s.conn)))
+			require.NoError(t, other.ladder.Remove(fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)))
 			assert.True(t, s.hasQueue(entry.Of(other.ladder.String(), "mailer").Roster()))
 		})
 	}
@@ -159,16 +159,16 @@ func TestFaultRemovalTakesTheRosters(t *testing.T) {
 
 func TestReplayStopsInFrontOfASlowRate(t *testing.T) {
 	t.Parallel()
-	s, got := newSmallSite(t), &rig.Arrivals{}
+	s, got := newSmallSite(t), &fixture.Arrivals{}
 	s.failIn("jobs", amqp.Table{"x-queue-type": "quorum", "x-max-length": 10}, 30)
-	rig.StartConsumer(t, s.limited(s.url, "jobs", true, ladder.Rate{Messages: 1, Per: time.Hour}), collecting(got))
+	fixture.StartConsumer(t, s.limited(s.url, "jobs", true, ladder.Rate{Messages: 1, Per: time.Hour}), collecting(got))
 	s.put("jobs", 1, numbered)
 	got.WaitFor(t, 1)
 	s.until("the consumer waits for its next turn", func() bool {
-		consumers, err := s.operator.AwaitPause(patience.Context(t), "jobs", 0)
+		consumers, err := s.operator.AwaitPause(testwait.Context(t), "jobs", 0)
 		return err == nil && consumers == 0
 	})
-	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "jobs", nil)
 	require.NoError(t, err)
 	assert.Equal(t, []int{5, 25}, []int{result.Done, result.Kept})
 	require.Len(t, result.Errors, 1)

@@ -16,16 +16,16 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // arrivals collects messages with a consumer that survives lost connections.
-func (s *site) arrivals(t *testing.T) *rig.Arrivals {
+func (s *site) arrivals(t *testing.T) *fixture.Arrivals {
 	t.Helper()
-	c := &rig.Arrivals{}
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.Impatient(nil, s.url), Queue: boundQueue, Concurrency: 1, Prefetch: 100},
+	c := &fixture.Arrivals{}
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, s.url), Queue: boundQueue, Concurrency: 1, Prefetch: 100},
 		func(_ context.Context, d *ladder.Delivery) error {
 			c.Add(d, boundQueue)
 			return nil
@@ -55,7 +55,7 @@ func TestRealign(t *testing.T) {
 	s.publish("", s.ladder.Level(8), amqp.Publishing{MessageId: "strange"})
 	s.fill(moreThanABatch, 3*time.Second, 10*time.Second)
 	meanwhile := 0
-	result, err := s.operator.Realign(patience.Context(t), func(ops.Result) {
+	result, err := s.operator.Realign(testwait.Context(t), func(ops.Result) {
 		s.fillFrom(1000*(meanwhile+1), 10, time.Second, 5*time.Second)
 		meanwhile++
 	})
@@ -79,7 +79,7 @@ func TestRealign(t *testing.T) {
 // Realign must refuse: every message would be early or late by the difference between the clocks.
 func TestRealignRefusesAnotherClock(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fill(1, 100*time.Minute, 2*time.Hour) // it stays in the highest level, so it is counted once
 	api, err := url.Parse(s.broker.ManagementURL())
 	require.NoError(t, err)
@@ -97,9 +97,9 @@ func TestRealignRefusesAnotherClock(t *testing.T) {
 		address := strings.Replace(server.URL, "://", "://"+api.User.String()+"@", 1)
 		operator := s.newOperator(func(config *ops.Config) { config.ManagementURL = address })
 		for name, do := range map[string]func() (ops.Result, error){
-			"realign": func() (ops.Result, error) { return operator.Realign(patience.Context(t), nil) },
+			"realign": func() (ops.Result, error) { return operator.Realign(testwait.Context(t), nil) },
 			"move": func() (ops.Result, error) {
-				return operator.Move(patience.Context(t), s.beside(rig.Slow(rig.Named("new"))).operator, nil)
+				return operator.Move(testwait.Context(t), s.beside(fixture.Slow(fixture.Named("new"))).operator, nil)
 			},
 		} {
 			if c.says == "" && name == "move" {
@@ -121,13 +121,13 @@ func TestRealignRefusesAnotherClock(t *testing.T) {
 
 func TestRealignsThatCannotBe(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	unmanaged := s.newOperator(withoutAPI)
-	_, err := unmanaged.Realign(patience.Context(t), nil)
+	_, err := unmanaged.Realign(testwait.Context(t), nil)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	require.ErrorContains(t, err, "management URL")
 	foreign := s.newOperator(func(c *ops.Config) { c.Ladder = ladder.NServiceBusV2() })
-	_, err = foreign.Realign(patience.Context(t), nil)
+	_, err = foreign.Realign(testwait.Context(t), nil)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -37,15 +37,15 @@ func TestRemoveSeesWhatIsHeldNow(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(statistics.Close)
 	s.until("the statistics tell that it is held", func() bool {
-		q, err := statistics.Queue(patience.Context(t), s.vhost, s.ladder.ParkingQueue())
+		q, err := statistics.Queue(testwait.Context(t), s.vhost, s.ladder.ParkingQueue())
 		require.NoError(t, err)
 		return q.Held() == 1
 	})
 	var held *ladder.NotEmptyError
-	require.ErrorAs(t, s.afterStatistics(s.operator, 1).Remove(patience.Context(t)), &held)
+	require.ErrorAs(t, s.afterStatistics(s.operator, 1).Remove(testwait.Context(t)), &held)
 	assert.Equal(t, map[string]int{s.ladder.ParkingQueue(): 1}, held.Messages)
 	require.NoError(t, raw.Ack(false))
-	require.NoError(t, s.operator.Remove(patience.Context(t)))
+	require.NoError(t, s.operator.Remove(testwait.Context(t)))
 }
 
 // Messages that are due for a full queue are held by dead-letter workers, where AMQP does not show
@@ -58,74 +58,74 @@ func TestRemoveLosesNothingThatIsDue(t *testing.T) {
 		_, err := ch.QueueDeclare(full, true, false, false, false, amqp.Table{"x-max-length": int64(1), "x-overflow": "reject-publish"})
 		return err
 	})
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, full, full) })
-	publisher := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, full, full) })
+	publisher := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	for range messages {
-		require.NoError(t, publisher.PublishDelayed(patience.Context(t), full, 100*time.Millisecond, amqp.Publishing{}))
+		require.NoError(t, publisher.PublishDelayed(testwait.Context(t), full, 100*time.Millisecond, amqp.Publishing{}))
 	}
 	s.waitForDepth(full, 1)
 	s.waitForDepth(s.ladder.Level(0), 0)
 
-	err := s.newOperator(withoutAPI).Remove(patience.Context(t))
+	err := s.newOperator(withoutAPI).Remove(testwait.Context(t))
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	assert.ErrorContains(t, err, "ManagementURL")
 	var held *ladder.NotEmptyError
-	require.ErrorAs(t, s.operator.Remove(patience.Context(t)), &held)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(patience.Context(t), ch) })
-	require.NoError(t, s.operator.RemoveByForce(patience.Context(t)))
+	require.ErrorAs(t, s.operator.Remove(testwait.Context(t)), &held)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(testwait.Context(t), ch) })
+	require.NoError(t, s.operator.RemoveByForce(testwait.Context(t)))
 }
 
 // A declaration reports 0 messages for a quorum queue without a leader, and its statistics are from
 // before the messages came. A read of it closes the connection, and so fails the reads of other queues.
 func TestFaultRemoveKeepsAQueueWithoutALeader(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.Controlled(t), rig.Slow())
+	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
 	level := s.ladder.Level(3)
 	s.until("the level has statistics", func() bool { return s.inspect().Levels[3].DeadLettering != nil })
 	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
 	s.tellMember(level, "stop")
 	for range 10 { // chance decides which read fails first
-		err := s.operator.Remove(patience.Context(t))
+		err := s.operator.Remove(testwait.Context(t))
 		require.Error(t, err, brokertest.LostOrEarly)
 		assert.ErrorContains(t, err, level+" does not answer")
 	}
 	s.tellMember(level, "restart")
-	rig.WaitForCount(t, s.url, level, 3)
+	fixture.WaitForCount(t, s.url, level, 3)
 }
 
 // A lost connection may still hold a message that it has read, and no other connection can count that.
 func TestFaultRemoveDeletesNothingAfterALostConnection(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	proxy, through := brokertest.Proxied(t, s.url)
 	proxy.Traffic()
 	proxy.SpoilAt(s.ladder.Level(3))
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(through) })
-	require.ErrorIs(t, o.Remove(patience.Context(t)), ladder.ErrNotConnected)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(patience.Context(t), ch) })
-	require.NoError(t, s.afterStatistics(o, 0).Remove(patience.Context(t)), "only the first connection was lost")
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
+	require.ErrorIs(t, o.Remove(testwait.Context(t)), ladder.ErrNotConnected)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(testwait.Context(t), ch) })
+	require.NoError(t, s.afterStatistics(o, 0).Remove(testwait.Context(t)), "only the first connection was lost")
 }
 
 func TestFaultRemoveWithoutReadPermission(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(classic))
-	url := rig.AsUser(t, s.url, ".*", "^$", "^$")
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.Patient(url) })
-	require.NoError(t, s.afterStatistics(o, 0).Remove(patience.Context(t)))
-	rig.RequireGone(t, s.ladder, s.url)
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic))
+	url := fixture.AsUser(t, s.url, ".*", "^$", "^$")
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) })
+	require.NoError(t, s.afterStatistics(o, 0).Remove(testwait.Context(t)))
+	fixture.RequireGone(t, s.ladder, s.url)
 }
 
 // RabbitMQ reports 0 messages for a quorum queue that does not answer within 250 ms.
 func TestFaultRemoveKeepsTheMessagesOfASlowQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.Controlled(t), rig.Slow())
+	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
 	level := s.ladder.Level(3)
 	s.fill(3, 2*time.Hour, 2*time.Hour+time.Minute)
-	ch := rig.OpenChannel(t, s.url)
+	ch := fixture.OpenChannel(t, s.url)
 	// The broker resumes the queue, because a second command can take longer than a read waits.
 	s.withMember(level, "sys:suspend(Member), timer:apply_after(5000, sys, resume, [Member])")
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, s.ladder.Remove(patience.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, s.ladder.Remove(testwait.Context(t), ch), &notEmpty)
 	assert.Equal(t, map[string]int{level: 3}, notEmpty.Messages)
-	rig.WaitForCount(t, s.url, level, 3)
+	fixture.WaitForCount(t, s.url, level, 3)
 }

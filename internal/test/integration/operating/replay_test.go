@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -53,7 +53,7 @@ func (s *site) fail(n int) {
 			}
 		}
 		for _, confirm := range confirms {
-			if ack, err := confirm.WaitContext(patience.Context(s)); err != nil || !ack {
+			if ack, err := confirm.WaitContext(testwait.Context(s)); err != nil || !ack {
 				return fmt.Errorf("not confirmed: %w", err)
 			}
 		}
@@ -64,9 +64,9 @@ func (s *site) fail(n int) {
 func TestReplayFailed(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(moreThanABatch)
-	result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, func(d *ladder.Delivery) bool {
+	result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, func(d *ladder.Delivery) bool {
 		assert.Equal(t, 3, d.Attempt)
 		accepted := d.Destination == "b"
 		// It has a copy.
@@ -84,7 +84,7 @@ func TestReplayFailed(t *testing.T) {
 	s.waitForDepth(boundQueue, moreThanABatch/2)
 
 	for _, left := range []int{moreThanABatch / 2, 0} {
-		result, err = s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+		result, err = s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil)
 		require.NoError(t, err)
 		assert.Equal(t, ops.Result{Done: left}, result)
 	}
@@ -106,10 +106,10 @@ func TestReplayFailed(t *testing.T) {
 
 func TestReplayFailedLeavesWhatComesInMeanwhile(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(moreThanABatch)
 	read := 0
-	result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, func(*ladder.Delivery) bool {
+	result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, func(*ladder.Delivery) bool {
 		read++
 		if read == 1 {
 			s.fail(7)
@@ -144,7 +144,7 @@ func TestReplayFailedOfWhatCannotGoBack(t *testing.T) {
 	} {
 		s.publish("", s.ladder.ParkingQueue(), msg)
 	}
-	result, err := s.operator.ReplayFailed(patience.Context(t), s.ladder.ParkingQueue(), nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), s.ladder.ParkingQueue(), nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 5, result.Kept)
@@ -167,7 +167,7 @@ func TestReplayFailedOfWhatCannotGoBack(t *testing.T) {
 	s.waitForDepth(s.ladder.ParkingQueue(), 5)
 	assert.Equal(t, "nobody", s.take(s.ladder.ParkingQueue())[0].Destination)
 
-	_, err = s.operator.ReplayFailed(patience.Context(t), "missing", nil)
+	_, err = s.operator.ReplayFailed(testwait.Context(t), "missing", nil)
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -179,7 +179,7 @@ func TestReplayFailedOfWhatCannotGoBack(t *testing.T) {
 // headers.
 func TestReplayFailedOfDeadLetters(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(0)
 	s.do(func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare("limited", true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": failedQueue})
@@ -192,7 +192,7 @@ func TestReplayFailedOfDeadLetters(t *testing.T) {
 		return errors.Join(err, d.Reject(false))
 	})
 	s.waitForDepth(failedQueue, 1)
-	result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, nil)
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: 1}, result)
 	s.waitForDepth("limited", 1)
@@ -201,12 +201,12 @@ func TestReplayFailedOfDeadLetters(t *testing.T) {
 // No message is lost, whatever is interrupted.
 func TestFaultReplayFailedInterrupted(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(moreThanABatch)
 	operator, proxy := s.through()
 	read, cuts := 0, 0
 	s.until("all are sent back", func() bool {
-		result, err := operator.ReplayFailed(patience.Context(t), failedQueue, func(*ladder.Delivery) bool {
+		result, err := operator.ReplayFailed(testwait.Context(t), failedQueue, func(*ladder.Delivery) bool {
 			read++
 			if read%70 == 0 && cuts < 3 {
 				cuts++
@@ -227,11 +227,11 @@ func TestFaultReplayFailedInterrupted(t *testing.T) {
 
 func TestReplayFailedGivesBackWhatItHasRead(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(moreThanABatch)
 	read := 0
 	assert.Panics(t, func() {
-		_, _ = s.operator.ReplayFailed(patience.Context(t), failedQueue, func(*ladder.Delivery) bool {
+		_, _ = s.operator.ReplayFailed(testwait.Context(t), failedQueue, func(*ladder.Delivery) bool {
 			read++
 			if read == moreThanABatch-5 {
 				panic("accept panics")
@@ -255,7 +255,7 @@ func TestReplayFailedGivesBackWhatItHasRead(t *testing.T) {
 // an operator's replay writes to.
 func TestReplayFailedIgnoresAForgedQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const from, victim = "mailer", "payments"
 	s.do(func(ch *amqp.Channel) error {
 		for name, arguments := range map[string]amqp.Table{
@@ -266,15 +266,15 @@ func TestReplayFailedIgnoresAForgedQueue(t *testing.T) {
 				return err
 			}
 		}
-		return s.ladder.Bind(patience.Context(t), ch, from, "mail", s.ladder.RetryDestination(from))
+		return s.ladder.Bind(testwait.Context(t), ch, from, "mail", s.ladder.RetryDestination(from))
 	})
-	ch := rig.OpenChannel(t, s.user(ops.PublisherPermissions(s.ladder, true)))
+	ch := fixture.OpenChannel(t, s.user(ops.PublisherPermissions(s.ladder, true)))
 	for _, destination := range []string{"mail", s.ladder.RetryDestination(from)} {
 		route, err := s.ladder.Route(0, destination)
 		require.NoError(t, err)
 		// RabbitMQ 3 extends an x-death entry that the publisher has sent.
 		for _, queue := range []string{from, victim, ladder.FailedQueue(victim)} {
-			require.NoError(t, ch.PublishWithContext(patience.Context(t), route.Exchange, route.Key, true, false, amqp.Publishing{
+			require.NoError(t, ch.PublishWithContext(testwait.Context(t), route.Exchange, route.Key, true, false, amqp.Publishing{
 				Expiration: "1", Headers: amqp.Table{
 					ladder.HeaderFailureQueue: victim, ladder.HeaderFailureReason: "none",
 					"x-death": []any{amqp.Table{"queue": queue, "reason": "expired", "exchange": "", "routing-keys": []any{from}, "count": int64(1)}},
@@ -283,7 +283,7 @@ func TestReplayFailedIgnoresAForgedQueue(t *testing.T) {
 		}
 	}
 	s.waitForDepth(ladder.FailedQueue(from), 6)
-	result, err := s.operator.ReplayFailed(patience.Context(t), ladder.FailedQueue(from), nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), ladder.FailedQueue(from), nil)
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 6)
 	require.ErrorIs(t, errors.Join(result.Errors...), ladder.ErrInvalidMessage)
@@ -296,7 +296,7 @@ func TestReplayFailedIgnoresAForgedQueue(t *testing.T) {
 // back to the queue that they failed in.
 func TestReplayFailedFromAnArchive(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.do(func(ch *amqp.Channel) error {
 		for name, arguments := range map[string]amqp.Table{
 			"mailer": nil, "archive": nil,
@@ -306,12 +306,12 @@ func TestReplayFailedFromAnArchive(t *testing.T) {
 				return err
 			}
 		}
-		return ch.PublishWithContext(patience.Context(t), "", "mailer.failed", true, false, amqp.Publishing{
+		return ch.PublishWithContext(testwait.Context(t), "", "mailer.failed", true, false, amqp.Publishing{
 			Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: "none"},
 		})
 	})
 	s.waitForDepth("archive", 1)
-	result, err := s.operator.ReplayFailed(patience.Context(t), "archive", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "archive", nil)
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: 1}, result)
 	s.waitForDepth("mailer", 1)
@@ -321,20 +321,20 @@ func TestDropFailed(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	var log bytes.Buffer
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(), func(c *ops.Config) { c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	s.fail(moreThanABatch)
 	s.publish("", failedQueue, amqp.Publishing{MessageId: "foreign"})
 	s.publish("", boundQueue, amqp.Publishing{MessageId: "in use"})
 	for _, queue := range []string{boundQueue, failedQueue} {
-		listed, err := s.operator.ListFailed(patience.Context(t), queue, 1)
+		listed, err := s.operator.ListFailed(testwait.Context(t), queue, 1)
 		require.NoError(t, err)
 		require.Len(t, listed, 1)
 		assert.Equal(t, "0", listed[0].MessageId)
-		_, err = s.operator.DropFailed(patience.Context(t), queue, " ", nil)
+		_, err = s.operator.DropFailed(testwait.Context(t), queue, " ", nil)
 		require.ErrorContains(t, err, "note is empty")
 	}
 	s.waitForDepth(failedQueue, moreThanABatch+1)
-	result, err := s.operator.DropFailed(patience.Context(t), boundQueue, "ticket 7", func(d *ladder.Delivery) bool {
+	result, err := s.operator.DropFailed(testwait.Context(t), boundQueue, "ticket 7", func(d *ladder.Delivery) bool {
 		defer func() { d.Headers["own"] = nil }() // it has a copy
 		return d.Destination == "a"
 	})
@@ -343,7 +343,7 @@ func TestDropFailed(t *testing.T) {
 	assert.Equal(t, moreThanABatch/2, strings.Count(log.String(), `note="ticket 7"`))
 	assert.Contains(t, log.String(), "message_id=108 destination=a bytes=3")
 	s.waitForDepth(failedQueue, moreThanABatch/2+1)
-	result, err = s.operator.DropFailed(patience.Context(t), failedQueue, "the rest", nil)
+	result, err = s.operator.DropFailed(testwait.Context(t), failedQueue, "the rest", nil)
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: moreThanABatch/2 + 1}, result)
 	s.waitForDepth(boundQueue, 1)
@@ -352,13 +352,13 @@ func TestDropFailed(t *testing.T) {
 // Messages that stay in the queue use up the prefetch of the consumer that reads it.
 func TestReplayFailedSeesAllOfALongQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const messages = 1000
 	s.fail(messages)
 	for _, part := range []int{1, 2} { // one in so many stays
 		seen := map[string]bool{}
 		all := s.depth(failedQueue)
-		result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, func(d *ladder.Delivery) bool {
+		result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, func(d *ladder.Delivery) bool {
 			seen[d.MessageId] = true
 			return len(seen)%part != 0
 		})
@@ -372,30 +372,30 @@ func TestReplayFailedSeesAllOfALongQueue(t *testing.T) {
 
 func TestALookLeavesMessagesInTheirPlaces(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const all, first = 5 * moreThanABatch, 4 * moreThanABatch
-	odd := func(d *ladder.Delivery) bool { return rig.NumberOf(d)%2 == 1 }
+	odd := func(d *ladder.Delivery) bool { return fixture.NumberOf(d)%2 == 1 }
 	s.fail(all)
 	for i := range 4 {
 		if i == 3 { // a failed replay keeps the order, too
 			deleteQueue(boundQueue)(s)
-			result, err := s.operator.ReplayFailed(patience.Context(t), failedQueue, odd)
+			result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, odd)
 			require.NoError(t, err)
 			require.Zero(t, result.Done)
 			require.ErrorIs(t, result.Errors[0], ladder.ErrUnroutable)
 			s.declare()
 		}
-		listed, err := s.operator.ListFailed(patience.Context(t), boundQueue, first)
+		listed, err := s.operator.ListFailed(testwait.Context(t), boundQueue, first)
 		require.NoError(t, err)
 		require.Len(t, listed, first)
 		for i, d := range listed {
 			require.Equal(t, fmt.Sprint(i), d.MessageId)
 		}
 	}
-	dropped, err := s.operator.First(first).DropFailed(patience.Context(t), boundQueue, "odd", odd)
+	dropped, err := s.operator.First(first).DropFailed(testwait.Context(t), boundQueue, "odd", odd)
 	require.NoError(t, err)
 	require.Equal(t, first, dropped.Done+dropped.Kept)
-	replayed, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, odd)
+	replayed, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, odd)
 	require.NoError(t, err)
 	require.Equal(t, ops.Result{Done: all/2 - dropped.Done, Kept: all / 2}, replayed)
 }
@@ -404,11 +404,11 @@ func TestALookLeavesMessagesInTheirPlaces(t *testing.T) {
 // that.
 func TestListFailedWithoutPermission(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(1)
 	url := s.user(ops.ConsumerPermissions(s.ladder, []string{boundQueue}, false))
-	o := s.newOperator(func(c *ops.Config) { c.Connection = rig.ConnectionTo(url) })
-	_, err := o.ListFailed(patience.Context(t), boundQueue, 1)
+	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.ConnectionTo(url) })
+	_, err := o.ListFailed(testwait.Context(t), boundQueue, 1)
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	require.ErrorContains(t, err, failedQueue)
 }
@@ -424,8 +424,8 @@ func TestFailedOperationsSpareAQueueInUse(t *testing.T) {
 		s.publish(route.Exchange, route.Key, amqp.Publishing{Headers: headers})
 	}
 	// One message is waiting for its next attempt when the consumer stops.
-	var seen rig.Handled
-	stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{
+	var seen fixture.Handled
+	stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{
 		Connection: brokertest.Steered(&ladder.Connection{URLs: []string{s.url}, Observer: &seen}), Queue: boundQueue, FailedQueue: failed,
 		Retry: ladder.FixedSteps(slices.Repeat([]time.Duration{time.Second}, 1000)),
 	}, func(context.Context, *ladder.Delivery) error { return errors.New("again") })
@@ -456,16 +456,16 @@ func TestFailedOperationsSpareAQueueInUse(t *testing.T) {
 	const all = 8
 	s.waitForDepth(boundQueue, all)
 	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
-		result, err := o.DropFailed(patience.Context(t), boundQueue, "by mistake", nil)
+		result, err := o.DropFailed(testwait.Context(t), boundQueue, "by mistake", nil)
 		require.NoError(t, err)
 		require.Zero(t, result, "a queue that is bound for retries is not read")
 	}
 	s.operator = s.newOperator(func(c *ops.Config) { c.FailedQueues = []string{boundQueue} })
 	for _, operation := range []func() (ops.Result, error){
 		func() (ops.Result, error) {
-			return s.operator.DropFailed(patience.Context(t), boundQueue, "by mistake", nil)
+			return s.operator.DropFailed(testwait.Context(t), boundQueue, "by mistake", nil)
 		},
-		func() (ops.Result, error) { return s.operator.ReplayFailed(patience.Context(t), boundQueue, nil) },
+		func() (ops.Result, error) { return s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil) },
 	} {
 		result, err := operation()
 		require.NoError(t, err)
@@ -484,7 +484,7 @@ func TestFailedOperationsSpareAQueueInUse(t *testing.T) {
 // A failed queue can have any name, and also receive the messages that its queue dead-letters.
 func TestDropFailedFromAQueueOfAnotherName(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const failed = "dead-mail"
 	s.do(func(ch *amqp.Channel) error {
 		for name, arguments := range map[string]amqp.Table{failed: nil, "limited": {"x-dead-letter-exchange": "amq.fanout"}} {
@@ -503,7 +503,7 @@ func TestDropFailedFromAQueueOfAnotherName(t *testing.T) {
 		return errors.Join(err, d.Reject(false))
 	})
 	s.waitForDepth(failed, 3)
-	result, err := s.operator.DropFailed(patience.Context(t), failed, "test", nil)
+	result, err := s.operator.DropFailed(testwait.Context(t), failed, "test", nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	assert.Equal(t, 1, result.Kept)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -49,7 +49,7 @@ func (s *site) putThrough(exchange, key string, n int, message func(i int) amqp.
 			require.NoError(s, err)
 		}
 		for _, confirm := range confirms {
-			ack, err := confirm.WaitContext(patience.Context(s))
+			ack, err := confirm.WaitContext(testwait.Context(s))
 			require.NoError(s, err)
 			require.True(s, ack)
 		}
@@ -75,7 +75,7 @@ func (s *site) failIn(queue string, arguments amqp.Table, n int) {
 // consumeSlowly takes one message at a time. The returned function waits for n different ones.
 func (s *site) consumeSlowly(queue string) (waitFor func(n int)) {
 	s.Helper()
-	ch := rig.ChannelOn(s, s.conn)
+	ch := fixture.ChannelOn(s, s.conn)
 	require.NoError(s, ch.Qos(1, 0, false))
 	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
 	require.NoError(s, err)
@@ -93,7 +93,7 @@ func (s *site) consumeSlowly(queue string) (waitFor func(n int)) {
 			select {
 			case id := <-arrivals:
 				seen[id] = true
-			case <-time.After(patience.Limit):
+			case <-time.After(testwait.Limit):
 				require.Fail(s, brokertest.LostOrEarly, "%d of %d arrived", len(seen), n)
 			}
 		}
@@ -115,7 +115,7 @@ func TestReplayKeepsPaceWithALimit(t *testing.T) {
 					arguments["x-overflow"] = "reject-publish"
 				default:
 					delete(arguments, "x-"+key)
-					require.NoError(t, s.broker.SetPolicy(patience.Context(t), s.vhost, queue, brokertest.Policy{
+					require.NoError(t, s.broker.SetPolicy(testwait.Context(t), s.vhost, queue, brokertest.Policy{
 						Pattern: "^" + queue + "$", ApplyTo: "queues", Operator: source == "operator", Definition: map[string]any{key: limit},
 					}))
 				}
@@ -125,7 +125,7 @@ func TestReplayKeepsPaceWithALimit(t *testing.T) {
 					s.TB = t
 					s.failIn(queue, arguments, 40)
 					waitFor := s.consumeSlowly(queue)
-					result, err := o.ReplayFailed(patience.Context(t), queue, nil)
+					result, err := o.ReplayFailed(testwait.Context(t), queue, nil)
 					require.NoError(t, err)
 					require.Equal(t, 40, result.Done, "%+v", result)
 					assert.Equal(t, source == "argument", len(result.Unseen) > 0, "%v", result.Unseen)
@@ -141,7 +141,7 @@ func TestReplayWithoutAConsumerTakesOnlyWhatFits(t *testing.T) {
 	s := newSmallSite(t)
 	s.failIn("jobs", amqp.Table{"x-max-length": 10}, 14)
 	for _, o := range []*ops.Operator{s.operator.DryRun(), s.operator} {
-		result, err := o.ReplayFailed(patience.Context(t), "jobs", nil)
+		result, err := o.ReplayFailed(testwait.Context(t), "jobs", nil)
 		require.NoError(t, err)
 		assert.Equal(t, []int{5, 9}, []int{result.Done, result.Kept})
 		require.Len(t, result.Errors, 1)
@@ -151,7 +151,7 @@ func TestReplayWithoutAConsumerTakesOnlyWhatFits(t *testing.T) {
 	s.waitForDepth("jobs.failed", 9)
 	assert.Len(t, s.take("jobs"), 5)
 
-	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "jobs", nil)
 	require.NoError(t, err)
 	assert.Equal(t, ops.Result{Done: 9}, result)
 	s.waitForDepth("jobs", 9)
@@ -162,13 +162,13 @@ func TestReplayGuessesNoSizes(t *testing.T) {
 	s := newSmallSite(t, withoutAPI)
 	s.failIn("jobs", amqp.Table{"x-max-length-bytes": 5000}, 1)
 	all := func(*ladder.Delivery) bool { return true }
-	result, err := s.operator.CorrectFailed(patience.Context(t), "jobs", all, make([]byte, 5001))
+	result, err := s.operator.CorrectFailed(testwait.Context(t), "jobs", all, make([]byte, 5001))
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorIs(t, result.Errors[0], ops.ErrNoRoom)
 
 	s.publish("", "jobs", amqp.Publishing{MessageId: "large", Body: make([]byte, 4500)})
-	result, err = s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	result, err = s.operator.ReplayFailed(testwait.Context(t), "jobs", nil)
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorContains(t, result.Errors[0], "unknown size")
@@ -183,13 +183,13 @@ func TestReplayParkedKeepsPaceWithALimit(t *testing.T) {
 			s := newSmallSite(t)
 			s.park(30, "late")
 			s.durableQueue("jobs", amqp.Table{"x-max-length": 20})
-			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "jobs", "late") })
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, "jobs", "late") })
 			if isolated {
-				_, err := s.operator.Isolate(rig.Unhurried(t), ops.IsolateConfig{Queues: []string{"jobs"}})
+				_, err := s.operator.Isolate(fixture.Unhurried(t), ops.IsolateConfig{Queues: []string{"jobs"}})
 				require.NoError(t, err)
 			}
 			waitFor := s.consumeSlowly("jobs")
-			result, err := s.operator.ReplayParked(patience.Context(t), nil, nil)
+			result, err := s.operator.ReplayParked(testwait.Context(t), nil, nil)
 			require.NoError(t, err)
 			require.Equal(t, ops.Result{Done: 30}, result)
 			waitFor(30)
@@ -203,7 +203,7 @@ func TestReplayToARenamedQueue(t *testing.T) {
 	s.durableQueue("old.failed", nil)
 	s.put("old.failed", 6, func(i int) amqp.Publishing { return failedIn("old", i) })
 	for _, o := range []*ops.Operator{s.operator, s.operator.DryRun(), s.operator.To("typo")} {
-		result, err := o.ReplayFailed(patience.Context(t), "old", nil)
+		result, err := o.ReplayFailed(testwait.Context(t), "old", nil)
 		require.NoError(t, err)
 		require.Equal(t, 6, result.Kept)
 		require.ErrorIs(t, result.Errors[0], ladder.ErrUnroutable)
@@ -211,21 +211,21 @@ func TestReplayToARenamedQueue(t *testing.T) {
 	for _, o := range []*ops.Operator{
 		s.operator.To("old.failed"), s.operator.To(s.ladder.Level(0)), s.operator.To(s.ladder.ParkingQueue()), s.operator.Rate(-1), s.operator.Rate(math.NaN()),
 	} {
-		_, err := o.ReplayFailed(patience.Context(t), "old", nil)
+		_, err := o.ReplayFailed(testwait.Context(t), "old", nil)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	}
-	result, err := s.operator.DryRun().DropFailed(patience.Context(t), "old", "a test", nil)
+	result, err := s.operator.DryRun().DropFailed(testwait.Context(t), "old", "a test", nil)
 	require.NoError(t, err)
 	require.Equal(t, ops.Result{Done: 6}, result)
 
 	began := time.Now()
-	result, err = s.operator.To(boundQueue).Rate(10).ReplayFailed(patience.Context(t), "old", nil)
+	result, err = s.operator.To(boundQueue).Rate(10).ReplayFailed(testwait.Context(t), "old", nil)
 	require.NoError(t, err)
 	require.Equal(t, ops.Result{Done: 6}, result)
 	assert.GreaterOrEqual(t, time.Since(began), 500*time.Millisecond)
 
 	// Messages that wait for their consumer have not failed.
-	result, err = s.operator.To("old").ReplayFailed(patience.Context(t), boundQueue, nil)
+	result, err = s.operator.To("old").ReplayFailed(testwait.Context(t), boundQueue, nil)
 	require.NoError(t, err)
 	require.ErrorIs(t, result.Errors[0], ladder.ErrInvalidMessage)
 	s.waitForDepth(boundQueue, 6)

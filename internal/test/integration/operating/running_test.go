@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -28,7 +28,7 @@ func objectsWith(report *ops.Report, code ops.Code) (objects []string) {
 
 func TestFaultFirstInspectionFindsAStoppedLevel(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.Controlled(t), rig.Slow())
+	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
 	level := s.ladder.Level(1)
 	s.publish("", level, amqp.Publishing{})
 	s.until("it has statistics", func() bool { return s.inspect().Levels[1].DeadLettering != nil })
@@ -36,7 +36,7 @@ func TestFaultFirstInspectionFindsAStoppedLevel(t *testing.T) {
 	defer s.tellMember(level, "restart")
 
 	report := s.inspect()
-	glance, err := s.operator.Glance(patience.Context(t))
+	glance, err := s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
 	for _, r := range []*ops.Report{report, glance} {
 		assert.Nil(t, r.Levels[1].Ready)
@@ -53,19 +53,19 @@ func TestFaultFirstInspectionFindsAStoppedLevel(t *testing.T) {
 func TestFaultInspectSilentLevelsWithoutTheAPI(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
-	hasty := func(c *ops.Config) { c.Connection.DialTimeout = patience.Limit / 8 }
-	quorum := newSite(t, broker, rig.Slow(), withoutAPI)
+	hasty := func(c *ops.Config) { c.Connection.DialTimeout = testwait.Limit / 8 }
+	quorum := newSite(t, broker, fixture.Slow(), withoutAPI)
 	for _, c := range []struct {
 		*site
 		silent   int
 		severity ops.Severity
-	}{{quorum, 1, ops.Warning}, {quorum, 3, ops.Error}, {newSite(t, broker, rig.Slow(classic), withoutAPI, hasty), 1, ops.Error}} {
+	}{{quorum, 1, ops.Warning}, {quorum, 3, ops.Error}, {newSite(t, broker, fixture.Slow(classic), withoutAPI, hasty), 1, ops.Error}} {
 		for k := range c.silent {
-			require.NoError(t, broker.SuspendQueue(patience.Context(t), c.vhost, c.ladder.Level(k)))
+			require.NoError(t, broker.SuspendQueue(testwait.Context(t), c.vhost, c.ladder.Level(k)))
 		}
-		report, err := c.operator.Inspect(patience.Context(t))
+		report, err := c.operator.Inspect(testwait.Context(t))
 		for k := range c.silent {
-			require.NoError(t, broker.ResumeQueue(patience.Context(t), c.vhost, c.ladder.Level(k)))
+			require.NoError(t, broker.ResumeQueue(testwait.Context(t), c.vhost, c.ladder.Level(k)))
 		}
 		require.NoError(t, err)
 		assert.Nil(t, report.Levels[0].Ready)
@@ -92,18 +92,18 @@ func TestANewQueueIsNotLeaderless(t *testing.T) {
 		return answer
 	}})
 	on.Store(true)
-	s := newSite(t, broker, rig.Slow(), func(c *ops.Config) { c.ManagementURL = address })
+	s := newSite(t, broker, fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address })
 	assert.Empty(t, s.inspect().Findings)
 }
 
 func TestFaultFindingsSurviveACheckThatHangs(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow()).filtered(func(r *http.Request) bool {
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow()).filtered(func(r *http.Request) bool {
 		if strings.HasSuffix(r.URL.Path, "/alarms") {
 			<-r.Context().Done()
 		}
 		return r.Context().Err() == nil
-	}, func(c *ops.Config) { c.Connection.DialTimeout = patience.Limit / 6 })
+	}, func(c *ops.Config) { c.Connection.DialTimeout = testwait.Limit / 6 })
 	setPolicy("queues", "level", false, map[string]any{"message-ttl": 1})(s)
 	_, report := s.reports(ops.PolicyTTL, "", "")
 	assert.Contains(t, strings.Join(report.Unseen, "\n"), "memory and disk alarms")
@@ -111,6 +111,6 @@ func TestFaultFindingsSurviveACheckThatHangs(t *testing.T) {
 	frozen := s.filtered(func(r *http.Request) bool {
 		<-r.Context().Done()
 		return false
-	}, func(c *ops.Config) { c.Connection.DialTimeout = patience.Limit / 6 })
+	}, func(c *ops.Config) { c.Connection.DialTimeout = testwait.Limit / 6 })
 	assert.Contains(t, frozen.finds(ops.ManagementUnreachable, "").Remedy, "frozen node")
 }

@@ -19,8 +19,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // newShop returns a site with a quick ladder, and the topic exchange "shop" that leads to the queue
@@ -35,7 +35,7 @@ func newShop(t *testing.T, arguments amqp.Table) *site {
 // routeTo declares an exchange and a queue, and binds them.
 func (s *site) routeTo(exchange, kind, key, queue string, arguments amqp.Table) {
 	s.Helper()
-	rig.Declaring(s, s.url, func(ch *amqp.Channel) error {
+	fixture.Declaring(s, s.url, func(ch *amqp.Channel) error {
 		if err := ch.ExchangeDeclare(exchange, kind, true, false, false, false, nil); err != nil {
 			return err
 		}
@@ -50,7 +50,7 @@ func (s *site) routeTo(exchange, kind, key, queue string, arguments amqp.Table) 
 func (s *site) as(name, tags string) (user, url string) {
 	s.Helper()
 	user = name + "-" + s.vhost
-	require.NoError(s, s.broker.AddTaggedUser(patience.Context(s), user, "secret of "+name, tags, s.vhost, ".*", ".*", ".*"))
+	require.NoError(s, s.broker.AddTaggedUser(testwait.Context(s), user, "secret of "+name, tags, s.vhost, ".*", ".*", ".*"))
 	s.Cleanup(func() { assert.NoError(s, s.broker.DeleteUser(context.Background(), user)) })
 	return user, s.broker.UserURL(user, "secret of "+name, s.vhost)
 }
@@ -68,16 +68,16 @@ func (s *site) failing(t *testing.T, queue string, connection *ladder.Connection
 	t.Helper()
 	deliveries := make(chan *ladder.Delivery, 1000)
 	config := ladder.ConsumerConfig{Connection: connection, Queue: queue, Retry: ladder.FixedSteps{50 * time.Millisecond}}
-	return deliveries, rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+	return deliveries, fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
 		deliveries <- d
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
 }
 
 // next waits for the next message of a queue, and leaves it unsettled.
 func (s *site) next(ch *amqp.Channel, queue string) (d amqp.Delivery) {
 	s.Helper()
-	require.True(s, patience.Poll(patience.Limit, func() (found bool) {
+	require.True(s, testwait.Poll(testwait.Limit, func() (found bool) {
 		var err error
 		d, found, err = ch.Get(queue, false)
 		require.NoError(s, err)
@@ -88,8 +88,8 @@ func (s *site) next(ch *amqp.Channel, queue string) (d amqp.Delivery) {
 
 func (s *site) replayBilling(n int) {
 	s.Helper()
-	rig.WaitForCount(s, s.url, "billing.failed", n)
-	result, err := s.operator.ReplayFailed(patience.Context(s), "billing", nil)
+	fixture.WaitForCount(s, s.url, "billing.failed", n)
+	result, err := s.operator.ReplayFailed(testwait.Context(s), "billing", nil)
 	require.NoError(s, err)
 	require.Equal(s, n, result.Done, "%v", result.Errors)
 }
@@ -148,8 +148,8 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 	s := newShop(t, nil)
 	s.routeTo("early", "fanout", "", "waiting", amqp.Table{"x-message-ttl": int64(0), "x-dead-letter-exchange": "shop"})
 	_, url := s.as("consumer", "")
-	seen, _ := s.failing(t, "billing", rig.ConnectionTo(url))
-	r, ch := rand.New(rand.NewPCG(seed, 0)), rig.ChannelOn(t, s.conn)
+	seen, _ := s.failing(t, "billing", fixture.ConnectionTo(url))
+	r, ch := rand.New(rand.NewPCG(seed, 0)), fixture.ChannelOn(t, s.conn)
 	for number := range n {
 		keys := []string{"order.created", "", "billing", "inbox", "1.0.1.0." + boundDestination, "order.1", "größe.*", strings.Repeat("k", 255)}
 		exchange, key := []string{"shop", "shop", "early", ""}[r.IntN(4)], keys[r.IntN(len(keys))]
@@ -163,7 +163,7 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 	twice := func() {
 		attempts := map[string]int{}
 		for range 2 * n {
-			d := rig.Receive(t, seen)
+			d := fixture.Receive(t, seen)
 			number := string(d.Body)
 			attempts[number]++
 			require.Equal(t, attempts[number], d.Attempt, "message %s", number)
@@ -174,8 +174,8 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 		}
 	}
 	twice()
-	rig.WaitForCount(t, s.url, "billing.failed", n)
-	listed, err := s.operator.ListFailed(patience.Context(t), "billing", n)
+	fixture.WaitForCount(t, s.url, "billing.failed", n)
+	listed, err := s.operator.ListFailed(testwait.Context(t), "billing", n)
 	require.NoError(t, err)
 	require.Len(t, listed, n)
 	for _, d := range listed {
@@ -188,8 +188,8 @@ func TestMessagesComeBackAsTheyLeft(t *testing.T) {
 	s.replayBilling(n)
 	twice()
 
-	assert.Zero(t, rig.MessageCount(t, s.url, boundQueue), "a first routing key has led a message to another queue")
-	assert.Zero(t, rig.MessageCount(t, s.url, s.ladder.ParkingQueue()))
+	assert.Zero(t, fixture.MessageCount(t, s.url, boundQueue), "a first routing key has led a message to another queue")
+	assert.Zero(t, fixture.MessageCount(t, s.url, s.ladder.ParkingQueue()))
 	assert.False(t, slices.ContainsFunc(s.exchanges(), func(name string) bool { return strings.Contains(name, "replay") }), "the replay has left its exchange")
 	var users, deaths int
 	for _, d := range first {
@@ -203,10 +203,10 @@ func TestHandlerLearnsWhereAMessageDied(t *testing.T) {
 	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "shop.dead"})
 	s.routeTo("shop.dead", "topic", "order.*", "dead", nil)
 	s.publish("shop", "order.created", amqp.Publishing{})
-	require.NoError(t, s.next(rig.ChannelOn(t, s.conn), "billing").Reject(false))
-	seen, _ := s.failing(t, "dead", rig.ConnectionTo(s.url))
+	require.NoError(t, s.next(fixture.ChannelOn(t, s.conn), "billing").Reject(false))
+	seen, _ := s.failing(t, "dead", fixture.ConnectionTo(s.url))
 	for range 2 {
-		d := rig.Receive(t, seen)
+		d := fixture.Receive(t, seen)
 		require.Len(t, d.Deaths, 1)
 		assert.WithinDuration(t, time.Now(), d.Deaths[0].Time, time.Hour)
 		assert.Equal(t, ladder.Death{
@@ -221,19 +221,19 @@ func TestHandlerLearnsWhereAMessageDied(t *testing.T) {
 func TestDeadLetteredIntoTheFailedQueue(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "billing.failed"})
-	_, stop := s.failing(t, "billing", rig.ConnectionTo(s.url))
+	_, stop := s.failing(t, "billing", fixture.ConnectionTo(s.url))
 	require.NoError(t, stop())
 	s.publish("shop", "order.created", amqp.Publishing{})
-	require.NoError(t, s.next(rig.ChannelOn(t, s.conn), "billing").Reject(false))
-	rig.WaitForCount(t, s.url, "billing.failed", 1)
-	listed, err := s.operator.ListFailed(patience.Context(t), "billing", 1)
+	require.NoError(t, s.next(fixture.ChannelOn(t, s.conn), "billing").Reject(false))
+	fixture.WaitForCount(t, s.url, "billing.failed", 1)
+	listed, err := s.operator.ListFailed(testwait.Context(t), "billing", 1)
 	require.NoError(t, err)
 	require.Len(t, listed, 1)
 	require.Len(t, listed[0].Deaths, 1)
 	assert.Equal(t, "rejected", listed[0].Deaths[0].Reason)
 	s.replayBilling(1)
-	seen, _ := s.failing(t, "billing", rig.ConnectionTo(s.url))
-	for _, d := range []*ladder.Delivery{listed[0], rig.Receive(t, seen)} {
+	seen, _ := s.failing(t, "billing", fixture.ConnectionTo(s.url))
+	for _, d := range []*ladder.Delivery{listed[0], fixture.Receive(t, seen)} {
 		assert.Equal(t, []string{"shop", "order.created", "order.created"}, []string{d.Exchange, d.RoutingKey, d.Destination})
 	}
 }
@@ -242,19 +242,19 @@ func TestUserCannotBeForged(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil)
 	_, url := s.as("consumer", "")
-	var log rig.LockedBuffer
-	connection := rig.ConnectionTo(url)
+	var log fixture.LockedBuffer
+	connection := fixture.ConnectionTo(url)
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	seen, _ := s.failing(t, "billing", connection)
 	s.publish("shop", "payment.made", amqp.Publishing{UserId: s.login(), Headers: amqp.Table{"to": "alice"}, Body: []byte("10 euros")})
 	for range 2 {
-		require.Equal(t, s.login(), rig.Receive(t, seen).UserId)
+		require.Equal(t, s.login(), fixture.Receive(t, seen).UserId)
 	}
-	stored := s.next(rig.ChannelOn(t, s.conn), "billing.failed")
+	stored := s.next(fixture.ChannelOn(t, s.conn), "billing.failed")
 	require.Empty(t, stored.UserId, "other programs must not take the consumer for the sender")
 
 	_, url = s.as("forger", "")
-	forger := rig.OpenChannel(t, url)
+	forger := fixture.OpenChannel(t, url)
 	retry, err := s.ladder.Route(0, s.ladder.RetryDestination("billing"))
 	require.NoError(t, err)
 	for name, change := range map[string]func(msg *amqp.Publishing, origin amqp.Table){
@@ -273,7 +273,7 @@ func TestUserCannotBeForged(t *testing.T) {
 			change(&msg, origin)
 			require.NoError(t, forger.Publish(to.Exchange, to.Key, false, false, msg))
 			for range 2 { // the consumer must not sign the claim when it retries the message
-				d := rig.Receive(t, seen)
+				d := fixture.Receive(t, seen)
 				assert.Empty(t, d.UserId, "another %s, through %q", name, to.Exchange)
 				assert.NotContains(t, d.Headers, "ladder.origin")
 			}
@@ -297,17 +297,17 @@ func TestSigningKeyOutlastsAPassword(t *testing.T) {
 		{"signed with another key", rotated, key + ", but another", ""},
 	} {
 		users := make(chan string, 1)
-		config := ladder.ConsumerConfig{Connection: rig.Patient(c.url), Queue: "billing", SigningKey: c.key}
-		stop := rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
+		config := ladder.ConsumerConfig{Connection: fixture.Patient(c.url), Queue: "billing", SigningKey: c.key}
+		stop := fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
 			users <- d.UserId
-			return ladder.Permanent(rig.ErrTest)
+			return ladder.Permanent(fixture.ErrTest)
 		})
-		assert.Equal(t, c.want, rig.Receive(t, users), c.what)
-		rig.WaitForCount(t, s.url, "billing.failed", 1)
+		assert.Equal(t, c.want, fixture.Receive(t, users), c.what)
+		fixture.WaitForCount(t, s.url, "billing.failed", 1)
 		require.NoError(t, stop())
 		s.replayBilling(1)
 	}
-	_, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: rig.Patient(old), Queue: "billing", SigningKey: "secret"})
+	_, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(old), Queue: "billing", SigningKey: "secret"})
 	require.EqualError(t, err, "ladder: invalid configuration: SigningKey of 6 bytes: must have at least 16")
 }
 
@@ -316,28 +316,28 @@ func TestImpersonatorKeepsTheUser(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil)
 	user, url := s.as("consumer", "impersonator")
-	connection := rig.ConnectionTo(url)
+	connection := fixture.ConnectionTo(url)
 	connection.SASL = func(context.Context) ([]amqp.Authentication, error) {
 		return []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: "secret of consumer"}}, nil
 	}
 	seen, _ := s.failing(t, "billing", connection)
 	s.publish("shop", "payment.made", amqp.Publishing{UserId: s.login()})
 	for range 2 {
-		assert.Equal(t, s.login(), rig.Receive(t, seen).UserId)
+		assert.Equal(t, s.login(), fixture.Receive(t, seen).UserId)
 	}
-	assert.Equal(t, s.login(), s.next(rig.ChannelOn(t, s.conn), "billing.failed").UserId)
+	assert.Equal(t, s.login(), s.next(fixture.ChannelOn(t, s.conn), "billing.failed").UserId)
 }
 
 func TestForwardedHeadersStartAnew(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil)
-	seen, _ := s.failing(t, "shipping", rig.ConnectionTo(s.url))
-	ch := rig.ChannelOn(t, s.conn)
+	seen, _ := s.failing(t, "shipping", fixture.ConnectionTo(s.url))
+	ch := fixture.ChannelOn(t, s.conn)
 	var once sync.Once
-	config := ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: "billing", Retry: ladder.FixedSteps{10 * time.Millisecond}}
-	rig.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) (err error) {
+	config := ladder.ConsumerConfig{Connection: fixture.ConnectionTo(s.url), Queue: "billing", Retry: ladder.FixedSteps{10 * time.Millisecond}}
+	fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) (err error) {
 		if d.Attempt == 1 {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		assert.Equal(t, int64(2), d.Headers[ladder.HeaderAttempt], "programs read these headers")
 		assert.Equal(t, "order.created", d.Headers[ladder.HeaderDestination])
@@ -345,11 +345,11 @@ func TestForwardedHeadersStartAnew(t *testing.T) {
 		return err
 	})
 	s.publish("shop", "order.created", amqp.Publishing{Headers: amqp.Table{"traceparent": "00-17"}})
-	d := rig.Receive(t, seen)
+	d := fixture.Receive(t, seen)
 	assert.Equal(t, amqp.Table{"traceparent": "00-17"}, d.Headers)
 	assert.Equal(t, []any{1, "shipping", "", true}, []any{d.Attempt, d.Destination, d.Exchange, d.NotBefore.IsZero()})
 	assert.Nil(t, d.Failure)
-	assert.Equal(t, 2, rig.Receive(t, seen).Attempt)
+	assert.Equal(t, 2, fixture.Receive(t, seen).Attempt)
 }
 
 func TestForwardedMessageIsReplayedWhereItFailed(t *testing.T) {
@@ -357,7 +357,7 @@ func TestForwardedMessageIsReplayedWhereItFailed(t *testing.T) {
 	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "billing.failed"})
 	s.durableQueue("billing.failed", nil)
 	s.publish("", "billing", amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: boundQueue, "ladder-handled-in": boundQueue}})
-	require.NoError(t, s.next(rig.ChannelOn(t, s.conn), "billing").Reject(false))
+	require.NoError(t, s.next(fixture.ChannelOn(t, s.conn), "billing").Reject(false))
 	s.replayBilling(1)
-	rig.WaitForCount(t, s.url, "billing", 1)
+	fixture.WaitForCount(t, s.url, "billing", 1)
 }

@@ -12,19 +12,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestScanSeesEachMessageOnce(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	const all = 2000
 	s.fail(all)
 	for range 3 { // each follows the last at once
 		seen := map[string]bool{}
-		scan, err := s.operator.ScanFailed(rig.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
+		scan, err := s.operator.ScanFailed(fixture.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
 			seen[d.MessageId] = true
 			assert.Error(t, d.Ack(false))
 			return true
@@ -34,21 +34,21 @@ func TestScanSeesEachMessageOnce(t *testing.T) {
 		assert.Zero(t, scan.Unread)
 		assert.Len(t, seen, all)
 	}
-	scan, err := s.operator.ScanFailed(rig.Unhurried(t), boundQueue, func(*ladder.Delivery) bool { return false })
+	scan, err := s.operator.ScanFailed(fixture.Unhurried(t), boundQueue, func(*ladder.Delivery) bool { return false })
 	require.NoError(t, err)
 	assert.Equal(t, [2]int{1, all - 1}, [2]int{scan.Read, scan.Unread})
 }
 
 func TestScanNoticesAnotherReader(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.park(3, "nowhere")
 	s.waitForDepth(s.ladder.ParkingQueue(), 3)
 	all := func(ops.Parked) bool { return true }
 	var inner ops.Scan
-	outer, err := s.operator.ScanParked(patience.Context(t), func(ops.Parked) bool {
+	outer, err := s.operator.ScanParked(testwait.Context(t), func(ops.Parked) bool {
 		var err error
-		inner, err = s.operator.First(3).ScanParked(patience.Context(t), all)
+		inner, err = s.operator.First(3).ScanParked(testwait.Context(t), all)
 		assert.NoError(t, err)
 		return false
 	})
@@ -59,10 +59,10 @@ func TestScanNoticesAnotherReader(t *testing.T) {
 
 func TestDropWaitsForAnotherReader(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(600)
 	take := func() *amqp.Channel {
-		ch := rig.ChannelOn(t, s.conn)
+		ch := fixture.ChannelOn(t, s.conn)
 		_, found, err := ch.Get(failedQueue, false)
 		require.NoError(t, err)
 		require.True(t, found)
@@ -70,7 +70,7 @@ func TestDropWaitsForAnotherReader(t *testing.T) {
 	}
 	drop := func(destination string, meanwhile func()) ops.Result {
 		once := sync.OnceFunc(meanwhile)
-		result, err := s.operator.DropFailed(rig.Unhurried(t), boundQueue, "test", func(d *ladder.Delivery) bool {
+		result, err := s.operator.DropFailed(fixture.Unhurried(t), boundQueue, "test", func(d *ladder.Delivery) bool {
 			once()
 			return d.Destination == destination
 		})
@@ -92,11 +92,11 @@ func TestDropWaitsForAnotherReader(t *testing.T) {
 
 func TestDropNoticesLostAcknowledgements(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(1)
 	proxy, through := brokertest.Proxied(t, s.url)
-	o := s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = rig.Patient(through) })
-	_, err := o.DropFailed(rig.Unhurried(t), boundQueue, "test", func(*ladder.Delivery) bool {
+	o := s.newOperator(withoutAPI, func(c *ops.Config) { c.Connection = fixture.Patient(through) })
+	_, err := o.DropFailed(fixture.Unhurried(t), boundQueue, "test", func(*ladder.Delivery) bool {
 		proxy.StallBoth()
 		time.AfterFunc(200*time.Millisecond, proxy.Cut)
 		return true
@@ -107,10 +107,10 @@ func TestDropNoticesLostAcknowledgements(t *testing.T) {
 
 func TestUntilEndsAReplay(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(1000)
 	found := false
-	result, err := s.operator.Until(func() bool { return found }).ReplayFailed(rig.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
+	result, err := s.operator.Until(func() bool { return found }).ReplayFailed(fixture.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
 		found = found || d.MessageId == "50"
 		return d.MessageId == "50"
 	})
@@ -122,19 +122,19 @@ func TestUntilEndsAReplay(t *testing.T) {
 
 func TestCorrectFailed(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, rig.Slow())
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(6)
 	ofB := func(d *ladder.Delivery) bool { return d.Destination == "b" }
-	_, err := s.operator.CorrectFailed(patience.Context(t), boundQueue, nil, nil)
+	_, err := s.operator.CorrectFailed(testwait.Context(t), boundQueue, nil, nil)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 
-	result, err := s.operator.CorrectFailed(patience.Context(t), boundQueue, ofB, make([]byte, 17<<20))
+	result, err := s.operator.CorrectFailed(testwait.Context(t), boundQueue, ofB, make([]byte, 17<<20))
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorIs(t, result.Errors[0], ladder.ErrMessageTooLarge)
 	s.waitForDepth(failedQueue, 6)
 
-	result, err = s.operator.CorrectFailed(patience.Context(t), boundQueue, ofB, []byte("corrected"))
+	result, err = s.operator.CorrectFailed(testwait.Context(t), boundQueue, ofB, []byte("corrected"))
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	s.waitForDepth(failedQueue, 5)
@@ -152,7 +152,7 @@ func TestCorrectFailed(t *testing.T) {
 func BenchmarkScan(b *testing.B) {
 	for _, n := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			s := newSite(b, brokertest.For(b).Broker, rig.Slow())
+			s := newSite(b, brokertest.For(b).Broker, fixture.Slow())
 			for range n / 10_000 {
 				s.fail(10_000)
 			}

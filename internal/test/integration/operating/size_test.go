@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -23,7 +23,7 @@ func TestInspectSeesQueuesWhoseNamesFillAPattern(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2})
 	for i := range 5 {
-		rig.DeclareBound(t, rig.ChannelOn(t, s.conn), s.ladder, strings.Repeat("q", 230)+strconv.Itoa(i), strconv.Itoa(i))
+		fixture.DeclareBound(t, fixture.ChannelOn(t, s.conn), s.ladder, strings.Repeat("q", 230)+strconv.Itoa(i), strconv.Itoa(i))
 	}
 	s.healthy()
 }

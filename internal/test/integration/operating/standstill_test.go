@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -39,7 +39,7 @@ func TestFaultInspectAStandstill(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	ctl := func(arguments ...string) {
-		_, err := broker.Ctl(patience.Context(t), arguments...)
+		_, err := broker.Ctl(testwait.Context(t), arguments...)
 		require.NoError(t, err)
 	}
 	ctl("eval", "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 3600000).")
@@ -49,14 +49,14 @@ func TestFaultInspectAStandstill(t *testing.T) {
 
 	// A full queue blocks both levels, while messages for another one keep coming.
 	queueLike("full", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})(s)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "full", "full") })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, "full", "full") })
 	s.delayRaw(40, time.Second, "full", nil)
 	s.delayRaw(40, 2*time.Second, "full", nil)
 	s.until("all are stuck", func() bool { return s.inspect().Stuck == 80 })
 	const others = 12
 	for i := range others {
 		s.delayRaw(1, time.Duration(1+i%3)*time.Second, boundDestination, nil)
-		report, err := operators[i%2].Survey(patience.Context(t))
+		report, err := operators[i%2].Survey(testwait.Context(t))
 		require.NoError(t, err)
 		require.Equal(t, []string{"error destination-rejects queue full", stuckIn(0), stuckIn(1)}, headlines(report))
 		assert.GreaterOrEqual(t, report.Stuck, int64(80))
@@ -65,7 +65,7 @@ func TestFaultInspectAStandstill(t *testing.T) {
 	_, retry, _ := strings.Cut(s.finds(ops.DeadLettersStuck, "").Remedy, "`rabbitmqctl eval '")
 	deleteQueue("full")(s) // nothing shows the cause now
 	s.until("a glance counts them", func() bool {
-		glance, err := s.operator.Glance(patience.Context(t))
+		glance, err := s.operator.Glance(testwait.Context(t))
 		require.NoError(t, err)
 		return glance.Stuck == 80+others && glance.Waiting == glance.Stuck
 	})
@@ -77,7 +77,7 @@ func TestFaultInspectAStandstill(t *testing.T) {
 	// One message for a stream ends all workers of the node.
 	s = newSite(t, broker, ladder.Config{Levels: 2})
 	queueLike("log", amqp.Table{"x-queue-type": "stream"})(s)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, "log", "events") })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, "log", "events") })
 	assert.Equal(t, []string{"warning destination-stream queue log"}, headlines(s.inspect()))
 	// The supervisor gives up after 100 crashes in a second, which a busy machine does not reach.
 	ctl("eval", "sys:replace_state(rabbit_fifo_dlx_sup, fun(S) -> list_to_tuple([if F == 100 -> 1; true -> F end || F <- tuple_to_list(S)]) end).")
@@ -86,14 +86,14 @@ func TestFaultInspectAStandstill(t *testing.T) {
 	require.Equal(t, []string{"error destination-stream queue log", "error dead-lettering-stopped " + crash.Object, stuckIn(0)}, headlines(report))
 	s.delayRaw(1, 2*time.Second, boundDestination, nil)
 	assert.Contains(t, report.Findings[0].Remedy, "unbind log events`")
-	require.NoError(t, s.operator.Unbind(patience.Context(t), "log", "events"))
+	require.NoError(t, s.operator.Unbind(testwait.Context(t), "log", "events"))
 	assert.Contains(t, crash.Remedy, "`rabbitmqctl stop_app` and `rabbitmqctl start_app`")
 	ctl("eval", "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 10000).")
 	ctl("stop_app")
 	ctl("eval", "application:set_env(rabbitmq_management_agent, disable_metrics_collector, true, [{persistent, true}]).")
 	ctl("start_app")
-	rig.WaitForCount(t, s.url, boundQueue, 1)
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+	fixture.WaitForCount(t, s.url, boundQueue, 1)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 
 	// The node has restarted without statistics.
 	s.until("only the parked message is left", func() bool {
@@ -108,13 +108,13 @@ func TestInspectFindsNothingUnderLoad(t *testing.T) {
 	broker := brokertest.For(t).Broker
 	s := newSite(t, broker, ladder.Config{Levels: 4, Unit: time.Millisecond})
 	operators := []*ops.Operator{s.operator, s.filtered(omitStatistics).operator}
-	stop := keepSending(t, rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), boundDestination)
+	stop := keepSending(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), boundDestination)
 	for i := range 6 { // longer than the statistics take
 		time.Sleep(time.Second)
-		report, err := operators[i%2].Inspect(patience.Context(t))
+		report, err := operators[i%2].Inspect(testwait.Context(t))
 		require.NoError(t, err)
 		assert.Empty(t, report.Findings)
 		assert.Zero(t, report.Stuck)
 	}
-	rig.WaitForCount(t, s.url, boundQueue, stop())
+	fixture.WaitForCount(t, s.url, boundQueue, stop())
 }

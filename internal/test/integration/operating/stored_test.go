@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -40,7 +40,7 @@ func TestReplayOfUnusualMessages(t *testing.T) {
 	}
 	var seen sync.Map
 	replayed := make(chan *ladder.Delivery, len(sent))
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rig.ConnectionTo(s.url), Queue: boundQueue, Retry: ladder.NoRetry{}},
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(s.url), Queue: boundQueue, Retry: ladder.NoRetry{}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			if _, again := seen.LoadOrStore(d.MessageId, true); !again {
 				return errors.New("it failed")
@@ -55,14 +55,14 @@ func TestReplayOfUnusualMessages(t *testing.T) {
 		s.publish("amq.fanout", key, msg)
 	}
 	s.waitForDepth(failedQueue, len(sent))
-	_, err := s.operator.ListFailed(patience.Context(t), boundQueue, len(sent)) // the queue then adds a header
+	_, err := s.operator.ListFailed(testwait.Context(t), boundQueue, len(sent)) // the queue then adds a header
 	require.NoError(t, err)
-	result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil)
 	require.NoError(t, err)
 	require.Empty(t, result.Errors)
 	require.Equal(t, len(sent), result.Done)
 	for range sent {
-		d := rig.Receive(t, replayed)
+		d := fixture.Receive(t, replayed)
 		assert.True(t, assert.ObjectsAreEqual(sent[d.MessageId].Headers, d.Publishing().Headers), d.MessageId)
 		assert.Contains(t, []string{key, boundQueue}, d.Destination)
 	}
@@ -79,7 +79,7 @@ func TestOnlyTheBrokerLimitsReplayedBodies(t *testing.T) {
 	msg := failedIn("jobs", 0)
 	msg.Body = make([]byte, size)
 	s.publish("", "jobs.failed", msg)
-	result, err := s.operator.ReplayFailed(patience.Context(t), "jobs", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "jobs", nil)
 	require.NoError(t, err)
 	require.Equal(t, ops.Result{Done: 1}, result)
 }
@@ -93,7 +93,7 @@ func TestReplayOfQueuesWithTheLongestNames(t *testing.T) {
 		s.durableQueue(failed, nil)
 		for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
 			s.publish("", failed, failedIn(queue, 0))
-			result, err := o.ReplayFailed(patience.Context(t), failed, nil)
+			result, err := o.ReplayFailed(testwait.Context(t), failed, nil)
 			require.NoError(t, err)
 			require.Equal(t, 1, result.Done, result.Errors)
 		}
@@ -106,14 +106,14 @@ func TestMoveOfTheLargestHeadersToATallerLadder(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour, QueueType: ladder.Classic})
 	to := s.beside(ladder.Config{Levels: 8, Unit: time.Hour, QueueType: ladder.Classic})
 	to.declare()
-	p := rig.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rig.ConnectionTo(s.url)})
+	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	stored := 0
 	refused := sort.Search(s.conn.Config.FrameSize, func(size int) bool {
 		msg := amqp.Publishing{Headers: amqp.Table{"large": strings.Repeat("x", size)}}
-		if p.Publish(patience.Context(t), "late", msg) != nil {
+		if p.Publish(testwait.Context(t), "late", msg) != nil {
 			return true
 		}
-		require.NoError(t, p.PublishDelayed(patience.Context(t), boundDestination, time.Hour, msg))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), boundDestination, time.Hour, msg))
 		stored++
 		return false
 	})
@@ -123,8 +123,8 @@ func TestMoveOfTheLargestHeadersToATallerLadder(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, stored, result.Done, result.Errors)
 	}
-	requireAll(s.newOperator(withoutAPI).Move(patience.Context(t), to.operator, nil))
-	requireAll(s.operator.MoveParked(patience.Context(t), to.operator, nil))
-	requireAll(to.operator.ReplayParked(patience.Context(t), func(ops.Parked) string { return boundDestination }, nil))
+	requireAll(s.newOperator(withoutAPI).Move(testwait.Context(t), to.operator, nil))
+	requireAll(s.operator.MoveParked(testwait.Context(t), to.operator, nil))
+	requireAll(to.operator.ReplayParked(testwait.Context(t), func(ops.Parked) string { return boundDestination }, nil))
 	assert.Len(t, s.take(boundQueue), stored)
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -24,7 +24,7 @@ func TestConsumerCorrectsItsBindingsAfterASwitch(t *testing.T) {
 			t.Parallel()
 			const queue, each = "work", 5
 			s := newSite(t, brokertest.For(t).Broker, brief)
-			l, ctx, destinations := s.ladder, rig.Unhurried(t), []string{"moved", "added"}
+			l, ctx, destinations := s.ladder, fixture.Unhurried(t), []string{"moved", "added"}
 			from, to, wantEntered := queue, l.EntryQueue(queue), 2*each
 			if how.Undo {
 				s.isolatingNew()
@@ -45,17 +45,17 @@ func TestConsumerCorrectsItsBindingsAfterASwitch(t *testing.T) {
 				}
 			}()
 			// A second connection would read the marks again, and have nothing to correct.
-			c, o := rig.Patient(through), &rig.Outcomes{}
-			c.Heartbeat, c.SetupTimeout, c.Observer = 5*patience.Limit, 5*patience.Limit, o
+			c, o := fixture.Patient(through), &fixture.Outcomes{}
+			c.Heartbeat, c.SetupTimeout, c.Observer = 5*testwait.Limit, 5*testwait.Limit, o
 			got, stop := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: queue, Destinations: destinations, Concurrency: 1})
-			require.NoError(t, rig.Receive(t, switched))
+			require.NoError(t, fixture.Receive(t, switched))
 			for _, destination := range destinations {
 				assert.Equal(t, []string{to}, s.boundTo(destination), destination)
 			}
 
 			// Retries pass the entry, so they arrive behind any second copy of a first attempt.
-			sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, each, destinations...)
-			assert.Zero(t, rig.AllArrived(t, 4*each, got), "doubled")
+			sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, each, destinations...)
+			assert.Zero(t, fixture.AllArrived(t, 4*each, got), "doubled")
 			assert.Equal(t, wantEntered, entered(l, got.List())[1], "first attempts that passed the entry")
 			_, events := o.Seen()
 			assert.NotContains(t, events, "lost")
@@ -74,10 +74,10 @@ func (s *site) bindingKey(destination string) string {
 // boundTo returns the queues and exchanges that a destination is bound to.
 func (s *site) boundTo(destination string) (names []string) {
 	s.Helper()
-	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: patience.Limit})
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(s, err)
 	defer api.Close()
-	bindings, err := api.BindingsFrom(patience.Context(s), s.vhost, s.ladder.DeliveryExchange())
+	bindings, err := api.BindingsFrom(testwait.Context(s), s.vhost, s.ladder.DeliveryExchange())
 	require.NoError(s, err)
 	for _, b := range bindings {
 		if b.Key == s.bindingKey(destination) {

@@ -12,19 +12,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestMissingDeadLetterQueueIsFoundAndRepaired(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	ctx := rig.Unhurried(t)
+	ctx := fixture.Unhurried(t)
 	for queue, target := range map[string]string{"pod": "pod.failed", "auto": "auto.failed", "other": "elsewhere"} {
 		s.ruleQueues(queue, false, map[string]any{"dead-letter-exchange": "", "dead-letter-routing-key": target, "message-ttl": 0})
 	}
-	stop := rig.Start(t, s.ladder, ladder.ConsumerConfig{
-		Connection: rig.Patient(s.url), Queue: "pod", QueueArguments: amqp.Table{"x-queue-type": "classic", "x-expires": int64(3_600_000)},
+	stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{
+		Connection: fixture.Patient(s.url), Queue: "pod", QueueArguments: amqp.Table{"x-queue-type": "classic", "x-expires": int64(3_600_000)},
 	}, func(context.Context, *ladder.Delivery) error { return nil })
 	require.NoError(t, stop())
 	for _, queue := range []string{"auto", "other"} {
@@ -42,17 +42,17 @@ func TestMissingDeadLetterQueueIsFoundAndRepaired(t *testing.T) {
 	s.durableQueue("elsewhere", nil)
 	assert.False(t, slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.DeadLetterQueueMissing }))
 	s.publish("", "pod", amqp.Publishing{})
-	rig.WaitForCount(t, s.url, "pod.failed", 1)
+	fixture.WaitForCount(t, s.url, "pod.failed", 1)
 }
 
 func TestTemporaryQueueThatCanRefuseCanBeIsolated(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx := s.ladder, rig.Unhurried(t)
-	var log rig.LockedBuffer
-	connection := rig.Patient(s.url)
+	l, ctx := s.ladder, fixture.Unhurried(t)
+	var log fixture.LockedBuffer
+	connection := fixture.Patient(s.url)
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	stop := rig.Start(t, l, ladder.ConsumerConfig{
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: connection, Queue: "pod", Destinations: []string{"price"},
 		QueueArguments: amqp.Table{"x-queue-type": "classic", "x-expires": int64(3_600_000), "x-max-length": 1, "x-overflow": "reject-publish"},
 	}, func(context.Context, *ladder.Delivery) error { return nil })
@@ -64,10 +64,10 @@ func TestTemporaryQueueThatCanRefuseCanBeIsolated(t *testing.T) {
 	assert.Equal(t, []string{"pod"}, queues)
 
 	got := s.collect()
-	sendMany(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(s.url)}), l, 50, "price", boundDestination)
-	assert.Zero(t, rig.AllArrived(t, 50, got))
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "price", boundDestination)
+	assert.Zero(t, fixture.AllArrived(t, 50, got))
 
-	_, err = rig.ChannelOn(t, s.conn).QueueDelete("pod", false, false, false)
+	_, err = fixture.ChannelOn(t, s.conn).QueueDelete("pod", false, false, false)
 	require.NoError(t, err)
 	s.findsSaying(ops.BindingMissing, "queue "+l.EntryQueue("pod"), "parks the messages for price")
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -26,17 +26,17 @@ func TestFaultRealignAfterAnOutage(t *testing.T) {
 	config := ladder.Config{Levels: 10, Unit: 400 * time.Millisecond}
 	broker := brokertest.Private(t)
 	late, onTime := newSite(t, broker, config), newSite(t, broker, config)
-	var arrived [2]*rig.Arrivals
+	var arrived [2]*fixture.Arrivals
 	// Messages of 256 to 511 units then leave their first level, and are due up to 255 units later.
 	hop := time.Now().Add(256 * config.Unit)
 	for i, s := range []*site{late, onTime} {
 		s.fill(messages, config.Unit, 600*config.Unit)
 		arrived[i] = s.arrivals(t)
 	}
-	require.NoError(t, broker.SaveQueues(patience.Context(t)))
+	require.NoError(t, broker.SaveQueues(testwait.Context(t)))
 	time.Sleep(time.Until(hop.Add(-2 * time.Second)))
 	stopped := time.Now()
-	require.NoError(t, broker.Stop(patience.Context(t)))
+	require.NoError(t, broker.Stop(testwait.Context(t)))
 	time.Sleep(time.Until(hop.Add(15 * time.Second)))
 	require.NoError(t, broker.Start(t.Context()))
 	t.Logf("the broker was away for %s", time.Since(stopped))
@@ -49,7 +49,7 @@ func TestFaultRealignAfterAnOutage(t *testing.T) {
 	// A dead-letter worker retries after ten seconds if no queue confirmed a message at the start.
 	// Until then no one else can see those messages.
 	onTime.until("workers hold nothing", func() bool {
-		report, err := onTime.operator.Survey(patience.Context(t))
+		report, err := onTime.operator.Survey(testwait.Context(t))
 		require.NoError(t, err)
 		return time.Since(first) > 15*time.Second &&
 			!slices.ContainsFunc(report.Levels, func(l ops.Level) bool { return l.DeadLettering == nil || *l.DeadLettering > 0 })
@@ -58,10 +58,10 @@ func TestFaultRealignAfterAnOutage(t *testing.T) {
 	last := time.Now()
 
 	for _, a := range arrived {
-		t.Logf("%d messages came twice", rig.AllArrived(t, messages, a))
+		t.Logf("%d messages came twice", fixture.AllArrived(t, messages, a))
 	}
 	// lateness returns how late the messages were that were due in a period, the largest first.
-	lateness := func(a *rig.Arrivals, from, to time.Time) (all []time.Duration) {
+	lateness := func(a *fixture.Arrivals, from, to time.Time) (all []time.Duration) {
 		seen := map[string]bool{}
 		for _, m := range a.List() {
 			if !seen[m.MessageId] && m.NotBefore.After(from) && m.NotBefore.Before(to) {

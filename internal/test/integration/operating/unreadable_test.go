@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -22,7 +22,7 @@ import (
 // each MessageId.
 func (s *site) sendUnreadable(queue string) map[string]string {
 	s.Helper()
-	before := rig.MessageCount(s, s.url, queue)
+	before := fixture.MessageCount(s, s.url, queue)
 	s.do(func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare("wait", true, false, false, false,
 			amqp.Table{"x-queue-type": "classic", "x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue})
@@ -44,7 +44,7 @@ func (s *site) sendUnreadable(queue string) map[string]string {
 		headers["c"] = "EUR"
 		s.publish("", "wait", amqp.Publishing{MessageId: id, Headers: headers, Body: []byte(id)})
 	}
-	rig.WaitForCount(s, s.url, queue, before+4)
+	fixture.WaitForCount(s, s.url, queue, before+4)
 	return map[string]string{"large": "too large for a frame", "deep": "32 deep", "array": "8192 values", "many": "8192 values"}
 }
 
@@ -57,14 +57,14 @@ func TestUnreadableHeadersStopNoOthers(t *testing.T) {
 			causes := s.sendUnreadable(boundQueue)
 			s.publish("", boundQueue, amqp.Publishing{MessageId: "good", Headers: amqp.Table{"ladder-cut.": "forged"}})
 
-			var log rig.LockedBuffer
-			connection := rig.ConnectionTo(s.url)
+			var log fixture.LockedBuffer
+			connection := fixture.ConnectionTo(s.url)
 			connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: boundQueue, Concurrency: 1, Prefetch: 1})
 			require.NoError(t, err)
 			handled := make(chan *ladder.Delivery, 10)
-			rig.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error { handled <- d; return nil })
-			good := rig.Receive(t, handled)
+			fixture.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error { handled <- d; return nil })
+			good := fixture.Receive(t, handled)
 			require.Equal(t, "good", good.MessageId)
 			assert.False(t, good.Redelivered)
 			require.NoError(t, c.Healthy(), "a publisher must not take the service out of its load balancer")
@@ -72,23 +72,23 @@ func TestUnreadableHeadersStopNoOthers(t *testing.T) {
 				assert.Contains(t, log.String(), text)
 			}
 
-			rig.WaitForCount(t, s.url, ladder.FailedQueue(boundQueue), len(causes))
-			failed, err := s.operator.ListFailed(patience.Context(t), boundQueue, 10)
+			fixture.WaitForCount(t, s.url, ladder.FailedQueue(boundQueue), len(causes))
+			failed, err := s.operator.ListFailed(testwait.Context(t), boundQueue, 10)
 			require.NoError(t, err)
 			require.Len(t, failed, len(causes))
 			for _, d := range failed {
 				assert.Contains(t, d.Failure.Reason, causes[d.MessageId])
 			}
-			result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+			result, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil)
 			require.NoError(t, err)
 			require.Len(t, result.Errors, len(causes))
 			require.ErrorContains(t, result.Errors[0], "--incomplete")
 
-			result, err = s.operator.Incomplete().ReplayFailed(patience.Context(t), boundQueue, nil)
+			result, err = s.operator.Incomplete().ReplayFailed(testwait.Context(t), boundQueue, nil)
 			require.NoError(t, err)
 			require.Equal(t, len(causes), result.Done, result.Errors)
 			for range causes {
-				d := rig.Receive(t, handled)
+				d := fixture.Receive(t, handled)
 				assert.Equal(t, d.MessageId, string(d.Body))
 				assert.Equal(t, "EUR", d.Headers["c"])
 			}
@@ -105,30 +105,30 @@ func TestOperatorsKeepUnreadableMessagesWhole(t *testing.T) {
 		return err
 	})
 	n := len(s.sendUnreadable(failed))
-	listed, err := s.operator.ListFailed(patience.Context(t), boundQueue, 10)
+	listed, err := s.operator.ListFailed(testwait.Context(t), boundQueue, 10)
 	require.NoError(t, err)
 	assert.Len(t, listed, n)
-	result, err := s.operator.ReplayFailed(patience.Context(t), boundQueue, nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), boundQueue, nil)
 	require.NoError(t, err)
 	require.Len(t, result.Errors, n)
 	require.ErrorContains(t, result.Errors[0], "would lose headers")
-	result, err = s.operator.DropFailed(patience.Context(t), boundQueue, "test", ops.Filter{Except: "absent"}.Failed)
+	result, err = s.operator.DropFailed(testwait.Context(t), boundQueue, "test", ops.Filter{Except: "absent"}.Failed)
 	require.NoError(t, err)
 	assert.Zero(t, result.Done, "the text may be in a header that was cut")
-	result, err = s.operator.DropFailed(patience.Context(t), boundQueue, "test", nil)
+	result, err = s.operator.DropFailed(testwait.Context(t), boundQueue, "test", nil)
 	require.NoError(t, err)
 	assert.Equal(t, n, result.Done)
 
 	s.publish(s.ladder.DeliveryExchange(), "0.0.late", amqp.Publishing{Headers: amqp.Table{"list": make([]any, 9000)}})
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(patience.Context(t), ch, boundQueue, "late") })
-	result, err = s.operator.ReplayParked(patience.Context(t), nil, nil)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, boundQueue, "late") })
+	result, err = s.operator.ReplayParked(testwait.Context(t), nil, nil)
 	require.NoError(t, err)
 	require.Len(t, result.Errors, 1)
 	require.ErrorContains(t, result.Errors[0], "would lose headers")
 	require.ErrorContains(t, result.Errors[0], "a message without an ID")
-	result, err = s.operator.DropParked(patience.Context(t), "test", ops.Filter{Except: "absent"}.Parked)
+	result, err = s.operator.DropParked(testwait.Context(t), "test", ops.Filter{Except: "absent"}.Parked)
 	require.NoError(t, err)
 	assert.Zero(t, result.Done)
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestBatchOutlastsTheTimeout sends a batch that takes several times the publisher's Timeout,
@@ -33,14 +33,14 @@ func TestBatchOutlastsTheTimeout(t *testing.T) {
 		timeout, url := time.Duration(scale)*2*time.Second, brokertest.VHost(t)
 		brokertest.UseLevels(t, url) // a held message must be confirmed within ten seconds
 		proxy, through := brokertest.Proxied(t, url)
-		c := rig.ConnectionTo(through)
-		c.Heartbeat, c.WriteTimeout = patience.Limit, patience.Limit
-		p := rig.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: c, Timeout: timeout})
-		require.NoError(t, p.Ping(patience.Context(t)))
+		c := fixture.ConnectionTo(through)
+		c.Heartbeat, c.WriteTimeout = testwait.Limit, testwait.Limit
+		p := fixture.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: c, Timeout: timeout})
+		require.NoError(t, p.Ping(testwait.Context(t)))
 		proxy.Slow(brokertest.Upstream, (1<<18)/scale)
 		began := time.Now()
 		err := p.PublishBatch(context.Background(), batch)
-		if errors.Is(err, context.DeadlineExceeded) && timeout < patience.Limit/2 {
+		if errors.Is(err, context.DeadlineExceeded) && timeout < testwait.Limit/2 {
 			t.Logf("no confirm for %v: starting again", timeout)
 			proxy.Pass()
 			continue
@@ -56,9 +56,9 @@ func TestFaultBatchPastADeadQueue(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
 	l, url := isolated(t), broker.VHost(t)
-	rig.Declare(t, l, url)
+	fixture.Declare(t, l, url)
 	resume := suspendQueue(t, broker, url, l.Level(2))
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true, Timeout: 2 * time.Second})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true, Timeout: 2 * time.Second})
 	// More than are in flight at a time, so those behind them must wait for their turn.
 	const unanswered = 10_200
 	batch := slices.Repeat([]ladder.Message{{Destination: "work", Delay: 4 * time.Hour}}, unanswered)
@@ -77,13 +77,13 @@ func TestFaultBatchPastADeadQueue(t *testing.T) {
 func TestBatchWithoutABroker(t *testing.T) {
 	t.Parallel()
 	proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
-	p := rig.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(through), Timeout: time.Second})
+	p := fixture.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(through), Timeout: time.Second})
 	proxy.Refuse()
 	proxy.Cut()
 	ended := make(chan error, 1)
 	go func() { ended <- p.PublishBatch(context.Background(), crowded()) }()
 	var failed *ladder.BatchError
-	require.ErrorAs(t, rig.Receive(t, ended), &failed)
+	require.ErrorAs(t, fixture.Receive(t, ended), &failed)
 	assert.Len(t, failed.Failed, 11_000)
 	for _, f := range failed.Failed {
 		require.ErrorIs(t, f.Err, ladder.ErrNotConnected)
@@ -93,13 +93,13 @@ func TestBatchWithoutABroker(t *testing.T) {
 // TestCloseWaitsForABatch closes the publisher while most messages of a batch wait for their turn.
 func TestCloseWaitsForABatch(t *testing.T) {
 	t.Parallel()
-	o := &rig.Outcomes{}
-	p := rig.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{brokertest.VHost(t)}, Observer: o})})
+	o := &fixture.Outcomes{}
+	p := fixture.NewPublisher(t, isolated(t), ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{brokertest.VHost(t)}, Observer: o})})
 	ended := make(chan error, 1)
 	go func() { ended <- p.PublishBatch(context.Background(), crowded()) }()
-	require.Eventually(t, func() bool { events, _ := o.Seen(); return len(events) > 0 }, patience.Limit, time.Millisecond)
-	rig.ClosePublisher(t, p)
-	require.NoError(t, rig.Receive(t, ended))
+	require.Eventually(t, func() bool { events, _ := o.Seen(); return len(events) > 0 }, testwait.Limit, time.Millisecond)
+	fixture.ClosePublisher(t, p)
+	require.NoError(t, fixture.Receive(t, ended))
 }
 
 // crowded returns more messages than a publisher has in flight at a time.
@@ -111,14 +111,14 @@ func crowded() []ladder.Message {
 func TestBatchKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	batch := make([]ladder.Message, 1000)
 	for i := range batch {
-		batch[i].Destination, batch[i].Publishing.Body = "work", rig.Body(i)
+		batch[i].Destination, batch[i].Publishing.Body = "work", fixture.Body(i)
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 	for i, arrival := range got.WaitFor(t, len(batch)) {
-		require.Equal(t, string(rig.Body(i)), string(arrival.Body))
+		require.Equal(t, string(fixture.Body(i)), string(arrival.Body))
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestFaultCluster stops, under load, a node that leads a third of the queues, and later cuts
@@ -25,14 +25,14 @@ func TestFaultCluster(t *testing.T) {
 	for i, node := range nodes {
 		urls[i] = node.URL(vhost)
 	}
-	rig.LogQueuesOnFailure(t, nodes[2])
-	l := rig.FaultLadder(t)
-	require.NoError(t, l.Declare(patience.Context(t), rig.OpenChannel(t, urls[0])))
+	fixture.LogQueuesOnFailure(t, nodes[2])
+	l := fixture.FaultLadder(t)
+	require.NoError(t, l.Declare(testwait.Context(t), fixture.OpenChannel(t, urls[0])))
 
 	var c tally
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, urls[2:]...), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, urls[2:]...), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
 	o := newLoad()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(o, urls...), Timeout: 2 * patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(o, urls...), Timeout: 2 * testwait.Limit})
 
 	under := func(what string, fault func()) {
 		t.Helper()
@@ -47,7 +47,7 @@ func TestFaultCluster(t *testing.T) {
 			}
 		}()
 		before := o.progress()
-		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*patience.Limit, 10*time.Millisecond, "before: %s", what)
+		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*testwait.Limit, 10*time.Millisecond, "before: %s", what)
 		fault()
 		end()
 		<-loaded
@@ -55,26 +55,26 @@ func TestFaultCluster(t *testing.T) {
 	flows := func(what string) {
 		t.Helper()
 		before := o.progress()
-		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*patience.Limit, 10*time.Millisecond, what)
+		require.Eventually(t, func() bool { return o.progress() > before+500 }, 2*testwait.Limit, 10*time.Millisecond, what)
 	}
 	under("a node is killed", func() {
-		require.NoError(t, nodes[0].Kill(patience.Context(t)))
+		require.NoError(t, nodes[0].Kill(testwait.Context(t)))
 		flows("while the node is down")
 		require.NoError(t, nodes[0].Start(t.Context()))
 		flows("after its return")
 	})
 	under("a node is cut off", func() {
-		require.NoError(t, nodes[1].Disconnect(patience.Context(t)))
+		require.NoError(t, nodes[1].Disconnect(testwait.Context(t)))
 		flows("while the node is cut off")
-		require.NoError(t, nodes[1].WaitForNodes(patience.Context(t), 1))
-		require.NoError(t, nodes[2].WaitForNodes(patience.Context(t), 2))
+		require.NoError(t, nodes[1].WaitForNodes(testwait.Context(t), 1))
+		require.NoError(t, nodes[2].WaitForNodes(testwait.Context(t), 2))
 		flows("when both sides have noticed")
-		require.NoError(t, nodes[1].Reconnect(patience.Context(t)))
+		require.NoError(t, nodes[1].Reconnect(testwait.Context(t)))
 		flows("after its return")
 	})
-	rig.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, p)
 	for range 5 {
-		if held := o.wait(&c, patience.Limit); len(held) == 0 || !rig.Release(t, nodes...) {
+		if held := o.wait(&c, testwait.Limit); len(held) == 0 || !fixture.Release(t, nodes...) {
 			break
 		}
 	}
@@ -89,9 +89,9 @@ func TestFaultCluster(t *testing.T) {
 func TestFaultClusterSharesLeaders(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
-	l := rig.MustLadder(t, ladder.Config{})
-	rig.Declaring(t, nodes[0].AMQPURL(), func(ch *amqp.Channel) error { return l.Declare(patience.Context(t), ch) })
-	list, err := nodes[0].Ctl(patience.Context(t), "list_queues", "--silent", "leader")
+	l := fixture.MustLadder(t, ladder.Config{})
+	fixture.Declaring(t, nodes[0].AMQPURL(), func(ch *amqp.Channel) error { return l.Declare(testwait.Context(t), ch) })
+	list, err := nodes[0].Ctl(testwait.Context(t), "list_queues", "--silent", "leader")
 	require.NoError(t, err)
 	leaders := map[string]int{}
 	for node := range strings.FieldsSeq(list) {

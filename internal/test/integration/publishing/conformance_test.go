@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestConformance checks what every queue type must do on every broker.
@@ -35,14 +35,14 @@ func TestConformance(t *testing.T) {
 func testRandomDelays(t *testing.T, config ladder.Config) {
 	t.Helper()
 	const messages = 400
-	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
+	l, url := fixture.MustLadder(t, config), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
 	queues := []string{"mail", "billing", "sales.billing"}
 	for _, queue := range queues {
-		rig.DeclareBound(t, ch, l, queue, queue+".due")
+		fixture.DeclareBound(t, ch, l, queue, queue+".due")
 	}
-	got := rig.Collect(t, ch, l, queues...)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	got := fixture.Collect(t, ch, l, queues...)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 
 	type sent struct {
 		queue string
@@ -61,13 +61,13 @@ func testRandomDelays(t *testing.T, config ladder.Config) {
 		case 2:
 			delay = l.Horizon()
 		}
-		bodies[string(rig.Body(i))] = sent{queue, time.Now().Add(max(delay, 0))}
-		batch = append(batch, ladder.Message{Destination: queue + ".due", Delay: delay, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+		bodies[string(fixture.Body(i))] = sent{queue, time.Now().Add(max(delay, 0))}
+		batch = append(batch, ladder.Message{Destination: queue + ".due", Delay: delay, Publishing: amqp.Publishing{Body: fixture.Body(i)}})
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 
 	list := got.WaitFor(t, messages)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	require.Len(t, list, messages, "each message arrives once")
 	for _, a := range list {
 		want, ok := bodies[string(a.Body)]
@@ -82,32 +82,32 @@ func testRandomDelays(t *testing.T, config ladder.Config) {
 			assert.NotContains(t, a.Headers, header)
 		}
 	}
-	assert.Zero(t, rig.MessageCount(t, url, l.ParkingQueue()))
+	assert.Zero(t, fixture.MessageCount(t, url, l.ParkingQueue()))
 }
 
 func testUnbound(t *testing.T, config ladder.Config) {
 	t.Helper()
 	// Without an alternate exchange, 32 undeliverable messages block a level queue for everyone.
 	const unbound, bound = 40, 40
-	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got := rig.Collect(t, ch, l, "work")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url := fixture.MustLadder(t, config), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got := fixture.Collect(t, ch, l, "work")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 
 	var batch []ladder.Message
 	for i := range unbound {
-		batch = append(batch, ladder.Message{Destination: "nobody.home", Delay: 63 * time.Millisecond, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+		batch = append(batch, ladder.Message{Destination: "nobody.home", Delay: 63 * time.Millisecond, Publishing: amqp.Publishing{Body: fixture.Body(i)}})
 	}
 	for i := range bound {
-		batch = append(batch, ladder.Message{Destination: "work", Delay: 127 * time.Millisecond, Publishing: amqp.Publishing{Body: rig.Body(i)}})
+		batch = append(batch, ladder.Message{Destination: "work", Delay: 127 * time.Millisecond, Publishing: amqp.Publishing{Body: fixture.Body(i)}})
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 
-	rig.RequireOnTime(t, got.WaitFor(t, bound))
-	rig.WaitForCount(t, url, l.ParkingQueue(), unbound)
-	parked := rig.Collect(t, rig.OpenChannel(t, url), l, l.ParkingQueue()).WaitFor(t, unbound)
-	rig.RequireOnTime(t, parked)
+	fixture.RequireOnTime(t, got.WaitFor(t, bound))
+	fixture.WaitForCount(t, url, l.ParkingQueue(), unbound)
+	parked := fixture.Collect(t, fixture.OpenChannel(t, url), l, l.ParkingQueue()).WaitFor(t, unbound)
+	fixture.RequireOnTime(t, parked)
 	for _, a := range parked {
 		assert.Equal(t, "nobody.home", a.Destination)
 	}
@@ -116,24 +116,24 @@ func testUnbound(t *testing.T, config ladder.Config) {
 func testNeighbours(t *testing.T, config ladder.Config) {
 	t.Helper()
 	const neighbours = 300
-	l, url := rig.MustLadder(t, config), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "own", "billing")
+	l, url := fixture.MustLadder(t, config), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "own", "billing")
 	var others []string
 	for i := range neighbours {
 		others = append(others, []string{
 			fmt.Sprintf("n%d.billing", i), fmt.Sprintf("billing.n%d", i), fmt.Sprintf("billing%d", i), fmt.Sprintf(".billing.n%d", i),
 		}[i%4])
 	}
-	rig.DeclareBound(t, ch, l, "others", others...)
-	got := rig.Collect(t, ch, l, "own", "others")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	fixture.DeclareBound(t, ch, l, "others", others...)
+	got := fixture.Collect(t, ch, l, "own", "others")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 
 	batch := []ladder.Message{{Destination: "billing", Delay: 42 * time.Millisecond}, {Destination: "billing"}}
 	for _, other := range others[:100] {
 		batch = append(batch, ladder.Message{Destination: other, Delay: rand.N(200 * time.Millisecond)})
 	}
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
 
 	for _, a := range got.WaitFor(t, len(batch)) {
 		assert.Equal(t, a.Destination == "billing", a.From == "own", "%s arrived at %s", a.Destination, a.From)

@@ -15,39 +15,39 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // requireWorks sends a message through every level and checks that it arrives.
 func requireWorks(t *testing.T, l *ladder.Ladder, url string) {
 	t.Helper()
-	ch := rig.OpenChannel(t, url)
-	rig.DeclareBound(t, ch, l, "works", "works")
-	got := rig.Collect(t, ch, l, "works")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "works", l.Horizon(), amqp.Publishing{}))
-	rig.RequireOnTime(t, got.WaitFor(t, 1))
+	ch := fixture.OpenChannel(t, url)
+	fixture.DeclareBound(t, ch, l, "works", "works")
+	got := fixture.Collect(t, ch, l, "works")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "works", l.Horizon(), amqp.Publishing{}))
+	fixture.RequireOnTime(t, got.WaitFor(t, 1))
 }
 
 func TestDeclareIsRepeatable(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	require.NoError(t, l.Declare(patience.Context(t), ch))
-	require.NoError(t, l.Verify(patience.Context(t), ch))
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	require.NoError(t, l.Declare(testwait.Context(t), ch))
+	require.NoError(t, l.Verify(testwait.Context(t), ch))
 	requireWorks(t, l, url)
 }
 
 func TestDeclareFromManyAtOnce(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ctx := patience.Context(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ctx := testwait.Context(t)
 	errs := make([]error, 10)
 	var declaring sync.WaitGroup
 	for i := range errs {
-		ch := rig.OpenChannel(t, url)
+		ch := fixture.OpenChannel(t, url)
 		declaring.Go(func() { errs[i] = l.Declare(ctx, ch) })
 	}
 	declaring.Wait()
@@ -60,8 +60,8 @@ func TestDeclareFromManyAtOnce(t *testing.T) {
 func TestDeclareHealsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	for _, object := range []struct {
 		name   string
 		remove func() error
@@ -79,28 +79,28 @@ func TestDeclareHealsWhatIsMissing(t *testing.T) {
 			return ch.QueueUnbind(b.Destination, b.Key, b.Source, nil)
 		}},
 	} {
-		require.NoError(t, l.Declare(patience.Context(t), ch), "before removing %s", object.name)
+		require.NoError(t, l.Declare(testwait.Context(t), ch), "before removing %s", object.name)
 		require.NoError(t, object.remove(), object.name)
 	}
-	require.NoError(t, l.Declare(patience.Context(t), ch))
-	require.NoError(t, l.Verify(patience.Context(t), ch))
+	require.NoError(t, l.Declare(testwait.Context(t), ch))
+	require.NoError(t, l.Verify(testwait.Context(t), ch))
 	requireWorks(t, l, url)
 }
 
 func TestVerifyNamesWhatIsMissing(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	err := l.Verify(patience.Context(t), rig.OpenChannel(t, url))
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	err := l.Verify(testwait.Context(t), fixture.OpenChannel(t, url))
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	assert.ErrorContains(t, err, l.UnroutableExchange())
 
-	ch := rig.Declare(t, l, url)
+	ch := fixture.Declare(t, l, url)
 	_, err = ch.QueueDelete(l.Level(4), false, false, false)
 	require.NoError(t, err)
-	err = l.Verify(patience.Context(t), ch)
+	err = l.Verify(testwait.Context(t), ch)
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	assert.ErrorContains(t, err, l.Level(4))
-	assert.ErrorIs(t, l.Verify(patience.Context(t), rig.OpenChannel(t, url)), ladder.ErrTopologyMissing, "Verify must not have declared it")
+	assert.ErrorIs(t, l.Verify(testwait.Context(t), fixture.OpenChannel(t, url)), ladder.ErrTopologyMissing, "Verify must not have declared it")
 }
 
 // declareLevel declares the queue of a level with another value of one argument.
@@ -116,7 +116,7 @@ func declareLevel(k int, argument string, value any) func(*ladder.Ladder, *amqp.
 func TestTopologyMismatch(t *testing.T) {
 	t.Parallel()
 	brokertest.For(t)
-	long := rig.MustLadder(t, ladder.Config{Name: strings.Repeat("n", 230), Unit: 10 * time.Millisecond, Levels: 5})
+	long := fixture.MustLadder(t, ladder.Config{Name: strings.Repeat("n", 230), Unit: 10 * time.Millisecond, Levels: 5})
 	for _, c := range []struct {
 		name string
 		l    *ladder.Ladder
@@ -124,40 +124,40 @@ func TestTopologyMismatch(t *testing.T) {
 		want ladder.TopologyMismatchError
 	}{
 		{
-			"another TTL", rig.Small(t),
+			"another TTL", fixture.Small(t),
 			declareLevel(1, "x-message-ttl", int64(21)),
-			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(1), Argument: "x-message-ttl", Want: "20", Got: "21"},
+			ladder.TopologyMismatchError{Kind: "queue", Object: fixture.Small(t).Level(1), Argument: "x-message-ttl", Want: "20", Got: "21"},
 		},
 		{
-			"another leader locator", rig.Small(t),
+			"another leader locator", fixture.Small(t),
 			declareLevel(1, "x-queue-leader-locator", "client-local"),
-			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(1), Argument: "x-queue-leader-locator", Want: "balanced", Got: "client-local"},
+			ladder.TopologyMismatchError{Kind: "queue", Object: fixture.Small(t).Level(1), Argument: "x-queue-leader-locator", Want: "balanced", Got: "client-local"},
 		},
 		{
-			"another queue type", rig.Small(t),
+			"another queue type", fixture.Small(t),
 			func(_ *ladder.Ladder, ch *amqp.Channel) error {
-				return rig.MustLadder(t, ladder.Config{Name: "small", Unit: 10 * time.Millisecond, Levels: 5, QueueType: ladder.Classic}).Declare(patience.Context(t), ch)
+				return fixture.MustLadder(t, ladder.Config{Name: "small", Unit: 10 * time.Millisecond, Levels: 5, QueueType: ladder.Classic}).Declare(testwait.Context(t), ch)
 			},
-			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).ParkingQueue(), Argument: "x-queue-type", Want: "quorum", Got: "classic"},
+			ladder.TopologyMismatchError{Kind: "queue", Object: fixture.Small(t).ParkingQueue(), Argument: "x-queue-type", Want: "quorum", Got: "classic"},
 		},
 		{
-			"no alternate exchange", rig.Small(t),
+			"no alternate exchange", fixture.Small(t),
 			func(l *ladder.Ladder, ch *amqp.Channel) error {
 				return ch.ExchangeDeclare(l.DeliveryExchange(), "topic", true, false, false, false, nil)
 			},
-			ladder.TopologyMismatchError{Kind: "exchange", Object: rig.Small(t).DeliveryExchange(), Argument: "alternate-exchange", Want: rig.Small(t).UnroutableExchange(), Got: "none"},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: fixture.Small(t).DeliveryExchange(), Argument: "alternate-exchange", Want: fixture.Small(t).UnroutableExchange(), Got: "none"},
 		},
 		{
-			"another exchange type", rig.Small(t),
+			"another exchange type", fixture.Small(t),
 			func(l *ladder.Ladder, ch *amqp.Channel) error {
 				return ch.ExchangeDeclare(l.Level(0), "fanout", true, false, false, false, amqp.Table{"alternate-exchange": l.UnroutableExchange()})
 			},
-			ladder.TopologyMismatchError{Kind: "exchange", Object: rig.Small(t).Level(0), Argument: "type", Want: "topic", Got: "fanout"},
+			ladder.TopologyMismatchError{Kind: "exchange", Object: fixture.Small(t).Level(0), Argument: "type", Want: "topic", Got: "fanout"},
 		},
 		{
-			"an empty value", rig.Small(t),
+			"an empty value", fixture.Small(t),
 			declareLevel(0, "x-dead-letter-exchange", ""),
-			ladder.TopologyMismatchError{Kind: "queue", Object: rig.Small(t).Level(0), Argument: "x-dead-letter-exchange", Want: rig.Small(t).DeliveryExchange(), Got: `""`},
+			ladder.TopologyMismatchError{Kind: "queue", Object: fixture.Small(t).Level(0), Argument: "x-dead-letter-exchange", Want: fixture.Small(t).DeliveryExchange(), Got: `""`},
 		},
 		{
 			// RabbitMQ truncates its error to 255 bytes, within the name.
@@ -172,7 +172,7 @@ func TestTopologyMismatch(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			url := brokertest.VHost(t)
-			require.NoError(t, c.make(c.l, rig.OpenChannel(t, url)))
+			require.NoError(t, c.make(c.l, fixture.OpenChannel(t, url)))
 
 			check := func(t *testing.T, err error) {
 				t.Helper()
@@ -184,12 +184,12 @@ func TestTopologyMismatch(t *testing.T) {
 				require.ErrorAs(t, err, &refused)
 				assert.Equal(t, amqp.PreconditionFailed, refused.Code)
 			}
-			check(t, c.l.Declare(patience.Context(t), rig.OpenChannel(t, url)))
+			check(t, c.l.Declare(testwait.Context(t), fixture.OpenChannel(t, url)))
 			// Declare created some objects before the mismatch, such as the parking queue. So
 			// Verify finds the same mismatch.
 			declareAround(t, c.l, url)
-			check(t, c.l.Verify(patience.Context(t), rig.OpenChannel(t, url)))
-			check(t, connect(t, c.l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)}))
+			check(t, c.l.Verify(testwait.Context(t), fixture.OpenChannel(t, url)))
+			check(t, connect(t, c.l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)}))
 		})
 	}
 }
@@ -197,37 +197,37 @@ func TestTopologyMismatch(t *testing.T) {
 // declareAround declares all of a ladder that the broker accepts.
 func declareAround(t *testing.T, l *ladder.Ladder, url string) {
 	t.Helper()
-	conn := rig.OpenConnection(t, url)
+	conn := fixture.OpenConnection(t, url)
 	for _, e := range l.Topology().Exchanges {
-		_ = rig.ChannelOn(t, conn).ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
+		_ = fixture.ChannelOn(t, conn).ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
 	}
 	for _, q := range l.Topology().Queues {
-		_, _ = rig.ChannelOn(t, conn).QueueDeclare(q.Name, true, false, false, false, q.Arguments)
+		_, _ = fixture.ChannelOn(t, conn).QueueDeclare(q.Name, true, false, false, false, q.Arguments)
 	}
 }
 
 func TestBind(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
 	_, err := ch.QueueDeclare("work", true, false, false, false, nil)
 	require.NoError(t, err)
 
-	err = l.Bind(patience.Context(t), ch, "work", "first", "bad.#", "second", "")
+	err = l.Bind(testwait.Context(t), ch, "work", "first", "bad.#", "second", "")
 	require.ErrorIs(t, err, ladder.ErrInvalidDestination)
 	assert.ErrorContains(t, err, `"bad.#"`)
 	assert.NotContains(t, err.Error(), "first")
-	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "first"}, {Destination: "second"}}))
+	got := fixture.Collect(t, fixture.OpenChannel(t, url), l, "work")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), []ladder.Message{{Destination: "first"}, {Destination: "second"}}))
 	got.WaitFor(t, 2)
 
-	require.NoError(t, l.Unbind(patience.Context(t), ch, "work", "first", "first"))
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "first", 0, amqp.Publishing{}))
-	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+	require.NoError(t, l.Unbind(testwait.Context(t), ch, "work", "first", "first"))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "first", 0, amqp.Publishing{}))
+	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)
 
-	err = l.Bind(patience.Context(t), ch, "no such queue", "third", "fourth")
+	err = l.Bind(testwait.Context(t), ch, "no such queue", "third", "fourth")
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	require.ErrorIs(t, err, amqp.ErrClosed, "the second is named as not bound because the broker closed the channel")
 	assert.ErrorContains(t, err, "third")
@@ -236,28 +236,28 @@ func TestBind(t *testing.T) {
 
 func TestRemove(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	brokertest.UseLevels(t, url) // AMQP cannot count held messages
-	ch := rig.OpenChannel(t, url)
-	require.NoError(t, l.Remove(patience.Context(t), ch), "a ladder that is not there")
+	ch := fixture.OpenChannel(t, url)
+	require.NoError(t, l.Remove(testwait.Context(t), ch), "a ladder that is not there")
 
-	require.NoError(t, l.Declare(patience.Context(t), ch))
+	require.NoError(t, l.Declare(testwait.Context(t), ch))
 	_, err := ch.QueueDelete(l.Level(1), false, false, false)
 	require.NoError(t, err)
-	require.NoError(t, l.Remove(patience.Context(t), ch), "a part of a ladder")
-	rig.RequireGone(t, l, url)
+	require.NoError(t, l.Remove(testwait.Context(t), ch), "a part of a ladder")
+	fixture.RequireGone(t, l, url)
 
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}))
-	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "nobody", 0, amqp.Publishing{}))
+	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.ParkingQueue(): 1}, notEmpty.Messages)
 	assert.ErrorContains(t, notEmpty, l.ParkingQueue())
-	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+	require.NoError(t, l.Verify(testwait.Context(t), ch), "nothing was removed")
 
-	require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
-	rig.RequireGone(t, l, url)
+	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
+	fixture.RequireGone(t, l, url)
 }
 
 // TestFaultRemoveWhileMessagesMove checks that the broker can still dead-letter afterwards. When
@@ -268,62 +268,62 @@ func TestFaultRemoveWhileMessagesMove(t *testing.T) {
 	const rounds, messages = 8, 5000
 	broker := brokertest.Private(t)
 	url := broker.URL(broker.LastingVHost(t))
-	ch := rig.OpenChannel(t, url)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
-	l := rig.MustLadder(t, ladder.Config{Name: "moving", Unit: time.Millisecond, Levels: 10})
+	l := fixture.MustLadder(t, ladder.Config{Name: "moving", Unit: time.Millisecond, Levels: 10})
 	for range rounds {
-		p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-		require.NoError(t, l.Bind(patience.Context(t), ch, "work", "work"))
+		p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+		require.NoError(t, l.Bind(testwait.Context(t), ch, "work", "work"))
 		batch := make([]ladder.Message, messages)
 		for i := range batch {
 			batch[i] = ladder.Message{Destination: "work", Delay: rand.N(l.Horizon())}
 		}
-		require.NoError(t, p.PublishBatch(patience.Context(t), batch))
-		require.NoError(t, p.Close(patience.Context(t)))
-		require.NoError(t, l.Remove(patience.Context(t), ch, ladder.Force()))
+		require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
+		require.NoError(t, p.Close(testwait.Context(t)))
+		require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
 	}
 
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	rig.DeclareBound(t, ch, l, "last", "last")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	fixture.DeclareBound(t, ch, l, "last", "last")
 	for range 20 {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "last", 700*time.Millisecond, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "last", 700*time.Millisecond, amqp.Publishing{}))
 	}
-	rig.WaitForCount(t, url, "last", 20)
+	fixture.WaitForCount(t, url, "last", 20)
 }
 
 func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.MustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "slow", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
-	ch := rig.OpenChannel(t, url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
+	ch := fixture.OpenChannel(t, url)
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, l.Remove(patience.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.Level(1): 1}, notEmpty.Messages)
-	require.NoError(t, l.Verify(patience.Context(t), ch), "nothing was removed")
+	require.NoError(t, l.Verify(testwait.Context(t), ch), "nothing was removed")
 }
 
 func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare(l.Level(0), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 	require.NoError(t, err)
 	var mismatch *ladder.TopologyMismatchError
-	require.ErrorAs(t, l.Remove(patience.Context(t), rig.OpenChannel(t, url)), &mismatch)
+	require.ErrorAs(t, l.Remove(testwait.Context(t), fixture.OpenChannel(t, url)), &mismatch)
 	_, err = ch.QueueDeclarePassive(l.Level(0), true, false, false, false, nil)
 	require.NoError(t, err, "it is still there")
-	require.NoError(t, l.Remove(patience.Context(t), rig.OpenChannel(t, url), ladder.Force()))
-	rig.RequireGone(t, l, url)
+	require.NoError(t, l.Remove(testwait.Context(t), fixture.OpenChannel(t, url), ladder.Force()))
+	fixture.RequireGone(t, l, url)
 }
 
 func TestTopologyCallsEndWithTheirContext(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for name, call := range map[string]func() error{
@@ -335,22 +335,22 @@ func TestTopologyCallsEndWithTheirContext(t *testing.T) {
 	} {
 		assert.ErrorIs(t, call(), context.Canceled, name)
 	}
-	rig.RequireGone(t, l, url)
+	fixture.RequireGone(t, l, url)
 }
 
 func TestDeclareWithoutPermission(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
-	l := rig.Small(t)
+	l := fixture.Small(t)
 	vhost, user := fmt.Sprintf("%s-nobody", env.VHost), "nobody-"+env.VHost
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	require.NoError(t, env.Broker.CreateVHost(ctx, vhost))
 	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteVHost(context.Background(), vhost)) })
 	require.NoError(t, env.Broker.AddUser(ctx, user, "secret", vhost, "^$", "^$", "^$"))
 	t.Cleanup(func() { assert.NoError(t, env.Broker.DeleteUser(context.Background(), user)) })
 	url := env.Broker.UserURL(user, "secret", vhost)
-	require.ErrorIs(t, l.Declare(ctx, rig.OpenChannel(t, url)), ladder.ErrAccessRefused)
-	err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.ErrorIs(t, l.Declare(ctx, fixture.OpenChannel(t, url)), ladder.ErrAccessRefused)
+	err := connect(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	assert.NotContains(t, err.Error(), "secret")
 }

@@ -11,15 +11,15 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
 // A handler must see the same message from laddertest as from a foreign program and RabbitMQ.
 func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	config := ladder.ConsumerConfig{Connection: rig.Patient(url), Queue: "orders"}
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: "orders"}
 	messages := []amqp.Publishing{
 		{},
 		{
@@ -37,12 +37,12 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 		got <- seen
 		return nil
 	}
-	rig.Start(t, l, config, handler)
-	ch := rig.OpenChannel(t, url)
+	fixture.Start(t, l, config, handler)
+	ch := fixture.OpenChannel(t, url)
 	var want []ladder.Delivery
 	for _, msg := range messages {
 		require.NoError(t, ch.PublishWithContext(t.Context(), "", "orders", false, false, msg))
-		want = append(want, rig.Receive(t, got))
+		want = append(want, fixture.Receive(t, got))
 	}
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
 		b.Consume(config, handler)

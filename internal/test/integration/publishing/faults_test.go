@@ -15,20 +15,20 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestFaultNetwork publishes through a proxy that causes network faults.
 func TestFaultNetwork(t *testing.T) {
 	t.Parallel()
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 	var c tally
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(direct), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(direct), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
 
 	o := newLoad()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(o, through), Timeout: 2 * patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(o, through), Timeout: 2 * testwait.Limit})
 	fired, loaded := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(loaded)
@@ -43,11 +43,11 @@ func TestFaultNetwork(t *testing.T) {
 	}()
 	fireFaults(proxy, func() {
 		before := o.progress()
-		require.Eventually(t, func() bool { return o.progress() > before+200 }, 2*patience.Limit, 5*time.Millisecond, "publishing goes on")
+		require.Eventually(t, func() bool { return o.progress() > before+200 }, 2*testwait.Limit, 5*time.Millisecond, "publishing goes on")
 	})
 	close(fired)
 	<-loaded
-	rig.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, p)
 	duplicates := o.check(t, &c)
 	assert.Greater(t, o.sessions, 6, "the faults were felt")
 	assert.LessOrEqual(t, duplicates, o.repeats())
@@ -89,37 +89,37 @@ func fireFaults(proxy *brokertest.FaultProxy, flow func()) {
 func TestFaultBrokerKilled(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
-	rig.LogQueuesOnFailure(t, broker)
+	fixture.LogQueuesOnFailure(t, broker)
 	const messages, goroutines, prefetch = 6000, 64, 250
-	l, target := rig.FaultLadder(t), broker.URL(broker.LastingVHost(t))
+	l, target := fixture.FaultLadder(t), broker.URL(broker.LastingVHost(t))
 	var c tally
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, target), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: prefetch}, c.count)
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, target), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: prefetch}, c.count)
 
-	require.NoError(t, broker.SaveQueues(patience.Context(t)))
+	require.NoError(t, broker.SaveQueues(testwait.Context(t)))
 
 	// These are due while the broker is down, or long after it is back.
 	waiting := newLoad()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(waiting, target), Timeout: 2 * patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(waiting, target), Timeout: 2 * testwait.Limit})
 	waiting.run(t.Context(), p, 500, 16, l.Horizon())
 	require.Empty(t, waiting.failed)
-	rig.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, p)
 
 	o := newLoad()
-	p = rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(o, target), Timeout: 2 * patience.Limit})
+	p = fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(o, target), Timeout: 2 * testwait.Limit})
 	loaded := make(chan struct{})
 	go func() {
 		defer close(loaded)
 		o.run(context.WithoutCancel(t.Context()), p, messages, goroutines, l.Horizon())
 	}()
 	for _, after := range []int{messages / 4, messages / 2} {
-		require.Eventually(t, func() bool { return o.progress() >= after }, 2*patience.Limit, 5*time.Millisecond)
-		require.NoError(t, broker.Kill(patience.Context(t)))
+		require.Eventually(t, func() bool { return o.progress() >= after }, 2*testwait.Limit, 5*time.Millisecond)
+		require.NoError(t, broker.Kill(testwait.Context(t)))
 		require.NoError(t, broker.Start(t.Context()))
 	}
 	<-loaded
-	rig.ClosePublisher(t, p)
-	if held := append(waiting.wait(&c, 4*patience.Limit), o.wait(&c, 4*patience.Limit)...); len(held) > 0 {
-		rig.Release(t, broker)
+	fixture.ClosePublisher(t, p)
+	if held := append(waiting.wait(&c, 4*testwait.Limit), o.wait(&c, 4*testwait.Limit)...); len(held) > 0 {
+		fixture.Release(t, broker)
 	}
 	waiting.check(t, &c)
 	duplicates := o.check(t, &c)
@@ -135,10 +135,10 @@ func TestFaultBrokerKilled(t *testing.T) {
 func TestFaultMemoryAlarm(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	// No message may move when the virtual host is deleted, because that can harm the whole node.
-	l, target := rig.MustLadder(t, rig.Slow()), broker.VHost(t)
-	o := &rig.Outcomes{}
+	l, target := fixture.MustLadder(t, fixture.Slow()), broker.VHost(t)
+	o := &fixture.Outcomes{}
 	open := func() *ladder.Publisher {
-		return rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: o})})
+		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: o})})
 	}
 	p, other := open(), open()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -151,8 +151,8 @@ func TestFaultMemoryAlarm(t *testing.T) {
 			}
 		})
 	}
-	end := rig.MemoryAlarm(t, broker)
-	require.Eventually(t, func() bool { _, names := o.Seen(); return slices.Contains(names, "blocked") }, patience.Limit, 10*time.Millisecond)
+	end := fixture.MemoryAlarm(t, broker)
+	require.Eventually(t, func() bool { _, names := o.Seen(); return slices.Contains(names, "blocked") }, testwait.Limit, 10*time.Millisecond)
 
 	short, cancelShort := context.WithTimeout(t.Context(), 500*time.Millisecond)
 	defer cancelShort()
@@ -161,7 +161,7 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	require.ErrorIs(t, err, ladder.ErrBlocked)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	assert.True(t, ladder.SafeToRetry(err), "it was not written")
-	assert.Less(t, time.Since(began), patience.Limit/2, "at its deadline, not at that of the connection")
+	assert.Less(t, time.Since(began), testwait.Limit/2, "at its deadline, not at that of the connection")
 
 	// A level that was not used before needs a new channel, which a blocked broker does not open.
 	// The publisher must not drop the connection as if the broker had stopped answering.
@@ -184,17 +184,17 @@ func TestFaultMemoryAlarm(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		return errors.Is(other.PublishDelayed(ctx, "work", time.Second, amqp.Publishing{}), ladder.ErrBlocked)
-	}, patience.Limit, time.Millisecond)
-	closing, cancelClosing := context.WithTimeout(t.Context(), patience.Limit/2)
+	}, testwait.Limit, time.Millisecond)
+	closing, cancelClosing := context.WithTimeout(t.Context(), testwait.Limit/2)
 	defer cancelClosing()
 	require.NoError(t, other.Close(closing))
 	require.NoError(t, closing.Err())
 
 	end()
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}), "publishing goes on")
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}), "publishing goes on")
 	cancel()
 	loading.Wait()
-	rig.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, p)
 	_, names = o.Seen()
 	assert.Contains(t, names, "unblocked")
 }
@@ -205,11 +205,11 @@ func TestFaultMemoryAlarm(t *testing.T) {
 // It does not run in parallel. With the race detector, its messages take hundreds of megabytes, and
 // on a busy machine their allocation holds up all other tests for seconds.
 func TestStalledConnection(t *testing.T) {
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
-	patient := rig.Impatient(nil, through)
+	patient := fixture.Impatient(nil, through)
 	patient.WriteTimeout, patient.Heartbeat = time.Hour, time.Hour
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: patient})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: patient})
 	proxy.StallBoth()
 	large := amqp.Publishing{Body: make([]byte, 4<<20)}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -225,7 +225,7 @@ func TestStalledConnection(t *testing.T) {
 	go func() { publishing.Wait(); close(ended) }()
 	select {
 	case <-ended:
-	case <-time.After(patience.Limit / 4): // far below WriteTimeout
+	case <-time.After(testwait.Limit / 4): // far below WriteTimeout
 		require.Fail(t, "a publish hangs")
 	}
 	closing, cancelClosing := context.WithTimeout(t.Context(), time.Second)
@@ -234,7 +234,7 @@ func TestStalledConnection(t *testing.T) {
 	go func() { _ = p.Close(closing); close(closed) }()
 	select {
 	case <-closed:
-	case <-time.After(patience.Limit / 4):
+	case <-time.After(testwait.Limit / 4):
 		require.Fail(t, "Close hangs")
 	}
 }
@@ -243,19 +243,19 @@ func TestStalledConnection(t *testing.T) {
 // heartbeats.
 func TestSilentBrokerIsGivenUp(t *testing.T) {
 	t.Parallel()
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
-	o := &rig.Outcomes{}
-	patient := rig.Impatient(o, through)
+	o := &fixture.Outcomes{}
+	patient := fixture.Impatient(o, through)
 	patient.Heartbeat = time.Hour
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: patient})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", time.Second, amqp.Publishing{})) // opens the channel
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: patient})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", time.Second, amqp.Publishing{})) // opens the channel
 	proxy.Stall(brokertest.Downstream)
 	result := make(chan error, 1)
-	go func() { result <- p.PublishDelayed(patience.Context(t), "work", time.Second, amqp.Publishing{}) }()
-	require.Eventually(t, func() bool { _, names := o.Seen(); return slices.Contains(names, "lost") }, patience.Limit, 10*time.Millisecond)
+	go func() { result <- p.PublishDelayed(testwait.Context(t), "work", time.Second, amqp.Publishing{}) }()
+	require.Eventually(t, func() bool { _, names := o.Seen(); return slices.Contains(names, "lost") }, testwait.Limit, 10*time.Millisecond)
 	proxy.Pass()
-	require.NoError(t, rig.Receive(t, result), "the next session has it")
+	require.NoError(t, fixture.Receive(t, result), "the next session has it")
 }
 
 // TestFaultBatchAtItsDeadline has a batch whose first message gets no answer until the deadline.
@@ -264,8 +264,8 @@ func TestFaultBatchAtItsDeadline(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
 	target := broker.VHost(t)
-	l := rig.MustLadder(t, ladder.Config{Name: "deadline", Unit: time.Hour, Levels: 3, QueueType: ladder.Classic})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)})
+	l := fixture.MustLadder(t, ladder.Config{Name: "deadline", Unit: time.Hour, Levels: 3, QueueType: ladder.Classic})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(target)})
 	suspendQueue(t, broker, target, l.Level(2))
 
 	const messages = 500
@@ -280,37 +280,37 @@ func TestFaultBatchAtItsDeadline(t *testing.T) {
 	require.Equal(t, 1, len(failed.Failed), "messages failed") //nolint:testifylint // Len would print them all
 	assert.Equal(t, 0, failed.Failed[0].Index)
 	require.ErrorIs(t, failed.Failed[0].Err, ladder.ErrOutcomeUnknown)
-	assert.Equal(t, messages, rig.MessageCount(t, target, l.Level(0)))
+	assert.Equal(t, messages, fixture.MessageCount(t, target, l.Level(0)))
 }
 
 // TestOutageMakesNothingLaterThanItMustBe publishes while the broker is unreachable.
 func TestOutageMakesNothingLaterThanItMustBe(t *testing.T) {
 	t.Parallel()
-	l := rig.MustLadder(t, ladder.Config{Name: "outage", Unit: 100 * time.Millisecond, Levels: 8})
+	l := fixture.MustLadder(t, ladder.Config{Name: "outage", Unit: 100 * time.Millisecond, Levels: 8})
 	p, got, reconnect := cutOffPublisher(t, l)
 	const delay, outage = 10 * time.Second, 9 * time.Second
 	result := make(chan error, 1)
 	called := time.Now()
-	go func() { result <- p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}) }()
+	go func() { result <- p.PublishDelayed(testwait.Context(t), "work", delay, amqp.Publishing{}) }()
 	<-time.After(outage) // the outage itself
 	reconnect()
 	require.NoError(t, <-result)
 	list := got.WaitFor(t, 1)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	assert.WithinDuration(t, called.Add(delay), list[0].NotBefore, time.Second)
 	assert.Less(t, list[0].At.Sub(called), delay+outage, "the outage was not added to the delay")
 }
 
 func TestPublisherReconnectsToAnotherURL(t *testing.T) {
 	t.Parallel()
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	first, throughFirst := brokertest.Proxied(t, direct)
 	second, throughSecond := brokertest.Proxied(t, direct)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(nil, throughFirst, throughSecond)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(nil, throughFirst, throughSecond)})
 	for _, down := range []*brokertest.FaultProxy{first, second} {
 		down.Refuse()
 		down.Cut()
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 		down.Pass()
 	}
 }
@@ -318,9 +318,9 @@ func TestPublisherReconnectsToAnotherURL(t *testing.T) {
 // TestCloseWithoutConnection closes a publisher that is trying to connect.
 func TestCloseWithoutConnection(t *testing.T) {
 	t.Parallel()
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(nil, through)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(nil, through)})
 	proxy.Refuse()
 	proxy.Cut()
 	short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -338,7 +338,7 @@ func TestCloseWithoutConnection(t *testing.T) {
 	select {
 	case err := <-pending:
 		require.ErrorIs(t, err, ladder.ErrClosed)
-	case <-time.After(patience.Limit):
+	case <-time.After(testwait.Limit):
 		require.Fail(t, "a publish hangs")
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A load is many publishes from many goroutines, with their outcomes.
@@ -39,7 +39,7 @@ func (o *load) run(ctx context.Context, p *ladder.Publisher, n, goroutines int, 
 		publishing.Go(func() {
 			for i := range work {
 				id := fmt.Sprintf("%p-%d-%d", o, round, i)
-				err := p.PublishDelayed(ctx, "work", rand.N(most), amqp.Publishing{MessageId: id, Body: rig.Body(i)})
+				err := p.PublishDelayed(ctx, "work", rand.N(most), amqp.Publishing{MessageId: id, Body: fixture.Body(i)})
 				o.mu.Lock()
 				if err == nil {
 					o.confirmed[id] = true
@@ -61,7 +61,7 @@ func (o *load) run(ctx context.Context, p *ladder.Publisher, n, goroutines int, 
 // that every error was correct.
 func (o *load) check(t *testing.T, c *tally) (duplicates int) {
 	t.Helper()
-	if missing := o.wait(c, 4*patience.Limit); len(missing) > 0 {
+	if missing := o.wait(c, 4*testwait.Limit); len(missing) > 0 {
 		require.Fail(t, "lost", brokertest.LostOrEarly+"%d confirmed messages never arrived, such as %s", len(missing), missing[0])
 	}
 	c.mu.Lock()

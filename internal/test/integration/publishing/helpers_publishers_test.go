@@ -8,25 +8,25 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // connect waits for a publisher's connection, or returns why there is none.
 func connect(tb testing.TB, l *ladder.Ladder, config ladder.PublisherConfig) error {
 	tb.Helper()
-	return rig.Connecting(tb, l, config).Ping(rig.Unhurried(tb))
+	return fixture.Connecting(tb, l, config).Ping(fixture.Unhurried(tb))
 }
 
 // cutOffPublisher returns a publisher that has lost its connection and cannot reach its broker
 // until reconnect is called. It also returns the deliveries for the destination work.
-func cutOffPublisher(t *testing.T, l *ladder.Ladder) (p *ladder.Publisher, got *rig.Arrivals, reconnect func()) {
+func cutOffPublisher(t *testing.T, l *ladder.Ladder) (p *ladder.Publisher, got *fixture.Arrivals, reconnect func()) {
 	t.Helper()
 	direct := brokertest.VHost(t)
-	ch := rig.Declare(t, l, direct)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got = rig.Collect(t, ch, l, "work")
+	ch := fixture.Declare(t, l, direct)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got = fixture.Collect(t, ch, l, "work")
 	proxy, through := brokertest.Proxied(t, direct)
-	p = rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(nil, through)})
+	p = fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(nil, through)})
 	proxy.Refuse()
 	proxy.Cut()
 	return p, got, proxy.Pass

@@ -14,24 +14,24 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A holdingSetting is a ladder that may use holding queues, with a queue for the destination work.
 type holdingSetting struct {
 	ladder *ladder.Ladder
 	url    string
-	got    *rig.Arrivals
+	got    *fixture.Arrivals
 }
 
 func newHoldingSetting(t *testing.T, url string, config ladder.Config) holdingSetting {
 	t.Helper()
-	l := rig.MustLadder(t, config)
+	l := fixture.MustLadder(t, config)
 	brokertest.UseHolding(t, url)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	return holdingSetting{l, url, rig.Collect(t, ch, l, "work")}
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	return holdingSetting{l, url, fixture.Collect(t, ch, l, "work")}
 }
 
 // brisk configures a ladder whose levels deliver during a test.
@@ -41,8 +41,8 @@ var brisk = ladder.Config{Levels: 3, Unit: time.Second}
 func TestHeldMessagesAreNotRounded(t *testing.T) {
 	t.Parallel()
 	longest := strings.Repeat("n", 255-len(".4x10m.unroutable"))
-	s, w := newHoldingSetting(t, brokertest.VHost(t), rig.Slow(rig.Named(longest))), new(rig.WatchedConnection)
-	p := rig.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
+	s, w := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow(fixture.Named(longest))), new(fixture.WatchedConnection)
+	p := fixture.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
 	e := w.Publish(t, p, time.Hour)
 	assert.Equal(t, []any{true, -1, 1}, []any{e.Held, e.Level, e.Hops})
 
@@ -50,35 +50,35 @@ func TestHeldMessagesAreNotRounded(t *testing.T) {
 	for i := range batch {
 		batch[i] = ladder.Message{Destination: "work", Delay: 2*time.Second - time.Duration(i)*37*time.Millisecond}
 	}
-	require.NoError(t, p.PublishBatch(rig.Unhurried(t), batch))
-	require.NoError(t, p.PublishDelayed(rig.Unhurried(t), "unbound", time.Second, amqp.Publishing{}))
+	require.NoError(t, p.PublishBatch(fixture.Unhurried(t), batch))
+	require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), "unbound", time.Second, amqp.Publishing{}))
 	got := s.got.WaitFor(t, len(batch))
-	rig.RequireOnTime(t, got)
+	fixture.RequireOnTime(t, got)
 	for _, a := range got {
 		assert.Equal(t, "work", a.Destination)
 		assert.Empty(t, a.Expiration)
 		assert.NotContains(t, a.Headers, "x-opt-delivery-time")
 	}
-	rig.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 }
 
 func TestHeldRetriesAreNotRounded(t *testing.T) {
 	t.Parallel()
 	const delay = 1500 * time.Millisecond
-	s := newHoldingSetting(t, brokertest.VHost(t), rig.Slow())
-	connection := rig.Patient(s.url)
-	p := rig.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
+	s := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow())
+	connection := fixture.Patient(s.url)
+	p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
 	attempts := make(chan time.Time, 3)
-	rig.Start(t, s.ladder, ladder.ConsumerConfig{
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{
 		Connection: connection, Queue: "mailer", Destinations: []string{"mail"}, Retry: ladder.FixedSteps{delay, delay},
 	}, func(context.Context, *ladder.Delivery) error {
 		attempts <- time.Now()
-		return rig.ErrTest
+		return fixture.ErrTest
 	})
-	require.NoError(t, p.Publish(rig.Unhurried(t), "mail", amqp.Publishing{}))
-	first, second, third := rig.Receive(t, attempts), rig.Receive(t, attempts), rig.Receive(t, attempts)
+	require.NoError(t, p.Publish(fixture.Unhurried(t), "mail", amqp.Publishing{}))
+	first, second, third := fixture.Receive(t, attempts), fixture.Receive(t, attempts), fixture.Receive(t, attempts)
 	assert.GreaterOrEqual(t, min(second.Sub(first), third.Sub(second)), delay, brokertest.LostOrEarly)
-	rig.WaitForCount(t, s.url, "mailer.failed", 1)
+	fixture.WaitForCount(t, s.url, "mailer.failed", 1)
 }
 
 func TestUnfitPublisherUsesTheLevels(t *testing.T) {
@@ -100,26 +100,26 @@ func TestUnfitPublisherUsesTheLevels(t *testing.T) {
 		"header ignored":        {through((*brokertest.FaultProxy).HideDeliveryTime), "does not hold messages"},
 		"earlier permissions": {func(t *testing.T, url string) string {
 			t.Helper()
-			return rig.AsUser(t, url, `^$`, `^ladder\.8x1s\.(level-|delivery$)`, `^$`)
+			return fixture.AsUser(t, url, `^$`, `^ladder\.8x1s\.(level-|delivery$)`, `^$`)
 		}, "access refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, w, others := newHoldingSetting(t, brokertest.VHost(t), ladder.Config{Levels: 8}), new(rig.WatchedConnection), new(rig.WatchedConnection)
-			other := rig.HoldingPublisher(t, s.ladder, others.Config(s.url, false))
+			s, w, others := newHoldingSetting(t, brokertest.VHost(t), ladder.Config{Levels: 8}), new(fixture.WatchedConnection), new(fixture.WatchedConnection)
+			other := fixture.HoldingPublisher(t, s.ladder, others.Config(s.url, false))
 			config := w.Config(c.url(t, s.url), true)
-			p := rig.Connecting(t, s.ladder, config)
-			rig.Connecting(t, s.ladder, config) // it shares the echo and the line in the log
+			p := fixture.Connecting(t, s.ladder, config)
+			fixture.Connecting(t, s.ladder, config) // it shares the echo and the line in the log
 			require.EventuallyWithT(t, func(collect *assert.CollectT) {
-				assert.ErrorContains(collect, rig.Internals.AwaitHolding(rig.Unhurried(t), p), c.reason)
-			}, patience.Limit, 20*time.Millisecond)
+				assert.ErrorContains(collect, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p), c.reason)
+			}, testwait.Limit, 20*time.Millisecond)
 
 			// In a holding queue, the long delay could block all that follow.
 			assert.False(t, w.Publish(t, p, time.Minute).Held)
 			assert.False(t, w.Publish(t, p, time.Second).Held)
 			assert.True(t, others.Publish(t, other, 4*time.Minute).Held)
 			others.Publish(t, other, time.Second)
-			rig.RequireOnTime(t, s.got.WaitFor(t, 2))
+			fixture.RequireOnTime(t, s.got.WaitFor(t, 2))
 			assert.Equal(t, 1, w.Fallbacks(), w.Log.String())
 			_, names := w.Seen()
 			assert.Equal(t, []string{"up"}, names)
@@ -130,30 +130,30 @@ func TestUnfitPublisherUsesTheLevels(t *testing.T) {
 // The broker changes between two echoes, so the publisher cannot know.
 func TestHeldMessagesAreNeverEarly(t *testing.T) {
 	t.Parallel()
-	s, w := newHoldingSetting(t, brokertest.VHost(t), rig.Slow()), new(rig.WatchedConnection)
+	s, w := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow()), new(fixture.WatchedConnection)
 	proxy, through := brokertest.Proxied(t, s.url)
 	proxy.ShiftClock(0)
-	p := rig.HoldingPublisher(t, s.ladder, w.Config(through, false))
+	p := fixture.HoldingPublisher(t, s.ladder, w.Config(through, false))
 	proxy.ShiftClock(-time.Minute)
 	w.Publish(t, p, 2*time.Second)
 	proxy.HideDeliveryTime()
 	w.Publish(t, p, 3*time.Second)
-	rig.RequireOnTime(t, s.got.WaitFor(t, 2))
+	fixture.RequireOnTime(t, s.got.WaitFor(t, 2))
 }
 
 func TestHoldingBeginsAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
-	s, w := newHoldingSetting(t, brokertest.VHost(t), rig.Slow()), new(rig.WatchedConnection)
+	s, w := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow()), new(fixture.WatchedConnection)
 	proxy, through := brokertest.Proxied(t, s.url)
 	proxy.HideDeliveryTime()
 	config := w.Config(through, false)
-	p := rig.Connecting(t, s.ladder, config)
-	require.Error(t, rig.Internals.AwaitHolding(rig.Unhurried(t), p))
-	_, err := rig.OpenChannel(t, s.url).QueueDeclarePassive(s.ladder.HoldingQueue("work"), true, false, false, false, nil)
+	p := fixture.Connecting(t, s.ladder, config)
+	require.Error(t, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p))
+	_, err := fixture.OpenChannel(t, s.url).QueueDeclarePassive(s.ladder.HoldingQueue("work"), true, false, false, false, nil)
 	require.ErrorContains(t, err, "NOT_FOUND")
 
 	proxy.ShiftClock(0)
-	rig.HoldingPublisher(t, s.ladder, config)
+	fixture.HoldingPublisher(t, s.ladder, config)
 	assert.True(t, w.Publish(t, p, time.Hour).Held)
 	assert.Equal(t, 1, w.Fallbacks())
 }
@@ -161,7 +161,7 @@ func TestHoldingBeginsAfterAnUpgrade(t *testing.T) {
 func TestRefusedMessagesTakeTheLevels(t *testing.T) {
 	t.Parallel()
 	const queue = "ladder.3x1s.hold-0"
-	require.Equal(t, queue, rig.MustLadder(t, brisk).HoldingQueue("work"))
+	require.Equal(t, queue, fixture.MustLadder(t, brisk).HoldingQueue("work"))
 	for name, c := range map[string]struct {
 		write  string
 		change func(*amqp.Channel) error
@@ -177,21 +177,21 @@ func TestRefusedMessagesTakeTheLevels(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, w := newHoldingSetting(t, brokertest.VHost(t), brisk), new(rig.WatchedConnection)
-			ch := rig.Declaring(t, s.url, func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(rig.Unhurried(t), ch) })
-			config := w.Config(rig.AsUser(t, s.url, ".*", c.write, ".*"), !c.heals)
-			p := rig.HoldingPublisher(t, s.ladder, config)
+			s, w := newHoldingSetting(t, brokertest.VHost(t), brisk), new(fixture.WatchedConnection)
+			ch := fixture.Declaring(t, s.url, func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(fixture.Unhurried(t), ch) })
+			config := w.Config(fixture.AsUser(t, s.url, ".*", c.write, ".*"), !c.heals)
+			p := fixture.HoldingPublisher(t, s.ladder, config)
 			require.NoError(t, c.change(ch))
 
 			batch := make([]ladder.Message, 50)
 			for i := range batch {
 				batch[i] = ladder.Message{Destination: "work", Delay: 5 * time.Second, Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}}
 			}
-			require.NoError(t, p.PublishBatch(rig.Unhurried(t), batch))
-			assert.Zero(t, rig.AllArrived(t, len(batch), s.got), "duplicates")
+			require.NoError(t, p.PublishBatch(fixture.Unhurried(t), batch))
+			assert.Zero(t, fixture.AllArrived(t, len(batch), s.got), "duplicates")
 			assert.Contains(t, w.Log.String(), "exchange "+queue)
 			if c.heals {
-				require.Eventually(t, func() bool { return w.Publish(t, p, s.ladder.Horizon()).Held }, patience.Limit, 200*time.Millisecond)
+				require.Eventually(t, func() bool { return w.Publish(t, p, s.ladder.Horizon()).Held }, testwait.Limit, 200*time.Millisecond)
 			} else {
 				warned := w.Fallbacks()
 				assert.False(t, w.Publish(t, p, s.ladder.Horizon()).Held)
@@ -206,25 +206,25 @@ func TestRefusedMessagesTakeTheLevels(t *testing.T) {
 // The dead-letter worker of a queue stops at 32 messages that have no route.
 func TestEchoesOfClosedConnectionsBlockNoOthers(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, brisk), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, brisk), brokertest.VHost(t)
 	brokertest.UseHolding(t, url)
-	ch := rig.Declaring(t, url, func(ch *amqp.Channel) error { return l.DeclareHolding(rig.Unhurried(t), ch) })
+	ch := fixture.Declaring(t, url, func(ch *amqp.Channel) error { return l.DeclareHolding(fixture.Unhurried(t), ch) })
 	for range 40 {
 		require.NoError(t, ch.Publish("ladder.3x1s.hold-echo", "gone", false, false, amqp.Publishing{Expiration: "0"}))
 	}
-	rig.WaitForCount(t, url, "ladder.3x1s.echo.lost", 40)
-	rig.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(url)})
-	assert.Less(t, rig.MessageCount(t, url, "ladder.3x1s.echo.lost"), 40, "an echo purges them")
+	fixture.WaitForCount(t, url, "ladder.3x1s.echo.lost", 40)
+	fixture.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	assert.Less(t, fixture.MessageCount(t, url, "ladder.3x1s.echo.lost"), 40, "an echo purges them")
 }
 
 func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, brisk), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, brisk), brokertest.VHost(t)
 	brokertest.UseHolding(t, url)
-	rig.Declaring(t, url, func(ch *amqp.Channel) error { return l.DeclareHolding(rig.Unhurried(t), ch) })
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.Patient(url), Passive: true})
-	require.ErrorIs(t, rig.Internals.AwaitHolding(rig.Unhurried(t), p), ladder.ErrTopologyMissing)
-	require.ErrorIs(t, p.PublishDelayed(rig.Unhurried(t), "work", l.Horizon(), amqp.Publishing{}), ladder.ErrTopologyMissing)
+	fixture.Declaring(t, url, func(ch *amqp.Channel) error { return l.DeclareHolding(fixture.Unhurried(t), ch) })
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url), Passive: true})
+	require.ErrorIs(t, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p), ladder.ErrTopologyMissing)
+	require.ErrorIs(t, p.PublishDelayed(fixture.Unhurried(t), "work", l.Horizon(), amqp.Publishing{}), ladder.ErrTopologyMissing)
 }
 
 // A message expires late by the time that it took to reach its holding queue, and then blocks that
@@ -232,27 +232,27 @@ func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
 func TestFaultAlarmLeavesNoHeldMessageOnItsWay(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
-	s, w := newHoldingSetting(t, broker.VHost(t), ladder.Config{Levels: 8}), new(rig.WatchedConnection)
-	p := rig.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
+	s, w := newHoldingSetting(t, broker.VHost(t), ladder.Config{Levels: 8}), new(fixture.WatchedConnection)
+	p := fixture.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
 	require.True(t, w.Publish(t, p, s.ladder.Horizon()).Held)
-	end := rig.MemoryAlarm(t, broker)
+	end := fixture.MemoryAlarm(t, broker)
 	published := make(chan error, 1)
 	go func() {
-		published <- p.PublishDelayed(rig.Unhurried(t), "work", 12*time.Second, amqp.Publishing{Body: rig.Body(1)})
+		published <- p.PublishDelayed(fixture.Unhurried(t), "work", 12*time.Second, amqp.Publishing{Body: fixture.Body(1)})
 	}()
 	require.Eventually(t, func() bool {
 		return strings.Contains(w.Log.String(), "has confirmed nothing")
-	}, patience.Limit, 20*time.Millisecond)
+	}, testwait.Limit, 20*time.Millisecond)
 	end()
-	require.NoError(t, rig.Receive(t, published))
-	rig.RequireOnTime(t, s.got.WaitFor(t, 1))
+	require.NoError(t, fixture.Receive(t, published))
+	fixture.RequireOnTime(t, s.got.WaitFor(t, 1))
 }
 
 func TestFaultSilentHoldingQueueIsAvoided(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
-	s, w := newHoldingSetting(t, broker.VHost(t), rig.Slow()), new(rig.WatchedConnection)
-	p := rig.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
+	s, w := newHoldingSetting(t, broker.VHost(t), fixture.Slow()), new(fixture.WatchedConnection)
+	p := fixture.HoldingPublisher(t, s.ladder, w.Config(s.url, false))
 	require.True(t, w.Publish(t, p, time.Hour).Held)
 	suspendQueue(t, broker, s.url, s.ladder.HoldingQueue("work"))
 	assert.False(t, w.Publish(t, p, time.Hour).Held)

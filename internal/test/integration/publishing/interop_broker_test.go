@@ -16,8 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/middleware"
 )
 
@@ -106,15 +106,15 @@ func TestInteropDeclareInEitherOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ours := func(ch *amqp.Channel) error {
-				return errors.Join(c.ladder.Declare(patience.Context(t), ch), c.ladder.Verify(patience.Context(t), ch))
+				return errors.Join(c.ladder.Declare(testwait.Context(t), ch), c.ladder.Verify(testwait.Context(t), ch))
 			}
 			for _, order := range [][]func(*amqp.Channel) error{{c.theirs, ours, c.theirs}, {ours, c.theirs, ours}} {
-				ch := rig.OpenChannel(t, brokertest.VHost(t))
+				ch := fixture.OpenChannel(t, brokertest.VHost(t))
 				for _, declare := range order {
 					require.NoError(t, declare(ch))
 				}
-				require.NoError(t, c.ladder.Remove(patience.Context(t), ch))
-				require.ErrorIs(t, c.ladder.Verify(patience.Context(t), ch), ladder.ErrTopologyMissing)
+				require.NoError(t, c.ladder.Remove(testwait.Context(t), ch))
+				require.ErrorIs(t, c.ladder.Verify(testwait.Context(t), ch), ladder.ErrTopologyMissing)
 			}
 		})
 	}
@@ -142,21 +142,21 @@ func (h *failsOnce) handle(_ context.Context, d *ladder.Delivery) error {
 func TestInteropWithNServiceBus(t *testing.T) {
 	t.Parallel()
 	l, url := ladder.NServiceBusV2(), brokertest.VHost(t)
-	ch := rig.Declaring(t, url, declareAsNServiceBus)
+	ch := fixture.Declaring(t, url, declareAsNServiceBus)
 	// An endpoint in the conventional topology: a fanout exchange and a queue with its name.
 	require.NoError(t, ch.ExchangeDeclare("billing", "fanout", true, false, false, false, nil))
 	_, err := ch.QueueDeclare("billing", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
 	require.NoError(t, ch.QueueBind("billing", "", "billing", false, nil))
 	require.NoError(t, ch.ExchangeBind("billing", "#.billing", "nsb.v2.delay-delivery", false, nil))
-	theirs := rig.Collect(t, ch, l, "billing")
+	theirs := fixture.Collect(t, ch, l, "billing")
 
 	h := &failsOnce{got: make(chan *ladder.Delivery, 10)}
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "shop", Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "shop", Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
 	require.NoError(t, err)
-	stop := rig.StartConsumer(t, c, h.handle)
-	rig.Receive(t, c.Ready())
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	stop := fixture.StartConsumer(t, c, h.handle)
+	fixture.Receive(t, c.Ready())
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 
 	before := time.Now()
 	asked := map[string][2]time.Time{} // the earliest and the latest possible due time
@@ -164,7 +164,7 @@ func TestInteropWithNServiceBus(t *testing.T) {
 		m := ladder.NServiceBusMessage("Sales.OrderPlaced, Sales", "application/json", []byte("{}"))
 		m.MessageId = delay.String()
 		earliest := time.Now().Add(delay).Truncate(time.Millisecond)
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "billing", delay, m))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "billing", delay, m))
 		asked[m.MessageId] = [2]time.Time{earliest, time.Now().Add(delay)}
 	}
 	// In the conventional topology, a queue has an exchange with its name, which NServiceBus binds
@@ -175,7 +175,7 @@ func TestInteropWithNServiceBus(t *testing.T) {
 	require.NoError(t, ch.ExchangeBind("shop", "#.shop", "nsb.v2.delay-delivery", false, nil))
 	for level, delay := range map[int]int32{0: 1, 1: 3} {
 		sent := time.Now().UTC()
-		require.NoError(t, ch.PublishWithContext(patience.Context(t), fmt.Sprintf("nsb.v2.delay-level-%02d", level), rig.TheirBits(int(delay))+"shop", true, false, amqp.Publishing{
+		require.NoError(t, ch.PublishWithContext(testwait.Context(t), fmt.Sprintf("nsb.v2.delay-level-%02d", level), fixture.TheirBits(int(delay))+"shop", true, false, amqp.Publishing{
 			MessageId: fmt.Sprint(delay), DeliveryMode: amqp.Persistent, Headers: amqp.Table{
 				"NServiceBus.Transport.RabbitMQ.DelayInSeconds": delay,
 				"NServiceBus.TimeSent":                          strings.Replace(sent.Format("2006-01-02 15:04:05.000000 Z"), ".", ":", 1),
@@ -184,7 +184,7 @@ func TestInteropWithNServiceBus(t *testing.T) {
 		}))
 	}
 	list := theirs.WaitFor(t, 3)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	for _, a := range list {
 		assert.Equal(t, "billing", a.Destination)
 		assert.False(t, a.NotBefore.Before(asked[a.MessageId][0]) || a.NotBefore.After(asked[a.MessageId][1]), "%s: %s, asked for %s", a.MessageId, a.NotBefore, asked[a.MessageId])
@@ -195,12 +195,12 @@ func TestInteropWithNServiceBus(t *testing.T) {
 		require.True(t, ok)
 		sent, err := time.Parse("2006-01-02 15:04:05.000000 Z", text[:19]+"."+text[20:])
 		require.NoError(t, err)
-		assert.WithinDuration(t, before, sent, patience.Limit)
+		assert.WithinDuration(t, before, sent, testwait.Limit)
 		due := sent.Add(time.Duration(delay) * time.Second)
 		assert.False(t, a.At.Before(due), brokertest.LostOrEarly+"early by their headers: due %s, came %s", due, a.At)
 	}
 	for range 2 {
-		d := rig.Receive(t, h.got)
+		d := fixture.Receive(t, h.got)
 		assert.Equal(t, "shop", d.Destination)
 		assert.Equal(t, 2, d.Attempt)
 		assert.GreaterOrEqual(t, d.Lateness, time.Duration(0), brokertest.LostOrEarly)
@@ -214,16 +214,16 @@ func TestInteropWithNServiceBus(t *testing.T) {
 func TestInteropUnboundDestinationIsAnError(t *testing.T) {
 	t.Parallel()
 	l, url := ladder.NServiceBusV2(), brokertest.VHost(t)
-	var log rig.LockedBuffer
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))})})
-	require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "nobody", 0, amqp.Publishing{}), ladder.ErrUnroutable)
+	var log fixture.LockedBuffer
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))})})
+	require.ErrorIs(t, p.PublishDelayed(testwait.Context(t), "nobody", 0, amqp.Publishing{}), ladder.ErrUnroutable)
 	require.Never(t, func() bool { return strings.Contains(log.String(), "declared again") }, time.Second, 50*time.Millisecond)
 	// A missing level is one. A publisher encodes what is left of the delay, so without the extra
 	// hour a message that took a second to be sent would enter at level 19.
-	_, err := rig.OpenChannel(t, url).QueueDelete(l.Level(20), false, false, false)
+	_, err := fixture.OpenChannel(t, url).QueueDelete(l.Level(20), false, false, false)
 	require.NoError(t, err)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "nobody", 1<<20*time.Second+time.Hour, amqp.Publishing{}))
-	rig.WaitForCount(t, url, l.Level(20), 1)
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "nobody", 1<<20*time.Second+time.Hour, amqp.Publishing{}))
+	fixture.WaitForCount(t, url, l.Level(20), 1)
 	assert.Contains(t, log.String(), "declared again")
 }
 
@@ -234,19 +234,19 @@ func TestInteropRetryReturnsToItsQueueAlone(t *testing.T) {
 	l, url := ladder.NServiceBusV2(), brokertest.VHost(t)
 	consume := func(queue string) *failsOnce {
 		h := &failsOnce{got: make(chan *ladder.Delivery, 10)}
-		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: queue, Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: queue, Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
 		require.NoError(t, err)
-		stop := rig.StartConsumer(t, c, h.handle)
+		stop := fixture.StartConsumer(t, c, h.handle)
 		t.Cleanup(func() { assert.NoError(t, stop()) })
-		rig.Receive(t, c.Ready())
+		fixture.Receive(t, c.Ready())
 		return h
 	}
 	handlers := []*failsOnce{consume("shop"), consume("audit.shop")}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for _, id := range []string{"first", "second"} {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "shop", 0, amqp.Publishing{MessageId: id}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "shop", 0, amqp.Publishing{MessageId: id}))
 		for _, h := range handlers {
-			d := rig.Receive(t, h.got)
+			d := fixture.Receive(t, h.got)
 			assert.Equal(t, id, d.MessageId, "the one before came twice")
 			assert.Equal(t, "shop", d.Destination)
 		}
@@ -260,38 +260,38 @@ func TestInteropWithCelery(t *testing.T) {
 		t.Run(string(queueType), func(t *testing.T) {
 			t.Parallel()
 			l, url := celery(t, ladder.CeleryConfig{QueueType: queueType}), brokertest.VHost(t)
-			ch := rig.Declaring(t, url, declareAsCelery(string(queueType)))
+			ch := fixture.Declaring(t, url, declareAsCelery(string(queueType)))
 			// A worker with a topic exchange, with the binding that it makes.
 			require.NoError(t, ch.ExchangeDeclare("tasks", "topic", true, false, false, false, nil))
 			_, err := ch.QueueDeclare("high", true, false, false, false, amqp.Table{"x-queue-type": string(queueType)})
 			require.NoError(t, err)
 			require.NoError(t, ch.ExchangeBind("tasks", "#.tasks.high", "celery_delayed_delivery", false, nil))
 			require.NoError(t, ch.QueueBind("high", "#.tasks.high", "tasks", false, nil))
-			theirs := rig.Collect(t, ch, l, "high")
+			theirs := fixture.Collect(t, ch, l, "high")
 
 			h := &failsOnce{got: make(chan *ladder.Delivery, 10)}
-			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "shop", Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
+			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "shop", Destinations: []string{"shop"}, Retry: ladder.FixedSteps{time.Second}})
 			require.NoError(t, err)
-			stop := rig.StartConsumer(t, c, middleware.AwaitDue(h.handle))
-			rig.Receive(t, c.Ready())
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+			stop := fixture.StartConsumer(t, c, middleware.AwaitDue(h.handle))
+			fixture.Receive(t, c.Ready())
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 
 			for i := range 3 {
-				require.NoError(t, p.PublishDelayed(patience.Context(t), "tasks.high", time.Duration(i)*time.Second+300*time.Millisecond, amqp.Publishing{Body: rig.Body(i)}))
+				require.NoError(t, p.PublishDelayed(testwait.Context(t), "tasks.high", time.Duration(i)*time.Second+300*time.Millisecond, amqp.Publishing{Body: fixture.Body(i)}))
 			}
 			for _, countdown := range []time.Duration{1900 * time.Millisecond, 3100 * time.Millisecond} { // rounded down, and always from the top
-				require.NoError(t, ch.PublishWithContext(patience.Context(t), "celery_delayed_27", rig.TheirBits(int(countdown.Seconds()))+"shop", false, false, amqp.Publishing{
+				require.NoError(t, ch.PublishWithContext(testwait.Context(t), "celery_delayed_27", fixture.TheirBits(int(countdown.Seconds()))+"shop", false, false, amqp.Publishing{
 					CorrelationId: countdown.String(), DeliveryMode: amqp.Persistent, ContentType: "application/json", ContentEncoding: "utf-8",
 					Headers: amqp.Table{"lang": "py", "task": "remind", "id": countdown.String(), "eta": time.Now().Add(countdown).UTC().Format("2006-01-02T15:04:05.999999+00:00")},
 				}))
 			}
 			list := theirs.WaitFor(t, 3)
-			rig.RequireOnTime(t, list)
+			fixture.RequireOnTime(t, list)
 			for _, a := range list {
 				assert.Equal(t, "tasks.high", a.Destination)
 			}
 			for range 2 {
-				d := rig.Receive(t, h.got)
+				d := fixture.Receive(t, h.got)
 				assert.Equal(t, "shop", d.Destination)
 				assert.GreaterOrEqual(t, d.Lateness, time.Duration(0), brokertest.LostOrEarly)
 				assert.Equal(t, "remind", d.Headers["task"])

@@ -13,9 +13,9 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/crowd"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/loadgen"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // Callers of one publisher must not slow each other down. In the benchmark "isolation" they keep
@@ -26,14 +26,14 @@ const keptRate = 0.45
 // delays of 1, 2 and 4 hours.
 func isolated(t *testing.T) *ladder.Ladder {
 	t.Helper()
-	return rig.MustLadder(t, ladder.Config{Name: "isolated", Unit: time.Hour, Levels: 3})
+	return fixture.MustLadder(t, ladder.Config{Name: "isolated", Unit: time.Hour, Levels: 3})
 }
 
 // gather starts callers that publish some 18 messages a second each, using the delays in turn.
 // Their only deadline is the publisher's Timeout.
-func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Duration) *crowd.Crowd {
+func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Duration) *loadgen.Crowd {
 	t.Helper()
-	c := crowd.Gather(callers, 55*time.Millisecond, func(i int) error {
+	c := loadgen.Gather(callers, 55*time.Millisecond, func(i int) error {
 		return p.PublishDelayed(context.Background(), "work", delays[i%len(delays)], amqp.Publishing{})
 	})
 	t.Cleanup(func() { c.End() })
@@ -43,11 +43,11 @@ func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Durat
 // requireRate compares the callers of a publisher with the same number of callers of another one,
 // at the same time. So the result does not depend on how busy the machine is. It then stops those
 // of the other publisher.
-func requireRate(t *testing.T, others, undisturbed *crowd.Crowd) {
+func requireRate(t *testing.T, others, undisturbed *loadgen.Crowd) {
 	t.Helper()
 	const enough = 500 // publishes, which take some seconds
 	with, without := others.Confirmed(), undisturbed.Confirmed()
-	require.Eventually(t, func() bool { return undisturbed.Confirmed() > without+enough }, 2*patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return undisturbed.Confirmed() > without+enough }, 2*testwait.Limit, 10*time.Millisecond)
 	with, without = others.Confirmed()-with, undisturbed.Confirmed()-without
 	undisturbed.End()
 	t.Logf("%d confirmed, and %d for the callers of another publisher", with, without)
@@ -55,7 +55,7 @@ func requireRate(t *testing.T, others, undisturbed *crowd.Crowd) {
 }
 
 // requireUnharmed stops a crowd and checks that none of its publishes failed.
-func requireUnharmed(t *testing.T, c *crowd.Crowd) {
+func requireUnharmed(t *testing.T, c *loadgen.Crowd) {
 	t.Helper()
 	slowest, failed := c.End()
 	t.Logf("%d confirmed, %d failed, the slowest took %v", c.Confirmed(), len(failed), slowest.Round(time.Millisecond))
@@ -69,18 +69,18 @@ func requireUnharmed(t *testing.T, c *crowd.Crowd) {
 func TestRefusedPublishesDoNotSlowOthers(t *testing.T) {
 	t.Parallel()
 	l, target := isolated(t), brokertest.VHost(t)
-	vhost := rig.VHostOf(t, target)
-	rig.Declare(t, l, target)
-	restricted := rig.AsUser(t, target, ".*", ".*", ".*")
-	for _, exchange := range append(rig.HoldingExchanges(t, l, target), l.Level(0)) {
-		require.NoError(t, brokertest.For(t).Broker.PermitTopics(patience.Context(t), "user-"+vhost, vhost, exchange, `\.work$`, ".*"))
+	vhost := fixture.VHostOf(t, target)
+	fixture.Declare(t, l, target)
+	restricted := fixture.AsUser(t, target, ".*", ".*", ".*")
+	for _, exchange := range append(fixture.HoldingExchanges(t, l, target), l.Level(0)) {
+		require.NoError(t, brokertest.For(t).Broker.PermitTopics(testwait.Context(t), "user-"+vhost, vhost, exchange, `\.work$`, ".*"))
 	}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(restricted)})
 	others := gather(t, p, 20, time.Hour, 2*time.Hour)
-	undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)}), 20, time.Hour, 2*time.Hour)
+	undisturbed := gather(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(target)}), 20, time.Hour, 2*time.Hour)
 
-	ctx := patience.Context(t)
-	stop := crowd.Repeat(time.Second/2, func() {
+	ctx := testwait.Context(t)
+	stop := loadgen.Repeat(time.Second/2, func() {
 		assert.ErrorIs(t, p.PublishDelayed(ctx, "forbidden", time.Hour, amqp.Publishing{}), ladder.ErrAccessRefused)
 	})
 	t.Cleanup(stop)
@@ -98,27 +98,27 @@ func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 	t.Parallel()
 	l, url := isolated(t), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(url), Timeout: patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url), Timeout: testwait.Limit})
 	var sent atomic.Int64
-	callers := crowd.Gather(300, 10*time.Millisecond, func(i int) error {
+	callers := loadgen.Gather(300, 10*time.Millisecond, func(i int) error {
 		return p.PublishDelayed(context.Background(), "work", time.Hour<<(i%3), amqp.Publishing{MessageId: fmt.Sprint(sent.Add(1))})
 	})
 	t.Cleanup(func() { callers.End() })
-	ch := rig.OpenChannel(t, url)
-	require.Eventually(t, func() bool { return callers.Confirmed() > 600 }, patience.Limit, 10*time.Millisecond)
+	ch := fixture.OpenChannel(t, url)
+	require.Eventually(t, func() bool { return callers.Confirmed() > 600 }, testwait.Limit, 10*time.Millisecond)
 
 	require.NoError(t, ch.ExchangeDelete(l.Level(1), false, false))
 	// After its present call, each caller makes one for each of the three levels.
 	for range 4 {
 		waiting := callers.Waiting()
-		require.Eventually(t, func() bool { return waiting() == 0 }, patience.Limit, 10*time.Millisecond, "a publish hangs while others go on")
+		require.Eventually(t, func() bool { return waiting() == 0 }, testwait.Limit, 10*time.Millisecond, "a publish hangs while others go on")
 	}
 	requireUnharmed(t, callers)
-	require.NoError(t, l.Verify(patience.Context(t), ch))
+	require.NoError(t, l.Verify(testwait.Context(t), ch))
 
-	t.Logf("%d parked", rig.MessagesIn(t, ch, l.ParkingQueue()))
-	stored := rig.Collect(t, ch, l, l.Level(0), l.Level(1), l.Level(2), l.ParkingQueue())
-	require.Eventually(t, func() bool { return stored.Different() == callers.Confirmed() }, patience.Limit, 50*time.Millisecond,
+	t.Logf("%d parked", fixture.MessagesIn(t, ch, l.ParkingQueue()))
+	stored := fixture.Collect(t, ch, l, l.Level(0), l.Level(1), l.Level(2), l.ParkingQueue())
+	require.Eventually(t, func() bool { return stored.Different() == callers.Confirmed() }, testwait.Limit, 50*time.Millisecond,
 		brokertest.LostOrEarly+"not all of the %d confirmed messages are in a queue", callers.Confirmed())
 }
 
@@ -129,19 +129,19 @@ func TestMissingLevelExchangeParksNothing(t *testing.T) {
 	t.Parallel()
 	l, url := isolated(t), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	ctx, ch := patience.Context(t), rig.OpenChannel(t, url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	ctx, ch := testwait.Context(t), fixture.OpenChannel(t, url)
 	for range 10 {
 		require.NoError(t, p.PublishDelayed(ctx, "work", 2*time.Hour, amqp.Publishing{}))
 		require.NoError(t, ch.ExchangeDelete(l.Level(1), false, false))
 		var confirmed atomic.Int64
-		stop := crowd.Repeat(time.Millisecond/2, func() {
+		stop := loadgen.Repeat(time.Millisecond/2, func() {
 			assert.NoError(t, p.PublishDelayed(ctx, "work", 2*time.Hour, amqp.Publishing{}))
 			confirmed.Add(1)
 		})
-		require.Eventually(t, func() bool { return confirmed.Load() > 0 }, patience.Limit, time.Millisecond)
+		require.Eventually(t, func() bool { return confirmed.Load() > 0 }, testwait.Limit, time.Millisecond)
 		stop()
-		require.Zero(t, rig.MessagesIn(t, ch, l.ParkingQueue()), "a message used the exchange before it had its bindings")
+		require.Zero(t, fixture.MessagesIn(t, ch, l.ParkingQueue()), "a message used the exchange before it had its bindings")
 	}
 }
 
@@ -164,19 +164,19 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 			t.Parallel()
 			broker := brokertest.Controlled(t)
 			l, url := isolated(t), broker.VHost(t)
-			ch := rig.Declare(t, l, url)
+			ch := fixture.Declare(t, l, url)
 			dead := l.Level(2)
 			if c.delay == 0 {
 				dead = "dead"
-				rig.DeclareBound(t, ch, l, dead, dead)
+				fixture.DeclareBound(t, ch, l, dead, dead)
 			}
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true})
 			if c.known {
-				require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}))
+				require.NoError(t, p.PublishDelayed(testwait.Context(t), "dead", c.delay, amqp.Publishing{}))
 			}
 			resume := suspendQueue(t, broker, url, dead)
 			others := gather(t, p, 10, 0, time.Hour, 2*time.Hour)
-			undisturbed := gather(t, rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true}), 10, 0, time.Hour, 2*time.Hour)
+			undisturbed := gather(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true}), 10, 0, time.Hour, 2*time.Hour)
 
 			// RabbitMQ does not read that many for a channel whose queue does not answer.
 			short, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -187,21 +187,21 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 			}
 			require.Error(t, p.PublishBatch(short, batch))
 			var unanswered atomic.Int64
-			stop := crowd.Repeat(time.Second/50, func() {
+			stop := loadgen.Repeat(time.Second/50, func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				assert.Error(t, p.PublishDelayed(ctx, "dead", c.delay, amqp.Publishing{}))
 				unanswered.Add(1)
 			})
 			t.Cleanup(stop)
-			require.Eventually(t, func() bool { return unanswered.Load() > 0 }, patience.Limit, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return unanswered.Load() > 0 }, testwait.Limit, 10*time.Millisecond)
 			requireRate(t, others, undisturbed)
 			stop()
 			requireUnharmed(t, others)
 			resume()
-			require.NoError(t, p.PublishDelayed(patience.Context(t), "dead", c.delay, amqp.Publishing{}), "the queue is well again")
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "dead", c.delay, amqp.Publishing{}), "the queue is well again")
 			for _, delay := range []time.Duration{0, time.Hour, 2 * time.Hour} {
-				require.NoError(t, p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}))
+				require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", delay, amqp.Publishing{}))
 			}
 		})
 	}

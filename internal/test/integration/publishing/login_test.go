@@ -17,8 +17,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // startFrame returns the frame with which a broker without any capabilities greets a client.
@@ -66,15 +66,15 @@ func brusque(t *testing.T) (url string, logins *atomic.Int32) {
 func TestPasswordRefusedWithoutAReason(t *testing.T) {
 	t.Parallel()
 	url, logins := brusque(t)
-	l := rig.Small(t)
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l := fixture.Small(t)
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for name, call := range map[string]func() error{
-		"Ping":    func() error { return p.Ping(patience.Context(t)) },
-		"Publish": func() error { return p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}) },
+		"Ping":    func() error { return p.Ping(testwait.Context(t)) },
+		"Publish": func() error { return p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}) },
 		"Run": func() error {
-			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(url), Queue: "work"})
+			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work"})
 			require.NoError(t, err)
-			return c.Run(patience.Context(t), func(context.Context, *ladder.Delivery) error { return nil })
+			return c.Run(testwait.Context(t), func(context.Context, *ladder.Delivery) error { return nil })
 		},
 	} {
 		err := call()
@@ -90,7 +90,7 @@ func TestManyCutLoginsAreNoRefusal(t *testing.T) {
 	t.Parallel()
 	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
 	proxy.CutLogins(8)
-	_, err := keepSession(t, sessionConfig(through), session.Events{}).Ready(patience.Context(t))
+	_, err := keepSession(t, sessionConfig(through), session.Events{}).Ready(testwait.Context(t))
 	require.NoError(t, err)
 }
 
@@ -99,7 +99,7 @@ func TestWrongPasswordIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
 	for _, mechanism := range []string{"", "?auth_mechanism=amqplain"} {
-		err := connect(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost) + mechanism)})
+		err := connect(t, fixture.Small(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost) + mechanism)})
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 		require.ErrorIs(t, err, amqp.ErrCredentials)
 		require.ErrorContains(t, err, "Login was refused")
@@ -111,7 +111,7 @@ func TestMissingVirtualHostNamedLikeALimit(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
 	for _, vhost := range []string{"rate-limits", "connection limit (5) is reached"} {
-		err := connect(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(broker.URL(vhost))})
+		err := connect(t, fixture.Small(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(broker.URL(vhost))})
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 		require.NotErrorIs(t, err, context.DeadlineExceeded)
 	}

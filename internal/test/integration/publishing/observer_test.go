@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
@@ -100,7 +100,7 @@ func publishMarked(t *testing.T, p *ladder.Publisher, o *marker) {
 	}
 	ids = append(ids, "last")
 	headers := amqp.Table{"own": "header", "list": []any{"a"}}
-	err := p.PublishBatch(patience.Context(t), batchOf(headers, ids...))
+	err := p.PublishBatch(testwait.Context(t), batchOf(headers, ids...))
 	var failed *ladder.BatchError
 	require.ErrorAs(t, err, &failed)
 	require.Len(t, failed.Failed, len(refusedMarks()))
@@ -119,7 +119,7 @@ func publishMarked(t *testing.T, p *ladder.Publisher, o *marker) {
 	for _, m := range shown {
 		assert.Equal(t, "work", m.Destination)
 		assert.Equal(t, 4, m.BodyBytes)
-		assert.WithinDuration(t, time.Now(), m.NotBefore, patience.Limit)
+		assert.WithinDuration(t, time.Now(), m.NotBefore, testwait.Limit)
 		assert.NotContains(t, m.Headers, ladder.HeaderNotBefore)
 		assert.Equal(t, []any{"marked " + m.MessageID}, published[m.MessageID])
 		// Only the observer uses it at this point.
@@ -129,12 +129,12 @@ func publishMarked(t *testing.T, p *ladder.Publisher, o *marker) {
 
 func TestObserverAddsHeaders(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	o := markerFor()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 	publishMarked(t, p, o)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	require.Error(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "refused", Expiration: "1"}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	require.Error(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "refused", Expiration: "1"}))
 	list := got.WaitFor(t, 3)
 	for _, a := range list {
 		assert.Equal(t, "of "+a.MessageId, a.Headers["mark"])
@@ -154,13 +154,13 @@ func TestObserverAddsHeaders(t *testing.T) {
 // TestObserverAddsHeaders.
 func TestObserverAddsHeadersInMemory(t *testing.T) {
 	t.Parallel()
-	laddertest.Run(t, rig.MustLadder(t, ladder.Config{}), func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+	laddertest.Run(t, fixture.MustLadder(t, ladder.Config{}), func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
 		o := markerFor()
 		b.Consume(ladder.ConsumerConfig{Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{time.Minute}, Connection: &ladder.Connection{Observer: o}},
 			func(_ context.Context, d *ladder.Delivery) error {
 				assert.Equal(t, "of "+d.MessageId, d.Headers["mark"])
 				if d.Attempt == 1 {
-					return rig.ErrTest
+					return fixture.ErrTest
 				}
 				return nil
 			})
@@ -176,21 +176,21 @@ func TestObserverAddsHeadersInMemory(t *testing.T) {
 // does not confirm it.
 func TestObserverIsAskedOncePerMessage(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	proxy, through := brokertest.Proxied(t, url)
 	o := markerFor()
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: o}), Timeout: patience.Limit})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "first"})) // opens the channel
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: o}), Timeout: testwait.Limit})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "first"})) // opens the channel
 	got.WaitFor(t, 1)
 	proxy.Stall(brokertest.Downstream)
 	done := make(chan error, 1)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	go func() { done <- p.PublishDelayed(ctx, "work", 0, amqp.Publishing{MessageId: "m"}) }()
-	require.Eventually(t, func() bool { return len(got.List()) > 1 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(got.List()) > 1 }, testwait.Limit, 10*time.Millisecond)
 	proxy.Cut()
 	proxy.Pass()
-	require.NoError(t, rig.Receive(t, done))
-	require.Eventually(t, func() bool { return len(got.List()) == 3 }, patience.Limit, 10*time.Millisecond)
+	require.NoError(t, fixture.Receive(t, done))
+	require.Eventually(t, func() bool { return len(got.List()) == 3 }, testwait.Limit, 10*time.Millisecond)
 	shown, published := o.seen()
 	assert.Len(t, shown, 2)
 	assert.Equal(t, []any{"marked m"}, published["m"])
@@ -225,18 +225,18 @@ func (c *census) seen() [4]int {
 
 func TestEachSessionEndsOnce(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, url)
 	c := &census{}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: c})})
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: c}), Queue: "work"}, func(context.Context, *ladder.Delivery) error { return nil })
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: c})})
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: c}), Queue: "work"}, func(context.Context, *ladder.Delivery) error { return nil })
 	require.Equal(t, [4]int{3, 0, 0, 3}, c.seen())
 	proxy.Cut()
-	require.Eventually(t, func() bool { return c.seen() == [4]int{4, 1, 0, 3} }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return c.seen() == [4]int{4, 1, 0, 3} }, testwait.Limit, 10*time.Millisecond)
 	require.NoError(t, stop())
 	assert.Equal(t, [4]int{4, 1, 2, 1}, c.seen())
 	for range 2 {
-		require.NoError(t, p.Close(patience.Context(t)))
+		require.NoError(t, p.Close(testwait.Context(t)))
 		assert.Equal(t, [4]int{4, 1, 3, 0}, c.seen())
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func shortly(t *testing.T) context.Context {
@@ -27,12 +27,12 @@ func shortly(t *testing.T) context.Context {
 
 func TestObserverIsToldOutcomes(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, ladder.Config{Name: "observed", Levels: 5}), brokertest.VHost(t)
-	o := &rig.Outcomes{}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 11*time.Second, amqp.Publishing{}))
-	require.Error(t, p.PublishDelayed(patience.Context(t), "work", time.Hour, amqp.Publishing{}))
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "observed", Levels: 5}), brokertest.VHost(t)
+	o := &fixture.Outcomes{}
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 11*time.Second, amqp.Publishing{}))
+	require.Error(t, p.PublishDelayed(testwait.Context(t), "work", time.Hour, amqp.Publishing{}))
 	events, names := o.Seen()
 	require.Len(t, events, 3)
 	for i := range events {
@@ -55,22 +55,22 @@ func TestObserverIsToldOutcomes(t *testing.T) {
 // because the user has no permission to.
 func TestPassivePublisherNeedsWritePermissionAlone(t *testing.T) {
 	t.Parallel()
-	l, target, got := rig.Declared(t)
-	restricted := rig.AsUser(t, target, "^$", `^small\.5x10ms\.(level-\d\d|delivery)$`, "^$")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted), Passive: true})
-	require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
+	l, target, got := fixture.Declared(t)
+	restricted := fixture.AsUser(t, target, "^$", `^small\.5x10ms\.(level-\d\d|delivery)$`, "^$")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(restricted), Passive: true})
+	require.NoError(t, p.PublishBatch(testwait.Context(t), fixture.Make20(t)))
 	got.WaitFor(t, 20)
 
-	err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)})
+	err := connect(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(restricted)})
 	require.ErrorIs(t, err, ladder.ErrAccessRefused, "an active one needs configure permission")
 	assert.NotContains(t, err.Error(), "secret")
 }
 
 func TestPublishWithoutPermission(t *testing.T) {
 	t.Parallel()
-	l, target, _ := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(rig.AsUser(t, target, "^$", "^$", "^$")), Passive: true})
-	err := p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{})
+	l, target, _ := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(fixture.AsUser(t, target, "^$", "^$", "^$")), Passive: true})
+	err := p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{})
 	require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	assert.True(t, ladder.SafeToRetry(err))
 }
@@ -78,20 +78,20 @@ func TestPublishWithoutPermission(t *testing.T) {
 func TestPassivePublisherWithoutLadder(t *testing.T) {
 	t.Parallel()
 	// Seconds, so that a message that is sent again still enters at its level.
-	l, url := rig.MustLadder(t, ladder.Config{Name: "partly", Levels: 9}), brokertest.VHost(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
-	err := p.PublishDelayed(patience.Context(t), "work", 3*time.Second, amqp.Publishing{})
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "partly", Levels: 9}), brokertest.VHost(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true})
+	err := p.PublishDelayed(testwait.Context(t), "work", 3*time.Second, amqp.Publishing{})
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	assert.ErrorContains(t, err, l.Level(1))
 	assert.True(t, ladder.SafeToRetry(err))
 
 	// A part of the ladder is missing. Messages that do not need it still get through.
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got := fixture.Collect(t, fixture.OpenChannel(t, url), l, "work")
 	require.NoError(t, ch.ExchangeDelete(l.Level(8), false, false))
 	var publishing sync.WaitGroup
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	for i := range 40 {
 		publishing.Go(func() {
 			delay := time.Second
@@ -113,29 +113,29 @@ func TestPassivePublisherWithoutLadder(t *testing.T) {
 // TestActivePublisherHeals removes the ladder while a publisher uses it.
 func TestActivePublisherHeals(t *testing.T) {
 	t.Parallel()
-	l, url, _ := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	ch := rig.OpenChannel(t, url)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	l, url, _ := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	ch := fixture.OpenChannel(t, url)
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	var opts []ladder.RemoveOption
 	if brokertest.UsesHolding(t, url) {
 		opts = append(opts, ladder.Force())
 	}
-	require.NoError(t, l.Remove(patience.Context(t), ch, opts...))
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
-	require.NoError(t, l.Verify(patience.Context(t), ch))
-	rig.WaitForCount(t, url, l.ParkingQueue(), 1)
+	require.NoError(t, l.Remove(testwait.Context(t), ch, opts...))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
+	require.NoError(t, l.Verify(testwait.Context(t), ch))
+	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)
 }
 
 func TestPublishReturned(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
 	// Seconds, so that a message that waits to be written keeps its level.
-	l, url := rig.MustLadder(t, ladder.Config{Name: "unbound", Levels: 5}), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "unbound", Levels: 5}), brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got := rig.Collect(t, rig.OpenChannel(t, url), l, "work")
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got := fixture.Collect(t, fixture.OpenChannel(t, url), l, "work")
 	unbind := func() {
 		for _, b := range l.Topology().Bindings {
 			if b.Target == ladder.ToExchange {
@@ -146,7 +146,7 @@ func TestPublishReturned(t *testing.T) {
 		}
 	}
 	unbind()
-	passive := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), Passive: true})
+	passive := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), Passive: true})
 	// Levels have no bindings, and the unroutable exchange is missing. The delivery exchange still
 	// has its destination.
 	batch := make([]ladder.Message, 60)
@@ -154,7 +154,7 @@ func TestPublishReturned(t *testing.T) {
 		batch[i] = ladder.Message{Destination: "work", Delay: time.Duration(i%3) * time.Second}
 		batch[i].Publishing.MessageId = "the same for all"
 	}
-	err := passive.PublishBatch(patience.Context(t), batch)
+	err := passive.PublishBatch(testwait.Context(t), batch)
 	var failed *ladder.BatchError
 	require.ErrorAs(t, err, &failed)
 	require.Len(t, failed.Failed, 40)
@@ -163,23 +163,23 @@ func TestPublishReturned(t *testing.T) {
 		require.ErrorIs(t, f.Err, ladder.ErrUnroutable)
 		assert.True(t, ladder.SafeToRetry(f.Err))
 	}
-	require.Eventually(t, func() bool { return len(got.List()) == 20 }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(got.List()) == 20 }, testwait.Limit, 10*time.Millisecond)
 
 	// An active publisher declares again and sends the message once more.
-	active := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	active := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	unbind()
-	require.NoError(t, active.PublishDelayed(patience.Context(t), "work", time.Second, amqp.Publishing{}))
+	require.NoError(t, active.PublishDelayed(testwait.Context(t), "work", time.Second, amqp.Publishing{}))
 }
 
 func TestPublishNacked(t *testing.T) {
 	t.Parallel()
-	l, url := rig.MustLadder(t, ladder.Config{Name: "full", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
+	l, url := fixture.MustLadder(t, ladder.Config{Name: "full", Unit: time.Hour, Levels: 3}), brokertest.VHost(t)
 	broker := brokertest.For(t).Broker
 	if !broker.Holds() {
 		brokertest.UseLevels(t, url) // the messages of a stand-in do not count towards a limit
 	}
-	require.NoError(t, broker.SetPolicy(patience.Context(t), rig.VHostOf(t, url), "limit", brokertest.Policy{Pattern: `(level-01|hold-\d)$`, ApplyTo: "queues", Definition: map[string]any{"max-length": 1}}))
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.NoError(t, broker.SetPolicy(testwait.Context(t), fixture.VHostOf(t, url), "limit", brokertest.Policy{Pattern: `(level-01|hold-\d)$`, ApplyTo: "queues", Definition: map[string]any{"max-length": 1}}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	// A queue rejects messages only after it has noticed that it is over its limit.
 	deadline := time.Second
 	require.Eventually(t, func() bool {
@@ -198,8 +198,8 @@ func TestPublishNacked(t *testing.T) {
 		require.ErrorIs(t, err, ladder.ErrNacked)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		return assert.True(t, ladder.SafeToRetry(err))
-	}, patience.Limit, 10*time.Millisecond)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", time.Hour, amqp.Publishing{}), "other levels take messages")
+	}, testwait.Limit, 10*time.Millisecond)
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", time.Hour, amqp.Publishing{}), "other levels take messages")
 }
 
 // TestPublishNackedByOneOfTwo sends to a destination with two queues, one of which is full. The
@@ -207,12 +207,12 @@ func TestPublishNacked(t *testing.T) {
 func TestPublishNackedByOneOfTwo(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	ch := rig.OpenChannel(t, url)
+	l, url, got := fixture.Declared(t)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	require.NoError(t, l.Bind(patience.Context(t), ch, "full", "work"))
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	require.NoError(t, l.Bind(testwait.Context(t), ch, "full", "work"))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	var before int
 	// Repeat until the queue has noticed that it is full, and no attempt is waiting at the
 	// deadline.
@@ -220,10 +220,10 @@ func TestPublishNackedByOneOfTwo(t *testing.T) {
 		before = len(got.List())
 		err = p.PublishDelayed(shortly(t), "work", 0, amqp.Publishing{MessageId: "one of two"})
 		return errors.Is(err, ladder.ErrNacked)
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 	require.ErrorIs(t, err, ladder.ErrOutcomeUnknown)
 	assert.False(t, ladder.SafeToRetry(err))
-	require.Eventually(t, func() bool { return len(got.List()) > before }, patience.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(got.List()) > before }, testwait.Limit, 10*time.Millisecond)
 }
 
 // TestDeclareWithoutPermissionToBind checks that a refused binding is reported, although Declare
@@ -231,33 +231,33 @@ func TestPublishNackedByOneOfTwo(t *testing.T) {
 func TestDeclareWithoutPermissionToBind(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)
-	restricted := rig.AsUser(t, url, ".*", ".*", "^$")
+	restricted := fixture.AsUser(t, url, ".*", ".*", "^$")
 	for range 10 {
-		err := rig.MustLadder(t, ladder.Config{}).Declare(patience.Context(t), rig.OpenChannel(t, restricted))
+		err := fixture.MustLadder(t, ladder.Config{}).Declare(testwait.Context(t), fixture.OpenChannel(t, restricted))
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	}
-	require.ErrorIs(t, connect(t, rig.MustLadder(t, ladder.Config{}), ladder.PublisherConfig{Connection: rig.ConnectionTo(restricted)}), ladder.ErrAccessRefused)
+	require.ErrorIs(t, connect(t, fixture.MustLadder(t, ladder.Config{}), ladder.PublisherConfig{Connection: fixture.ConnectionTo(restricted)}), ladder.ErrAccessRefused)
 }
 
 func TestPublisherConnectionLimit(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	limitConnections(t, url, 0)
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	var err error
 	require.Eventually(t, func() bool { // a broker under load can take longer than this deadline to answer
 		err = p.Ping(shortly(t))
 		return errors.Is(err, ladder.ErrAccessRefused)
-	}, patience.Limit, 10*time.Millisecond)
+	}, testwait.Limit, 10*time.Millisecond)
 	assert.ErrorContains(t, err, "limit")
 }
 
 // TestPriority checks that a priority is refused if it can delay messages in quorum queues.
 func TestPriority(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	err := p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{Priority: 5})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	err := p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, amqp.Publishing{Priority: 5})
 	switch version := brokertest.For(t).Broker.Version(); version[:4] {
 	case "4.0.", "4.1.", "4.2.":
 		require.ErrorIs(t, err, ladder.ErrInvalidMessage)
@@ -274,22 +274,22 @@ func TestFaultMessageLargerThanTheBrokerTakes(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
 	const limit = 100_000 // other messages are smaller
-	err := broker.Eval(patience.Context(t), "application:set_env(rabbit, max_message_size, 100000), persistent_term:put(max_message_size, 100000).")
+	err := broker.Eval(testwait.Context(t), "application:set_env(rabbit, max_message_size, 100000), persistent_term:put(max_message_size, 100000).")
 	require.NoError(t, err)
-	l, url := rig.Small(t), broker.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got := rig.Collect(t, ch, l, "work")
-	o := &rig.Outcomes{}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+	l, url := fixture.Small(t), broker.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got := fixture.Collect(t, ch, l, "work")
+	o := &fixture.Outcomes{}
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 
 	const messages, large = 200, 3
 	errs := make([]error, messages)
 	var publishing sync.WaitGroup
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	for i := range messages {
 		publishing.Go(func() {
-			b := rig.Body(i)
+			b := fixture.Body(i)
 			if i < large {
 				b = make([]byte, limit+1)
 			}
@@ -329,20 +329,20 @@ func TestFaultMessageLargerThanTheBrokerTakes(t *testing.T) {
 func TestFaultInternalErrorAfterRouting(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Controlled(t)
-	l, url := rig.Small(t), broker.VHost(t)
-	ch := rig.Declare(t, l, url)
+	l, url := fixture.Small(t), broker.VHost(t)
+	ch := fixture.Declare(t, l, url)
 	for _, queue := range []string{"awake", "asleep"} {
-		rig.DeclareBound(t, ch, l, queue, "work")
+		fixture.DeclareBound(t, ch, l, queue, "work")
 	}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	resume := suspendQueue(t, broker, url, "asleep")
-	crash := fmt.Sprintf(`[exit(P, kill) || {P, Info} <- ets:tab2list(channel_created), lists:member({vhost, <<%q>>}, Info)].`, rig.VHostOf(t, url))
+	crash := fmt.Sprintf(`[exit(P, kill) || {P, Info} <- ets:tab2list(channel_created), lists:member({vhost, <<%q>>}, Info)].`, fixture.VHostOf(t, url))
 	result := make(chan error, 1)
-	go func() { result <- p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}) }()
-	require.Eventually(t, func() bool { return rig.MessageCount(t, url, "awake") == 1 }, patience.Limit, 50*time.Millisecond)
+	go func() { result <- p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}) }()
+	require.Eventually(t, func() bool { return fixture.MessageCount(t, url, "awake") == 1 }, testwait.Limit, 50*time.Millisecond)
 	var err error
 	require.Eventually(t, func() bool {
-		failure := broker.Eval(patience.Context(t), crash)
+		failure := broker.Eval(testwait.Context(t), crash)
 		require.NoError(t, failure)
 		select {
 		case err = <-result:
@@ -350,7 +350,7 @@ func TestFaultInternalErrorAfterRouting(t *testing.T) {
 		case <-time.After(2 * time.Second): // the next session sends it again
 			return false
 		}
-	}, patience.Limit, 50*time.Millisecond)
+	}, testwait.Limit, 50*time.Millisecond)
 	resume()
 	require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 	require.ErrorIs(t, err, ladder.ErrOutcomeUnknown)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // A badge is a login that a program fetches for each connection. Like an expired token, the old one
@@ -36,7 +36,7 @@ func newBadge(t *testing.T, url string) *badge {
 }
 
 func (b *badge) user(number int32) string {
-	return "badge-" + rig.VHostOf(b.T, b.url) + strings.Repeat("+", int(number))
+	return "badge-" + fixture.VHostOf(b.T, b.url) + strings.Repeat("+", int(number))
 }
 
 func (b *badge) permit(number int32, configure, write, read string) {
@@ -45,7 +45,7 @@ func (b *badge) permit(number int32, configure, write, read string) {
 	if b.users.Load() < number {
 		b.Cleanup(func() { assert.NoError(b, broker.DeleteUser(context.Background(), b.user(number))) })
 	}
-	require.NoError(b, broker.AddUser(patience.Context(b), b.user(number), "secret", rig.VHostOf(b.T, b.url), configure, write, read))
+	require.NoError(b, broker.AddUser(testwait.Context(b), b.user(number), "secret", fixture.VHostOf(b.T, b.url), configure, write, read))
 }
 
 // expire replaces the login by another one.
@@ -67,19 +67,19 @@ func (b *badge) connection(o ladder.Observer) *ladder.Connection {
 // TestPublisherLogsInAgainWhenItsPermissionsEnd also has many publishes at that moment.
 func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	b := newBadge(t, url)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(nil)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(nil)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	const rounds = 3
 	for range rounds {
 		b.expire()
-		require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
+		require.NoError(t, p.PublishBatch(testwait.Context(t), fixture.Make20(t)))
 	}
 	got.WaitFor(t, 1+rounds*20)
 	// A channel can continue with the permissions that RabbitMQ has checked for it before. With
 	// holding queues, one channel can carry all of "work". Another destination needs a new one.
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "elsewhere", 50*time.Millisecond, amqp.Publishing{}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "elsewhere", 50*time.Millisecond, amqp.Publishing{}))
 	assert.Greater(t, b.fetched.Load(), int32(1))
 	assert.LessOrEqual(t, b.fetched.Load(), int32(1+2*rounds), "the first login, and each time one to find out and one to continue")
 }
@@ -88,12 +88,12 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 // comes again, as after any lost connection, and retries continue.
 func TestConsumerLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	b := newBadge(t, url)
 	connection := b.connection(nil)
 	begun := make(chan context.Context, 10)
 	attempts := make(chan int, 10)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: connection, Queue: "first", Destinations: []string{"first"}, Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond}},
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: connection, Queue: "first", Destinations: []string{"first"}, Retry: ladder.ExponentialBackoff{Initial: 10 * time.Millisecond}},
 		func(ctx context.Context, d *ladder.Delivery) error {
 			begun <- ctx
 			if len(begun) == 1 {
@@ -102,39 +102,39 @@ func TestConsumerLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 			}
 			attempts <- d.Attempt
 			if d.Attempt == 1 {
-				return rig.ErrTest
+				return fixture.ErrTest
 			}
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: connection})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "first", 0, amqp.Publishing{}))
-	require.Eventually(t, func() bool { return len(begun) == 1 }, patience.Limit, time.Millisecond)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: connection})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "first", 0, amqp.Publishing{}))
+	require.Eventually(t, func() bool { return len(begun) == 1 }, testwait.Limit, time.Millisecond)
 	b.expire()
 
 	// Another consumer on the same connection declares, binds and consumes.
 	got := make(chan string, 1)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: connection, Queue: "second", Destinations: []string{"second"}}, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: connection, Queue: "second", Destinations: []string{"second"}}, func(_ context.Context, d *ladder.Delivery) error {
 		got <- string(d.Body)
 		return nil
 	})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "second", 20*time.Millisecond, amqp.Publishing{Body: []byte("new")}))
-	assert.Equal(t, "new", rig.Receive(t, got))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "second", 20*time.Millisecond, amqp.Publishing{Body: []byte("new")}))
+	assert.Equal(t, "new", fixture.Receive(t, got))
 
-	assert.Equal(t, 1, rig.Receive(t, attempts))
-	assert.Equal(t, 2, rig.Receive(t, attempts), "the retry needs a permission, too")
-	require.ErrorIs(t, context.Cause(rig.Receive(t, begun)), ladder.ErrConnectionLost)
+	assert.Equal(t, 1, fixture.Receive(t, attempts))
+	assert.Equal(t, 2, fixture.Receive(t, attempts), "the retry needs a permission, too")
+	require.ErrorIs(t, context.Cause(fixture.Receive(t, begun)), ladder.ErrConnectionLost)
 }
 
 // TestPermissionGrantedToANewLogin grants the permission only after the broker has refused a message.
 func TestPermissionGrantedToANewLogin(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	b := newBadge(t, url)
 	b.permit(1, "^$", "^$", "^$")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(nil), Passive: true})
-	require.ErrorIs(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}), ladder.ErrAccessRefused)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(nil), Passive: true})
+	require.ErrorIs(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}), ladder.ErrAccessRefused)
 	b.expire()
-	require.Eventually(t, func() bool { return p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}) == nil }, patience.Limit, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}) == nil }, testwait.Limit, 50*time.Millisecond)
 	got.WaitFor(t, 1)
 }
 
@@ -142,21 +142,21 @@ func TestPermissionGrantedToANewLogin(t *testing.T) {
 // times. That must neither replace the connection nor cause many logins.
 func TestForbiddenDestinationAmongOthers(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	b := newBadge(t, url)
 	broker := brokertest.For(t).Broker
-	exchanges := rig.HoldingExchanges(t, l, url)
+	exchanges := fixture.HoldingExchanges(t, l, url)
 	for _, x := range l.Topology().Exchanges {
 		exchanges = append(exchanges, x.Name)
 	}
 	for _, exchange := range exchanges {
-		require.NoError(t, broker.PermitTopics(patience.Context(t), b.user(1), rig.VHostOf(t, url), exchange, `\.work$`, ".*"))
+		require.NoError(t, broker.PermitTopics(testwait.Context(t), b.user(1), fixture.VHostOf(t, url), exchange, `\.work$`, ".*"))
 	}
-	o := &rig.Outcomes{}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(o)})
+	o := &fixture.Outcomes{}
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(o)})
 	const each = 1000
 	began := time.Now()
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	var publishing sync.WaitGroup
 	for range 10 {
 		publishing.Go(func() {

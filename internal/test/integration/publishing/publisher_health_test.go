@@ -12,23 +12,23 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // waitForHealth waits until Healthy returns want, which can be nil.
 func waitForHealth(t *testing.T, p *ladder.Publisher, want error) {
 	t.Helper()
-	require.EventuallyWithT(t, func(t *assert.CollectT) { assert.ErrorIs(t, p.Healthy(), want) }, patience.Limit, time.Millisecond)
+	require.EventuallyWithT(t, func(t *assert.CollectT) { assert.ErrorIs(t, p.Healthy(), want) }, testwait.Limit, time.Millisecond)
 }
 
 // TestPublisherHealthy follows a publisher that never publishes.
 func TestPublisherHealthy(t *testing.T) {
 	t.Parallel()
 	proxy, through := brokertest.Proxied(t, brokertest.VHost(t))
-	l, config := rig.Small(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(through)}
+	l, config := fixture.Small(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(through)}
 	proxy.Refuse()
-	p := rig.Connecting(t, l, config)
+	p := fixture.Connecting(t, l, config)
 	require.ErrorIs(t, p.Healthy(), ladder.ErrNotConnected)
 	proxy.Pass()
 	waitForHealth(t, p, nil)
@@ -40,37 +40,37 @@ func TestPublisherHealthy(t *testing.T) {
 	waitForHealth(t, p, nil)
 
 	proxy.Stall(brokertest.Downstream)
-	other := rig.Connecting(t, rig.MustLadder(t, rig.Slow()), config)
+	other := fixture.Connecting(t, fixture.MustLadder(t, fixture.Slow()), config)
 	require.ErrorIs(t, other.Healthy(), ladder.ErrNotConnected, "its ladder is not declared")
 	require.NoError(t, p.Healthy(), "it needs no answer from the broker")
 	proxy.Pass()
-	require.NoError(t, other.Ping(rig.Unhurried(t)))
+	require.NoError(t, other.Ping(fixture.Unhurried(t)))
 
-	require.NoError(t, p.Close(patience.Context(t)))
+	require.NoError(t, p.Close(testwait.Context(t)))
 	require.ErrorIs(t, p.Healthy(), ladder.ErrClosed)
 	require.NoError(t, other.Healthy())
 }
 
 func TestPublisherHealthyWithAWrongPassword(t *testing.T) {
 	t.Parallel()
-	url := strings.Replace(rig.AsUser(t, brokertest.VHost(t), ".*", ".*", ".*"), ":secret@", ":mistyped@", 1)
-	p := rig.Connecting(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	url := strings.Replace(fixture.AsUser(t, brokertest.VHost(t), ".*", ".*", ".*"), ":secret@", ":mistyped@", 1)
+	p := fixture.Connecting(t, fixture.Small(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	waitForHealth(t, p, ladder.ErrAccessRefused)
 	assert.NotContains(t, p.Healthy().Error(), "mistyped")
 }
 
 func TestPublisherHealthyWithOtherArguments(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.OpenChannel(t, url)
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare(l.ParkingQueue(), true, false, false, false, nil)
 	require.NoError(t, err)
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		err := p.Healthy()
 		assert.ErrorAs(c, err, new(*ladder.TopologyMismatchError))
 		assert.Error(t, err, "it is not healthy for a moment")
-	}, patience.Limit, time.Millisecond)
+	}, testwait.Limit, time.Millisecond)
 
 	_, err = ch.QueueDelete(l.ParkingQueue(), false, false, false)
 	require.NoError(t, err)
@@ -79,9 +79,9 @@ func TestPublisherHealthyWithOtherArguments(t *testing.T) {
 
 func TestFaultPublisherHealthyInAMemoryAlarm(t *testing.T) {
 	broker := brokertest.Controlled(t)
-	p := rig.NewPublisher(t, rig.Small(t), ladder.PublisherConfig{Connection: rig.ConnectionTo(broker.VHost(t))})
-	end := rig.MemoryAlarm(t, broker)
-	ctx, published := rig.Unhurried(t), make(chan error, 1)
+	p := fixture.NewPublisher(t, fixture.Small(t), ladder.PublisherConfig{Connection: fixture.ConnectionTo(broker.VHost(t))})
+	end := fixture.MemoryAlarm(t, broker)
+	ctx, published := fixture.Unhurried(t), make(chan error, 1)
 	var blocked atomic.Bool
 	go func() { // the broker blocks a connection at its first publish in the alarm
 		var err error
@@ -93,6 +93,6 @@ func TestFaultPublisherHealthyInAMemoryAlarm(t *testing.T) {
 	waitForHealth(t, p, ladder.ErrBlocked)
 	blocked.Store(true)
 	end()
-	require.NoError(t, rig.Receive(t, published))
+	require.NoError(t, fixture.Receive(t, published))
 	waitForHealth(t, p, nil)
 }

@@ -18,15 +18,15 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestPublishFillsInAndKeeps(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	stamp := time.Now().Add(-time.Hour).Truncate(time.Second)
 	msg := amqp.Publishing{
 		ContentType: "text/plain", ContentEncoding: "identity", CorrelationId: "c", ReplyTo: "r",
@@ -40,13 +40,13 @@ func TestPublishFillsInAndKeeps(t *testing.T) {
 	}
 	before := maps.Clone(msg.Headers)
 	called := time.Now()
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 70*time.Millisecond, msg))
-	require.NoError(t, p.PublishAt(patience.Context(t), "work", called.Add(90*time.Millisecond), amqp.Publishing{}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 70*time.Millisecond, msg))
+	require.NoError(t, p.PublishAt(testwait.Context(t), "work", called.Add(90*time.Millisecond), amqp.Publishing{}))
 	assert.Equal(t, before, msg.Headers, "the caller's headers")
 	assert.Equal(t, amqp.Transient, msg.DeliveryMode)
 
 	list := got.WaitFor(t, 2)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	first, second := list[0], list[1]
 	if first.MessageId != "mine" { // order is not guaranteed
 		first, second = second, first
@@ -55,22 +55,22 @@ func TestPublishFillsInAndKeeps(t *testing.T) {
 		"string": "s", "int": int64(1 << 40), "nested": amqp.Table{"int": int64(1), "list": []any{int64(1), []byte{2}, nil}},
 		ladder.HeaderNotBefore: first.NotBefore.UnixMilli(),
 	}, first.Headers)
-	assert.WithinDuration(t, called.Add(70*time.Millisecond), first.NotBefore, patience.Limit)
+	assert.WithinDuration(t, called.Add(70*time.Millisecond), first.NotBefore, testwait.Limit)
 	assert.Equal(t, amqp.Persistent, first.DeliveryMode)
 	assert.Equal(t, []string{"text/plain", "identity", "c", "r", "mine", "t", "a", "body"},
 		[]string{first.ContentType, first.ContentEncoding, first.CorrelationId, first.ReplyTo, first.MessageId, first.Type, first.AppId, string(first.Body)})
 	assert.True(t, stamp.Equal(first.Timestamp))
 
 	assert.Len(t, second.MessageId, 26)
-	assert.WithinDuration(t, called, second.Timestamp, patience.Limit)
+	assert.WithinDuration(t, called, second.Timestamp, testwait.Limit)
 	assert.Equal(t, called.Add(90*time.Millisecond).UnixMilli(), second.NotBefore.UnixMilli())
 }
 
 func TestPublishRefuses(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url), MaxMessageBytes: 1000})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url), MaxMessageBytes: 1000})
 	long := strings.Repeat("x", 256)
 	for name, c := range map[string]struct {
 		m    ladder.Message
@@ -109,7 +109,7 @@ func TestPublishRefuses(t *testing.T) {
 				c.m.Destination = "work"
 			}
 			c.m.Destination = strings.TrimPrefix(c.m.Destination, "-")
-			err := p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "work"}, c.m, {Destination: "work"}})
+			err := p.PublishBatch(testwait.Context(t), []ladder.Message{{Destination: "work"}, c.m, {Destination: "work"}})
 			var batch *ladder.BatchError
 			require.ErrorAs(t, err, &batch)
 			require.Len(t, batch.Failed, 1)
@@ -127,10 +127,10 @@ func TestPublishRefuses(t *testing.T) {
 // including the headers that the broker adds.
 func TestPublishManyHeaders(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", l.Horizon(), amqp.Publishing{Headers: numbered(8176)}))
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", l.Horizon(), amqp.Publishing{Headers: amqp.Table{"a": make([]any, 8192), "t": numbered(8192)}}))
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", l.Horizon(), amqp.Publishing{Headers: numbered(8176)}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", l.Horizon(), amqp.Publishing{Headers: amqp.Table{"a": make([]any, 8192), "t": numbered(8192)}}))
 	got.WaitFor(t, 2)
 }
 
@@ -153,12 +153,12 @@ func endless() amqp.Table {
 // amqp091-go limits the nesting, and closes the connection over a deeper header.
 func TestPublishDeepHeader(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	deep, depth := any("bottom"), 0
 	for {
 		next := []any{deep}
-		if err := p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, amqp.Publishing{Headers: amqp.Table{"deep": next}}); err != nil {
+		if err := p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, amqp.Publishing{Headers: amqp.Table{"deep": next}}); err != nil {
 			require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 			break
 		}
@@ -171,20 +171,20 @@ func TestPublishDeepHeader(t *testing.T) {
 
 func TestPublishAtZeroTime(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	err := p.PublishAt(patience.Context(t), "work", time.Time{}, amqp.Publishing{})
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	err := p.PublishAt(testwait.Context(t), "work", time.Time{}, amqp.Publishing{})
 	require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 	assert.True(t, ladder.SafeToRetry(err))
 }
 
 func TestPublishOwnUserID(t *testing.T) {
 	t.Parallel()
-	l, target, got := rig.Declared(t)
+	l, target, got := fixture.Declared(t)
 	u, err := url.Parse(target)
 	require.NoError(t, err)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(target)})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{UserId: u.User.Username()}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(target)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{UserId: u.User.Username()}))
 	assert.Equal(t, u.User.Username(), got.WaitFor(t, 1)[0].UserId)
 }
 
@@ -193,22 +193,22 @@ func TestPublishOwnUserID(t *testing.T) {
 func TestPublishAgainWhatWasConsumed(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	deliveries, err := ch.Consume("work", "", true, false, false, false, nil)
 	require.NoError(t, err)
 	msg := amqp.Publishing{MessageId: "round", Headers: amqp.Table{"own": "header"}}
 	for round := 0; round < 12; {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 30*time.Millisecond, msg))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, msg))
 		select {
 		case d := <-deliveries:
 			msg = amqp.Publishing{MessageId: d.MessageId, Headers: d.Headers}
 			if _, waited := d.Headers["x-death"]; waited { // on a busy machine the delay can be over before it is sent
 				round++
 			}
-		case <-time.After(patience.Limit):
+		case <-time.After(testwait.Limit):
 			require.Fail(t, "lost", brokertest.LostOrEarly+"in round %d", round)
 		}
 	}
@@ -218,9 +218,9 @@ func TestPublishAgainWhatWasConsumed(t *testing.T) {
 func TestPublishConcurrently(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	ctx := patience.Context(t)
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	ctx := testwait.Context(t)
 	var publishing sync.WaitGroup
 	for range 50 {
 		publishing.Go(func() {
@@ -229,26 +229,26 @@ func TestPublishConcurrently(t *testing.T) {
 			}
 		})
 		publishing.Go(func() {
-			assert.NoError(t, p.PublishBatch(ctx, rig.Make20(t)))
+			assert.NoError(t, p.PublishBatch(ctx, fixture.Make20(t)))
 		})
 	}
 	publishing.Wait()
 	list := got.WaitFor(t, 50*30)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	assert.Len(t, list, 50*30)
 }
 
 func TestPublishBatchOfNone(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
-	assert.NoError(t, p.PublishBatch(patience.Context(t), nil))
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	assert.NoError(t, p.PublishBatch(testwait.Context(t), nil))
 }
 
 func TestPublishWithEndedContext(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 200 {
@@ -256,7 +256,7 @@ func TestPublishWithEndedContext(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 		require.True(t, ladder.SafeToRetry(err))
 	}
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "the only one"}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "the only one"}))
 	assert.Len(t, got.WaitFor(t, 1), 1)
 }
 
@@ -265,8 +265,8 @@ func TestPublishWithEndedContext(t *testing.T) {
 func TestPublishCancelledAtRandom(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	var mu sync.Mutex
 	unsent, confirmed := map[string]bool{}, map[string]bool{}
 	var publishing sync.WaitGroup
@@ -290,7 +290,7 @@ func TestPublishCancelledAtRandom(t *testing.T) {
 	publishing.Wait()
 	// They all went to one destination, which has 32 slots. If one message in a hundred lost its
 	// slot, none would be left.
-	require.NoError(t, p.PublishBatch(patience.Context(t), rig.Make20(t)))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), fixture.Make20(t)))
 	for _, a := range got.WaitFor(t, len(confirmed)+20) {
 		assert.False(t, unsent[a.MessageId], "%s was said not to be sent", a.MessageId)
 	}
@@ -300,10 +300,10 @@ func TestPublishCancelledAtRandom(t *testing.T) {
 func TestPublisherClose(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url, got := rig.Declared(t)
-	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.NoError(t, err)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	const callers = 50
 	errs := make([]error, callers)
 	var publishing sync.WaitGroup
@@ -324,75 +324,75 @@ func TestPublisherClose(t *testing.T) {
 	got.WaitFor(t, confirmed)
 	require.NoError(t, p.Close(ctx), "closing again")
 	require.ErrorIs(t, p.PublishDelayed(ctx, "work", 0, amqp.Publishing{}), ladder.ErrClosed)
-	require.ErrorIs(t, p.PublishBatch(ctx, rig.Make20(t)), ladder.ErrClosed)
+	require.ErrorIs(t, p.PublishBatch(ctx, fixture.Make20(t)), ladder.ErrClosed)
 }
 
 // TestPublisherStartsBeforeItsBroker shows that a service can start while its broker is down.
 func TestPublisherStartsBeforeItsBroker(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 	proxy, through := brokertest.Proxied(t, url)
 	proxy.Refuse()
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(through)})
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(through)})
 	require.ErrorIs(t, p.PublishDelayed(shortly(t), "work", 0, amqp.Publishing{}), ladder.ErrNotConnected)
 	result := make(chan error, 1)
 	go func() {
-		result <- p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "early bird"})
+		result <- p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "early bird"})
 	}()
 	proxy.Pass()
-	require.NoError(t, rig.Receive(t, result))
+	require.NoError(t, fixture.Receive(t, result))
 	assert.Equal(t, "early bird", got.WaitFor(t, 1)[0].MessageId)
 }
 
 // TestRefusedPublisherKeepsTrying grants the user's permissions only after publishes have failed.
 func TestRefusedPublisherKeepsTrying(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(rig.AsUser(t, url, "^$", ".*", "^$"))})
+	l, url, got := fixture.Declared(t)
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(fixture.AsUser(t, url, "^$", ".*", "^$"))})
 	for range 100 { // at once, or this would take longer than the test has
-		err := p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{})
+		err := p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{})
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 		require.True(t, ladder.SafeToRetry(err))
 	}
-	vhost := rig.VHostOf(t, url)
-	require.NoError(t, brokertest.For(t).Broker.AddUser(patience.Context(t), "user-"+vhost, "secret", vhost, ".*", ".*", ".*"))
-	require.Eventually(t, func() bool { return p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}) == nil }, patience.Limit, 10*time.Millisecond)
+	vhost := fixture.VHostOf(t, url)
+	require.NoError(t, brokertest.For(t).Broker.AddUser(testwait.Context(t), "user-"+vhost, "secret", vhost, ".*", ".*", ".*"))
+	require.Eventually(t, func() bool { return p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}) == nil }, testwait.Limit, 10*time.Millisecond)
 	got.WaitFor(t, 1)
 }
 
 func TestPublisherConnectErrors(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
-	l := rig.Small(t)
+	l := fixture.Small(t)
 
 	t.Run("wrong password", func(t *testing.T) {
 		t.Parallel()
-		err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost))})
+		err := connect(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(env.Broker.UserURL("nobody", "topsecret", env.VHost))})
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 		assert.NotContains(t, err.Error(), "topsecret")
 	})
 	t.Run("no such virtual host", func(t *testing.T) {
 		t.Parallel()
-		err := connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(env.Broker.URL("no such host"))})
+		err := connect(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(env.Broker.URL("no such host"))})
 		require.ErrorIs(t, err, ladder.ErrAccessRefused)
 	})
 	t.Run("nobody listens", func(t *testing.T) {
 		t.Parallel()
-		p := rig.Connecting(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo("amqp://guest:topsecret@127.0.0.1:1/")})
+		p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo("amqp://guest:topsecret@127.0.0.1:1/")})
 		var err error
 		require.Eventually(t, func() bool { // a busy machine can take longer than this deadline to try once
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 			defer cancel()
 			err = p.Ping(ctx)
 			return err == nil || strings.Contains(err.Error(), "127.0.0.1:1")
-		}, patience.Limit, time.Millisecond)
+		}, testwait.Limit, time.Millisecond)
 		require.ErrorIs(t, err, ladder.ErrNotConnected)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.NotContains(t, err.Error(), "topsecret")
 	})
 	t.Run("the second URL answers", func(t *testing.T) {
 		t.Parallel()
-		require.NoError(t, connect(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo("amqp://127.0.0.1:1/", env.URL, "amqp://127.0.0.1:1/")}))
+		require.NoError(t, connect(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo("amqp://127.0.0.1:1/", env.URL, "amqp://127.0.0.1:1/")}))
 	})
 }
 
@@ -402,29 +402,29 @@ func TestPublisherConnectErrors(t *testing.T) {
 func TestCutLoginsAreNoRefusal(t *testing.T) {
 	t.Parallel()
 	const cuts = 3
-	l, url, got := rig.Declared(t)
+	l, url, got := fixture.Declared(t)
 
 	t.Run("publisher", func(t *testing.T) {
 		t.Parallel()
 		proxy, through := brokertest.Proxied(t, url)
 		proxy.CutLogins(cuts)
-		p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(through)})
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}))
+		p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(through)})
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 		got.WaitFor(t, 1)
 	})
 	t.Run("consumer", func(t *testing.T) {
 		t.Parallel()
 		proxy, through := brokertest.Proxied(t, url)
 		proxy.CutLogins(cuts)
-		rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(through), Queue: "other"}, func(context.Context, *ladder.Delivery) error { return nil })
+		fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(through), Queue: "other"}, func(context.Context, *ladder.Delivery) error { return nil })
 	})
 	t.Run("wrong password", func(t *testing.T) {
 		t.Parallel()
 		env := brokertest.For(t)
 		proxy, through := brokertest.Proxied(t, env.Broker.UserURL("nobody", "secret", env.VHost))
 		proxy.CutLogins(1)
-		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rig.ConnectionTo(through), Queue: "other"})
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(through), Queue: "other"})
 		require.NoError(t, err)
-		require.ErrorIs(t, c.Run(patience.Context(t), func(context.Context, *ladder.Delivery) error { return nil }), ladder.ErrAccessRefused)
+		require.ErrorIs(t, c.Run(testwait.Context(t), func(context.Context, *ladder.Delivery) error { return nil }), ladder.ErrAccessRefused)
 	})
 }

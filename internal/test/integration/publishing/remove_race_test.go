@@ -13,8 +13,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // The class and the method of AMQP calls.
@@ -40,24 +40,24 @@ func removeAround(t *testing.T, l *ladder.Ladder, url, method, object string, me
 	paused, resume, ended := make(chan bool, 1), make(chan struct{}), make(chan error, 1)
 	call := append(append([]byte(method), 0, 0, byte(len(object))), object...)
 	conn, err := amqp.DialConfig(url, amqp.Config{Dial: func(network, address string) (net.Conn, error) {
-		conn, err := amqp.DefaultDial(patience.Limit)(network, address)
+		conn, err := amqp.DefaultDial(testwait.Limit)(network, address)
 		return pausingConn{conn, call, sync.OnceFunc(func() { paused <- true; <-resume })}, err
 	}})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	ctx, ch := rig.Unhurried(t), rig.ChannelOn(t, conn)
+	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, conn)
 	go func() { ended <- l.Remove(ctx, ch) }()
 	func() {
 		defer close(resume)
-		rig.Receive(t, paused)
+		fixture.Receive(t, paused)
 		meanwhile()
 	}()
-	return rig.Receive(t, ended)
+	return fixture.Receive(t, ended)
 }
 
 func TestRemoveBesideAPublisher(t *testing.T) {
 	t.Parallel()
-	l := rig.MustLadder(t, ladder.Config{Levels: 3, Unit: time.Hour})
+	l := fixture.MustLadder(t, ladder.Config{Levels: 3, Unit: time.Hour})
 	for name, c := range map[string]struct {
 		method, object string
 		passive        bool
@@ -75,21 +75,21 @@ func TestRemoveBesideAPublisher(t *testing.T) {
 			t.Parallel()
 			url := brokertest.VHost(t)
 			brokertest.UseLevels(t, url)
-			ch := rig.Declare(t, l, url)
-			p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Patient(url), Passive: c.passive})
+			ch := fixture.Declare(t, l, url)
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url), Passive: c.passive})
 			err := removeAround(t, l, url, c.method, c.object, func() {
-				require.ErrorIs(t, p.PublishDelayed(rig.Unhurried(t), "work", c.delay, amqp.Publishing{}), c.refusal)
+				require.ErrorIs(t, p.PublishDelayed(fixture.Unhurried(t), "work", c.delay, amqp.Publishing{}), c.refusal)
 			})
 			if c.says == "" {
 				require.NoError(t, err)
-				rig.RequireGone(t, l, url)
+				fixture.RequireGone(t, l, url)
 				return
 			}
 			require.ErrorContains(t, err, c.says)
 			assert.ErrorContains(t, err, "`ladder declare`")
 			require.NoError(t, ch.ExchangeDeclarePassive(l.DeliveryExchange(), "topic", true, false, false, false, nil), "destinations stay bound")
 			if c.keeps != "" {
-				rig.WaitForCount(t, url, c.keeps, 1)
+				fixture.WaitForCount(t, url, c.keeps, 1)
 			}
 		})
 	}

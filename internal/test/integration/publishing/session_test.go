@@ -21,14 +21,14 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func sessionConfig(urls ...string) session.Config {
 	return session.Config{
 		URLs: urls, Name: "session test", Heartbeat: 10 * time.Second,
-		DialTimeout: patience.Limit / 2, WriteTimeout: patience.Limit / 2, SetupTimeout: patience.Limit / 2,
+		DialTimeout: testwait.Limit / 2, WriteTimeout: testwait.Limit / 2, SetupTimeout: testwait.Limit / 2,
 	}
 }
 
@@ -38,7 +38,7 @@ func keepSession(t *testing.T, c session.Config, events session.Events) *session
 	t.Helper()
 	k := session.Keep(c, quietLogger, events)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience.Limit)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Limit)
 		defer cancel()
 		assert.NoError(t, k.Close(ctx))
 	})
@@ -48,7 +48,7 @@ func keepSession(t *testing.T, c session.Config, events session.Events) *session
 // failure returns why the first attempt to connect has failed.
 func failure(t *testing.T, c session.Config) error {
 	t.Helper()
-	ctx, cancel := context.WithCancel(patience.Context(t))
+	ctx, cancel := context.WithCancel(testwait.Context(t))
 	defer cancel()
 	_, err := keepSession(t, c, session.Events{}).Wait(ctx, true, func(error) { cancel() })
 	return err
@@ -68,7 +68,7 @@ func TestNextSessionIsAnother(t *testing.T) {
 		Up:   func(uint64) { tell("up") },
 		Lost: func(_ uint64, err error) { assert.Error(t, err); tell("lost") },
 	})
-	first, err := k.Current(patience.Context(t))
+	first, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Equal(t, uint64(1), first.Generation)
 	assert.NotEmpty(t, first.Version())
@@ -80,7 +80,7 @@ func TestNextSessionIsAnother(t *testing.T) {
 	proxy.Cut()
 	<-first.Done()
 	require.Error(t, first.Err())
-	second, err := k.Current(patience.Context(t))
+	second, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Equal(t, uint64(2), second.Generation)
 	assert.True(t, channel.IsClosed(), "the first is gone for good")
@@ -92,7 +92,7 @@ func TestNextSessionIsAnother(t *testing.T) {
 
 func TestClosedMainChannelEndsTheSession(t *testing.T) {
 	t.Parallel()
-	s, err := session.Open(patience.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
+	s, err := session.Open(testwait.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
 	require.NoError(t, err)
 	_, err = s.Channel.QueueDeclarePassive("no such queue", true, false, false, false, nil)
 	require.Error(t, err)
@@ -106,7 +106,7 @@ func TestClosedMainChannelEndsTheSession(t *testing.T) {
 // dropped, and the next call must say why.
 func TestTimeRunsOutWithTheAnswer(t *testing.T) {
 	t.Parallel()
-	s, err := session.Open(patience.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
+	s, err := session.Open(testwait.Context(t), sessionConfig(brokertest.For(t).URL), quietLogger)
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
@@ -114,7 +114,7 @@ func TestTimeRunsOutWithTheAnswer(t *testing.T) {
 		<-s.Done()
 		return nil
 	}))
-	err = s.Do(patience.Context(t), func(*amqp.Channel) error { return nil })
+	err = s.Do(testwait.Context(t), func(*amqp.Channel) error { return nil })
 	require.ErrorIs(t, s.ExplainTimeout(err), context.DeadlineExceeded)
 }
 
@@ -123,9 +123,9 @@ func TestTimeRunsOutWithTheAnswer(t *testing.T) {
 func TestDo(t *testing.T) {
 	t.Parallel()
 	k := keepSession(t, sessionConfig(brokertest.For(t).URL), session.Events{})
-	s, err := k.Current(patience.Context(t))
+	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
-	ctx := patience.Context(t)
+	ctx := testwait.Context(t)
 	var calling sync.WaitGroup
 	for i := range 20 {
 		calling.Go(func() {
@@ -157,7 +157,7 @@ func TestDoEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
 	k := keepSession(t, sessionConfig(through), session.Events{})
-	s, err := k.Current(patience.Context(t))
+	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	proxy.Stall(brokertest.Downstream)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -177,7 +177,7 @@ func TestCloseOfStalledSessionIsPrompt(t *testing.T) {
 	c := sessionConfig(through)
 	c.WriteTimeout, c.Heartbeat = time.Hour, time.Hour
 	k := session.Keep(c, quietLogger, session.Events{})
-	s, err := k.Current(patience.Context(t))
+	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	channel, _, err := s.OpenChannel()
 	require.NoError(t, err)
@@ -195,10 +195,10 @@ func TestCloseOfStalledSessionIsPrompt(t *testing.T) {
 	go func() { _ = k.Close(ctx); close(closed) }()
 	select {
 	case <-closed:
-	case <-time.After(patience.Limit / 4):
+	case <-time.After(testwait.Limit / 4):
 		require.Fail(t, "Close hangs")
 	}
-	_, err = k.Current(patience.Context(t))
+	_, err = k.Current(testwait.Context(t))
 	require.ErrorIs(t, err, session.ErrClosed)
 }
 
@@ -238,23 +238,23 @@ func (s *setup) SetUp(context.Context, *session.Session) error {
 
 func TestSetUpRunsOnceForAll(t *testing.T) {
 	t.Parallel()
-	s, err := keepSession(t, sessionConfig(brokertest.For(t).URL), session.Events{}).Current(patience.Context(t))
+	s, err := keepSession(t, sessionConfig(brokertest.For(t).URL), session.Events{}).Current(testwait.Context(t))
 	require.NoError(t, err)
 	fails := &setup{failures: 1, err: errors.New("passing")}
-	require.ErrorIs(t, s.SetUp(patience.Context(t), fails), fails.err)
-	require.Eventually(t, func() bool { return s.SetUp(patience.Context(t), fails) == nil }, patience.Limit, 10*time.Millisecond)
+	require.ErrorIs(t, s.SetUp(testwait.Context(t), fails), fails.err)
+	require.Eventually(t, func() bool { return s.SetUp(testwait.Context(t), fails) == nil }, testwait.Limit, 10*time.Millisecond)
 	assert.Equal(t, int32(2), fails.calls.Load(), "a failure counts for a second")
 
 	once := &setup{}
 	var asking sync.WaitGroup
 	for range 50 {
-		asking.Go(func() { assert.NoError(t, s.SetUp(patience.Context(t), once)) })
+		asking.Go(func() { assert.NoError(t, s.SetUp(testwait.Context(t), once)) })
 	}
 	asking.Wait()
 	assert.Equal(t, int32(1), once.calls.Load())
 	found := time.Now()
 	for range 2 {
-		require.NoError(t, s.SetUpAgain(patience.Context(t), once, found, errors.New("something is missing")))
+		require.NoError(t, s.SetUpAgain(testwait.Context(t), once, found, errors.New("something is missing")))
 		assert.Equal(t, int32(2), once.calls.Load())
 	}
 }
@@ -274,11 +274,11 @@ func TestCredentialsAreAskedForEachDial(t *testing.T) {
 	proxy, through := brokertest.Proxied(t, c.URLs[0])
 	c.URLs = []string{through}
 	k := keepSession(t, c, session.Events{})
-	s, err := k.Current(patience.Context(t))
+	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	proxy.Cut()
 	<-s.Done()
-	_, err = k.Current(patience.Context(t))
+	_, err = k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, asked, 2)
 	assert.Equal(t, u.User.Username(), s.User)
@@ -287,12 +287,12 @@ func TestCredentialsAreAskedForEachDial(t *testing.T) {
 func TestLogsHaveNoPassword(t *testing.T) {
 	t.Parallel()
 	env := brokertest.For(t)
-	var log rig.LockedBuffer
+	var log fixture.LockedBuffer
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	k := session.Keep(sessionConfig(env.Broker.UserURL("nobody", "topsecret", env.VHost)), logger, session.Events{})
-	_, err := k.Ready(patience.Context(t))
+	_, err := k.Ready(testwait.Context(t))
 	require.Error(t, err)
-	require.NoError(t, k.Close(patience.Context(t)))
+	require.NoError(t, k.Close(testwait.Context(t)))
 	assert.True(t, session.Refused(err))
 	assert.Contains(t, log.String(), "connecting failed")
 	assert.NotContains(t, log.String(), "topsecret")
@@ -350,19 +350,19 @@ func TestTLS(t *testing.T) {
 	c := sessionConfig(target)
 	c.TLS = &tls.Config{RootCAs: trusted, MinVersion: tls.VersionTLS12}
 	k := keepSession(t, c, session.Events{})
-	s, err := k.Current(patience.Context(t))
+	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	assert.Equal(t, uint64(1), s.Generation)
 	assert.Empty(t, c.TLS.ServerName, "the caller's configuration is not changed")
 
 	// A message that amqp091-go cannot read leaves the connection open.
-	require.NoError(t, s.Do(patience.Context(t), func(ch *amqp.Channel) error {
+	require.NoError(t, s.Do(testwait.Context(t), func(ch *amqp.Channel) error {
 		q, err := ch.QueueDeclare("", false, false, true, false, nil)
 		require.NoError(t, err)
 		deliveries, err := ch.Consume(q.Name, "", true, false, false, false, nil)
 		require.NoError(t, err)
 		require.NoError(t, ch.Publish("", q.Name, false, false, amqp.Publishing{Headers: amqp.Table{"many": make([]any, 9000)}}))
-		_, cut := session.Cut(rig.Receive(t, deliveries).Headers)
+		_, cut := session.Cut(fixture.Receive(t, deliveries).Headers)
 		assert.True(t, cut)
 		return nil
 	}))

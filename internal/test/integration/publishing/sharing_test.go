@@ -18,8 +18,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestSharedConnection has 50 consumers and a publisher on two connections. All of them retry, and
@@ -27,9 +27,9 @@ import (
 func TestSharedConnection(t *testing.T) {
 	t.Parallel()
 	consumers := make([]*ladder.Consumer, 50)
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
-	var o rig.Handled
+	var o fixture.Handled
 	shared := brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: &o})
 	for i := range consumers {
 		var err error
@@ -39,14 +39,14 @@ func TestSharedConnection(t *testing.T) {
 		})
 		require.NoError(t, err)
 	}
-	stop := rig.StartAtOnce(t, func(_ context.Context, d *ladder.Delivery) error {
+	stop := fixture.StartAtOnce(t, func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt == 1 {
-			return rig.ErrTest
+			return fixture.ErrTest
 		}
 		return nil
 	}, consumers...)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "all", 10*time.Millisecond, amqp.Publishing{}))
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "all", 10*time.Millisecond, amqp.Publishing{}))
 	outcomes := map[ladder.Outcome]int{}
 	for _, e := range o.WaitFor(t, 2*len(consumers)) {
 		outcomes[e.Outcome]++
@@ -55,13 +55,13 @@ func TestSharedConnection(t *testing.T) {
 	assert.Equal(t, 2, proxy.Connections())
 
 	require.NoError(t, stop())
-	require.Eventually(t, func() bool { return proxy.Connections() == 1 }, patience.Limit, time.Millisecond, "the publisher's stays")
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "all", 0, amqp.Publishing{}))
-	require.NoError(t, p.Close(patience.Context(t)))
-	require.Eventually(t, func() bool { return proxy.Connections() == 0 }, patience.Limit, time.Millisecond)
-	again := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
-	require.NoError(t, again.PublishDelayed(patience.Context(t), "all", 0, amqp.Publishing{}))
-	require.ErrorIs(t, p.Ping(patience.Context(t)), ladder.ErrClosed)
+	require.Eventually(t, func() bool { return proxy.Connections() == 1 }, testwait.Limit, time.Millisecond, "the publisher's stays")
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "all", 0, amqp.Publishing{}))
+	require.NoError(t, p.Close(testwait.Context(t)))
+	require.Eventually(t, func() bool { return proxy.Connections() == 0 }, testwait.Limit, time.Millisecond)
+	again := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
+	require.NoError(t, again.PublishDelayed(testwait.Context(t), "all", 0, amqp.Publishing{}))
+	require.ErrorIs(t, p.Ping(testwait.Context(t)), ladder.ErrClosed)
 }
 
 // TestLostChannel deletes the queue of one consumer. The consumer declares it again, and its
@@ -72,14 +72,14 @@ func TestSharedConnection(t *testing.T) {
 func TestLostChannel(t *testing.T) {
 	t.Parallel()
 	brokertest.Quick(t)
-	l, url := rig.Small(t), brokertest.VHost(t)
+	l, url := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, url)
-	o := &rig.Outcomes{}
+	o := &fixture.Outcomes{}
 	shared := brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: o})
 	ends := make(chan error, 1)
 	begun := make(chan struct{})
 	release := make(chan struct{})
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
 		close(begun)
 		select {
 		case <-ctx.Done():
@@ -90,29 +90,29 @@ func TestLostChannel(t *testing.T) {
 		return nil
 	})
 	got := make(chan string, 10)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work", Destinations: []string{"work"}}, func(_ context.Context, d *ladder.Delivery) error {
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work", Destinations: []string{"work"}}, func(_ context.Context, d *ladder.Delivery) error {
 		got <- string(d.Body)
 		return nil
 	})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "neighbour", 0, amqp.Publishing{}))
-	rig.Receive(t, begun)
-	ch := rig.OpenChannel(t, url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: shared})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "neighbour", 0, amqp.Publishing{}))
+	fixture.Receive(t, begun)
+	ch := fixture.OpenChannel(t, url)
 	proxy.Stall(brokertest.Upstream)
 	_, err := ch.QueueDelete("work", false, false, false)
 	require.NoError(t, err)
 	proxy.Pass()
 	require.Eventually(t, func() bool {
-		require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{Body: []byte("back")}))
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte("back")}))
 		select {
 		case <-got:
 			return true
 		case <-time.After(200 * time.Millisecond):
 			return false
 		}
-	}, patience.Limit, time.Millisecond)
+	}, testwait.Limit, time.Millisecond)
 	close(release)
-	require.NoError(t, rig.Receive(t, ends))
+	require.NoError(t, fixture.Receive(t, ends))
 	_, events := o.Seen()
 	assert.Equal(t, []string{"up", "up"}, events)
 }
@@ -168,19 +168,19 @@ func (g *garbler) Write(b []byte) (int, error) {
 // Unreadable headers end no connection.
 func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 	t.Parallel()
-	l, url := rig.Small(t), brokertest.VHost(t)
-	o := &rig.Outcomes{}
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	o := &fixture.Outcomes{}
 	shared := brokertest.Steered(&ladder.Connection{URLs: []string{garbling(t, url, "poison")}, Observer: o})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	begun := make(chan context.Context, 1000)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour", Destinations: []string{"neighbour"}}, func(ctx context.Context, _ *ladder.Delivery) error {
 		begun <- ctx
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "neighbour", 0, amqp.Publishing{}))
-	rig.Receive(t, begun)
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work"}, func(context.Context, *ladder.Delivery) error { return nil })
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "neighbour", 0, amqp.Publishing{}))
+	fixture.Receive(t, begun)
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work"}, func(context.Context, *ladder.Delivery) error { return nil })
 	losses := func() (n int) {
 		_, events := o.Seen()
 		for _, e := range events {
@@ -195,14 +195,14 @@ func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 	for range 40 {
 		deep = amqp.Table{"deeper": deep}
 	}
-	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: deep}))
-	rig.WaitForCount(t, url, "work.failed", 1)
+	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Headers: deep}))
+	fixture.WaitForCount(t, url, "work.failed", 1)
 	require.Zero(t, losses())
 
-	require.NoError(t, rig.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Body: []byte("poison")}))
-	again := rig.Receive(t, begun)
+	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{Body: []byte("poison")}))
+	again := fixture.Receive(t, begun)
 	before := losses()
-	require.Eventually(t, func() bool { return losses() >= before+2 }, patience.Limit, time.Millisecond)
+	require.Eventually(t, func() bool { return losses() >= before+2 }, testwait.Limit, time.Millisecond)
 	assert.NoError(t, again.Err(), "the neighbour was interrupted again")
 }
 
@@ -211,14 +211,14 @@ func TestPoisonEndsTheSharedConnectionOnce(t *testing.T) {
 func TestClosingAChannelHarmsNoNeighbour(t *testing.T) {
 	t.Parallel()
 	const messages, timeout = 100, 50 * time.Millisecond
-	l, url := rig.Small(t), brokertest.VHost(t)
-	o := &rig.Outcomes{}
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	o := &fixture.Outcomes{}
 	shared := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
-	rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour"}, func(context.Context, *ladder.Delivery) error { return nil })
-	ch := rig.OpenChannel(t, url)
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour"}, func(context.Context, *ladder.Delivery) error { return nil })
+	ch := fixture.OpenChannel(t, url)
 	for range 20 {
 		var begun atomic.Int64
-		stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work", Concurrency: messages, ShutdownTimeout: timeout},
+		stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work", Concurrency: messages, ShutdownTimeout: timeout},
 			func(ctx context.Context, _ *ladder.Delivery) error {
 				begun.Add(1)
 				<-ctx.Done() // at four fifths of the timeout
@@ -228,7 +228,7 @@ func TestClosingAChannelHarmsNoNeighbour(t *testing.T) {
 		for range messages {
 			require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
 		}
-		require.Eventually(t, func() bool { return begun.Load() >= messages }, patience.Limit, time.Millisecond)
+		require.Eventually(t, func() bool { return begun.Load() >= messages }, testwait.Limit, time.Millisecond)
 		_ = stop() // in time or not
 	}
 	_, events := o.Seen()

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 // TestPublishWithSlack checks the keys that publishers write. With a unit of a minute, a message
@@ -24,17 +24,17 @@ func TestPublishWithSlack(t *testing.T) {
 	const delay = 1023 * time.Minute
 	url := brokertest.VHost(t)
 	brokertest.UseLevels(t, url)
-	publisher := func(slack float64) (*ladder.Publisher, *rig.Outcomes) {
-		o := &rig.Outcomes{}
-		l := rig.MustLadder(t, ladder.Config{Name: "slack", Unit: time.Minute, Levels: 12, Slack: slack})
-		return rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})}), o
+	publisher := func(slack float64) (*ladder.Publisher, *fixture.Outcomes) {
+		o := &fixture.Outcomes{}
+		l := fixture.MustLadder(t, ladder.Config{Name: "slack", Unit: time.Minute, Levels: 12, Slack: slack})
+		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})}), o
 	}
 	exact, exactOutcomes := publisher(0)
 	loose, looseOutcomes := publisher(0.01)
 	for _, c := range []struct {
 		name     string
 		p        *ladder.Publisher
-		outcomes *rig.Outcomes
+		outcomes *fixture.Outcomes
 		opts     []ladder.PublishOption
 		hops     int
 	}{
@@ -48,9 +48,9 @@ func TestPublishWithSlack(t *testing.T) {
 		{"longest slack", exact, exactOutcomes, []ladder.PublishOption{ladder.WithSlack(math.MaxInt64)}, 1},
 	} {
 		before, _ := c.outcomes.Seen()
-		require.NoError(t, c.p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}, c.opts...), c.name)
-		require.NoError(t, c.p.PublishAt(patience.Context(t), "work", time.Now().Add(delay), amqp.Publishing{}, c.opts...), c.name)
-		require.NoError(t, c.p.PublishBatch(patience.Context(t), []ladder.Message{
+		require.NoError(t, c.p.PublishDelayed(testwait.Context(t), "work", delay, amqp.Publishing{}, c.opts...), c.name)
+		require.NoError(t, c.p.PublishAt(testwait.Context(t), "work", time.Now().Add(delay), amqp.Publishing{}, c.opts...), c.name)
+		require.NoError(t, c.p.PublishBatch(testwait.Context(t), []ladder.Message{
 			{Destination: "work", Delay: delay}, {Destination: "work", At: time.Now().Add(delay)},
 		}, c.opts...), c.name)
 		events, _ := c.outcomes.Seen()
@@ -63,20 +63,20 @@ func TestPublishWithSlack(t *testing.T) {
 
 func TestPublishRefusesNegativeSlack(t *testing.T) {
 	t.Parallel()
-	l, url, got := rig.Declared(t)
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.ConnectionTo(url)})
+	l, url, got := fixture.Declared(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	for _, slack := range []time.Duration{-1, math.MinInt64} {
 		for _, err := range []error{
-			p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{}, ladder.WithSlack(slack)),
-			p.PublishAt(patience.Context(t), "work", time.Now(), amqp.Publishing{}, ladder.WithSlack(slack)),
-			p.PublishBatch(patience.Context(t), []ladder.Message{{Destination: "work"}, {Destination: "work"}}, ladder.WithSlack(slack)),
+			p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}, ladder.WithSlack(slack)),
+			p.PublishAt(testwait.Context(t), "work", time.Now(), amqp.Publishing{}, ladder.WithSlack(slack)),
+			p.PublishBatch(testwait.Context(t), []ladder.Message{{Destination: "work"}, {Destination: "work"}}, ladder.WithSlack(slack)),
 		} {
 			require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 			assert.ErrorContains(t, err, "WithSlack "+slack.String()+": must not be negative")
 			assert.True(t, ladder.SafeToRetry(err))
 		}
 	}
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", 0, amqp.Publishing{MessageId: "the only one"}))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{MessageId: "the only one"}))
 	list := got.WaitFor(t, 1)
 	require.Len(t, list, 1)
 	assert.Equal(t, "the only one", list[0].MessageId)
@@ -87,25 +87,25 @@ func TestPublishRefusesNegativeSlack(t *testing.T) {
 func TestSlackThroughTheBroker(t *testing.T) {
 	t.Parallel()
 	const messages, delay, slack = 50, 1270 * time.Millisecond, 400 * time.Millisecond
-	l := rig.MustLadder(t, ladder.Config{Name: "slack", Unit: 10 * time.Millisecond, Levels: 9})
+	l := fixture.MustLadder(t, ladder.Config{Name: "slack", Unit: 10 * time.Millisecond, Levels: 9})
 	url := brokertest.VHost(t)
-	ch := rig.Declare(t, l, url)
-	rig.DeclareBound(t, ch, l, "work", "work")
-	got := rig.Collect(t, ch, l, "work")
-	o := &rig.Outcomes{}
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "work", "work")
+	got := fixture.Collect(t, ch, l, "work")
+	o := &fixture.Outcomes{}
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})})
 
 	batch := make([]ladder.Message, messages)
 	for i := range batch {
-		batch[i] = ladder.Message{Destination: "work", Delay: delay, Publishing: amqp.Publishing{Body: rig.Body(i)}}
+		batch[i] = ladder.Message{Destination: "work", Delay: delay, Publishing: amqp.Publishing{Body: fixture.Body(i)}}
 	}
 	called := time.Now()
-	require.NoError(t, p.PublishBatch(patience.Context(t), batch, ladder.WithSlack(slack)))
+	require.NoError(t, p.PublishBatch(testwait.Context(t), batch, ladder.WithSlack(slack)))
 	events, _ := o.Seen()
 	require.Len(t, events, messages)
 
 	list := got.WaitFor(t, messages)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	require.Len(t, list, messages)
 	for _, a := range list {
 		// The header has the requested due time, so the lateness includes the slack.
@@ -127,14 +127,14 @@ func TestSlackThroughTheBroker(t *testing.T) {
 func TestSlackAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	const delay, outage, slack = 6 * time.Second, 3 * time.Second, time.Second
-	l := rig.MustLadder(t, ladder.Config{Name: "slack", Unit: 100 * time.Millisecond, Levels: 8})
+	l := fixture.MustLadder(t, ladder.Config{Name: "slack", Unit: 100 * time.Millisecond, Levels: 8})
 	p, got, reconnect := cutOffPublisher(t, l)
 	began := time.Now()
 	time.AfterFunc(outage, reconnect)
-	require.NoError(t, p.PublishDelayed(patience.Context(t), "work", delay, amqp.Publishing{}, ladder.WithSlack(slack)))
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", delay, amqp.Publishing{}, ladder.WithSlack(slack)))
 
 	list := got.WaitFor(t, 1)
-	rig.RequireOnTime(t, list)
+	fixture.RequireOnTime(t, list)
 	units, _, err := l.ParseKey(list[0].RoutingKey)
 	require.NoError(t, err)
 	// It was not written before the outage was over.

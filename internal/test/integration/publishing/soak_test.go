@@ -17,8 +17,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/integration/rig"
-	"github.com/rabbitladder/ladder/internal/test/patience"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 var soak = flag.Duration("soak", 0, "how long TestFaultSoak runs; 0 skips it")
@@ -30,7 +30,7 @@ func TestFaultSoak(t *testing.T) {
 		t.Skip("takes minutes: make soak")
 	}
 	const rate, publishers = 500, 16 // messages per second
-	l, direct := rig.FaultLadder(t), brokertest.VHost(t)
+	l, direct := fixture.FaultLadder(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, direct)
 
 	// The counters are allocated beforehand, so that they do not grow themselves.
@@ -38,7 +38,7 @@ func TestFaultSoak(t *testing.T) {
 	arrived := make([]atomic.Uint32, most)
 	confirmed := make([]atomic.Bool, most)
 	var early atomic.Int64
-	stop := rig.Start(t, l, ladder.ConsumerConfig{Connection: rig.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}},
+	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, through), Queue: "work", Destinations: []string{"work"}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			arrived[binary.BigEndian.Uint64(d.Body)].Add(1)
 			if d.Lateness < 0 {
@@ -46,7 +46,7 @@ func TestFaultSoak(t *testing.T) {
 			}
 			return nil
 		})
-	p := rig.NewPublisher(t, l, ladder.PublisherConfig{Connection: rig.Impatient(nil, through), Timeout: 2 * patience.Limit})
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(nil, through), Timeout: 2 * testwait.Limit})
 
 	var published, cuts atomic.Int64
 	work := make(chan int)
@@ -95,7 +95,7 @@ func TestFaultSoak(t *testing.T) {
 	}
 	close(work)
 	publishing.Wait()
-	rig.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, p)
 	count := func() (missing, duplicates int) {
 		for i := range arrived {
 			n := int(arrived[i].Load())
@@ -106,7 +106,7 @@ func TestFaultSoak(t *testing.T) {
 		}
 		return missing, duplicates
 	}
-	require.Eventually(t, func() bool { missing, _ := count(); return missing == 0 }, 2*patience.Limit, 100*time.Millisecond)
+	require.Eventually(t, func() bool { missing, _ := count(); return missing == 0 }, 2*testwait.Limit, 100*time.Millisecond)
 	_, duplicates := count()
 	t.Logf("%d published, %d cuts, %d duplicates, %d early", published.Load(), cuts.Load(), duplicates, early.Load())
 	assert.Zero(t, early.Load(), brokertest.LostOrEarly)

@@ -1,0 +1,129 @@
+package backpressure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+)
+
+// unlimited stands for a limit that a queue does not have.
+const unlimited = math.MaxInt64
+
+// limits are the most ready messages and bytes that a queue holds, and for how long.
+type limits struct {
+	amount
+	countsHeaders bool // towards the bytes
+
+	expires     bool // it has a message TTL
+	ttl         time.Duration
+	deadLetters bool // it has a dead-letter exchange
+}
+
+// limitsOf returns the limits of a type of queue. setting returns the value of a policy's key.
+func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)) limits {
+	limit := func(key string) int64 {
+		// A stream's limit is its retention: it always takes new messages.
+		if value, ok := setting(key); ok && value >= 0 && kind != "stream" {
+			return value
+		}
+		return unlimited
+	}
+	l := limits{amount: amount{limit("max-length"), limit("max-length-bytes")}, countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0)}
+	if ms := limit("message-ttl"); ms < int64(unlimited/time.Millisecond) {
+		l.expires, l.ttl = true, time.Duration(ms)*time.Millisecond
+	}
+	return l
+}
+
+func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited || l.expires }
+
+func (l limits) String() string {
+	var parts []string
+	if l.messages != unlimited {
+		parts = append(parts, fmt.Sprint("max-length ", l.messages))
+	}
+	if l.bytes != unlimited {
+		parts = append(parts, fmt.Sprint("max-length-bytes ", l.bytes))
+	}
+	if l.expires {
+		parts = append(parts, fmt.Sprint("a message TTL of ", l.ttl))
+	}
+	return cmp.Or(strings.Join(parts, " and "), "unknown policies")
+}
+
+// size returns what a message counts towards the limits.
+func (l limits) size(load Load) amount {
+	if l.countsHeaders {
+		return amount{1, load.body + load.headers}
+	}
+	return amount{1, load.body}
+}
+
+// learn finds the limits of a queue through the management API, or else its arguments through AMQP.
+func (q *queue) learn(ctx context.Context) error {
+	g, why := q.gate, "this needs the management API"
+	if g.Site.Management != nil {
+		err := q.ask(ctx)
+		if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
+			return err
+		}
+		why = err.Error()
+	}
+	facts, _ := declare.Learn(ctx, g.session, q.name, map[string]any{})
+	kind, _ := facts.Arguments["x-queue-type"].(string)
+	q.limits = limitsOf(kind, g.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
+	q.limits.deadLetters, q.blind = facts.Arguments["x-dead-letter-exchange"] != nil, true
+	if facts.Arguments != nil {
+		g.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+		return nil
+	}
+	err := g.session.DoAbout(ctx, q.name, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
+		return err
+	})
+	if broker.IsNotFound(err) {
+		q.missing = !g.Indirect // a destination can lead to another queue than it names
+		q.uncounted = true
+		return nil
+	}
+	if _, refused := broker.Refusal(err); err != nil && !refused && !errors.Is(err, session.ErrGarbled) {
+		return err
+	}
+	g.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+	return nil
+}
+
+// ask reads the limits and the statistics of a queue from the management API.
+func (q *queue) ask(ctx context.Context) error {
+	at := q.gate.Site
+	found, err := at.Management.Queue(ctx, at.VHost, q.name)
+	if err != nil {
+		return err
+	}
+	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.gate.session.Version()}}
+	// Without the policies, the queue's effective definition decides, which comes with its statistics.
+	err = snapshot.LookAtPolicies(ctx, at, s)
+	if q.blind = err != nil && found.Effective == nil && found.Messages == nil; q.blind {
+		q.gate.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
+	}
+	q.limits = limitsOf(found.Type, s.Broker.Version, func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) })
+	q.limits.deadLetters = s.Setting(found, "dead-letter-exchange") != nil
+	q.asked, q.reported = time.Now(), nil
+	if found.Ready != nil && found.ReadyBytes != nil {
+		q.reported = &amount{*found.Ready, *found.ReadyBytes}
+	}
+	return nil
+}

@@ -1,0 +1,24 @@
+package backpressure
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestAMatchingCountProvesNoSize(t *testing.T) {
+	t.Parallel()
+	own := amount{9, 90}
+	for _, consumers := range []int{0, 1} {
+		for _, reported := range []*amount{{9, 9000}, {}, nil} {
+			q := &queue{gate: &Gate{}, limits: limits{amount: amount{unlimited, 10_000}}, consumers: consumers}
+			q.estimate() // it is empty
+			q.sinceEmpty, q.recent = own, []portion{{own, time.Now()}}
+			q.ready, q.reported = 9, reported
+			q.estimate()
+			trusted := q.weighed && q.used.bytes < 9000
+			assert.Equal(t, consumers == 0 && (reported == nil || reported.bytes == 0), trusted, "%d consumers, %v", consumers, reported)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// ErrNoStream means that the journal's stream does not exist.
+var ErrNoStream = errors.New("the stream does not exist")
+
+// JournalFlags returns the flags of the command that select a ladder with its journal.
+func JournalFlags(l *ladder.Ladder) string {
+	if l.Config().Journal {
+		return Internals.CommandFlags(l)
+	}
+	return Internals.CommandFlags(l) + "--journal "
+}
+
+// Journal returns the ladder's journal.
+func (at *Site) Journal() journal.Stream {
+	return journal.Stream{Name: at.Ladder.JournalStream(), Session: at.Session, Logger: at.Logger}
+}
+
+// HasJournal reports whether the journal's stream exists. The broker logs each look for a missing
+// queue, so it avoids one where the ladder is not known to have a journal.
+func (at *Site) HasJournal(ctx context.Context) (exists bool, err error) {
+	name := at.Ladder.JournalStream()
+	if at.Management != nil {
+		q, err := at.Management.Queue(ctx, at.VHost, name)
+		if err == nil || errors.Is(err, management.ErrNotFound) {
+			return err == nil && q.Type == "stream", nil
+		}
+		if !CanContinueWithoutAPI(ctx, err) {
+			return false, err
+		}
+	}
+	err = at.Connected(ctx, func(s *session.Session) error {
+		if !at.Ladder.Config().Journal {
+			// Like a mark, the journal's exchange is in use as long as it is bound.
+			var bound bool
+			err := s.Call(ctx, func() (err error) {
+				bound, err = entry.Mark(name).Peek(ctx, s, false)
+				return err
+			})
+			if errors.Is(err, session.ErrAccessRefused) {
+				return nil
+			}
+			if !bound {
+				return err
+			}
+		}
+		err := declare.LookFor(ctx, s, name)
+		if exists = err == nil; errors.Is(err, session.ErrMissing) {
+			return nil
+		}
+		return err
+	})
+	return exists, err
+}
+
+// ReadJournal calls f with a reader. Only a node with a replica can deliver a stream's messages, so
+// it tries one URL after the other.
+func (at *Site) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
+	name := at.Ladder.JournalStream()
+	if at.Management != nil { // it keeps a missing stream out of the broker's log
+		if exists, err := at.HasJournal(ctx); err == nil && !exists {
+			return ErrNoStream
+		}
+	}
+	for _, i := range rand.Perm(len(at.Session.URLs)) {
+		node := *at
+		node.Session.URLs = at.Session.URLs[i : i+1]
+		failure := node.Connected(ctx, func(s *session.Session) error {
+			return f(&journal.Reader{On: s, Stream: name, Patience: cmp.Or(deadline.Limit(ctx), at.Session.SetupTimeout)})
+		})
+		switch {
+		case failure == nil:
+			return nil
+		case IsNotFound(failure):
+			return ErrNoStream
+		case errors.Is(failure, ladder.ErrAccessRefused) && strings.Contains(failure.Error(), name):
+			return fmt.Errorf("ladder: read %s: %w; try `ladder %spermissions reader`", name, failure, Internals.CommandFlags(at.Ladder))
+		case declare.LacksReplica(failure):
+			err = fmt.Errorf("%w; connect to a node that has a replica, or add one with `rabbitmq-streams add_replica`", failure)
+		case !errors.Is(failure, ladder.ErrNotConnected) || ctx.Err() != nil:
+			return fmt.Errorf("ladder: read %s: %w", name, failure)
+		default:
+			err = cmp.Or(err, failure)
+		}
+	}
+	return fmt.Errorf("ladder: read %s: %w", name, err)
+}

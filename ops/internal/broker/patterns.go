@@ -1,0 +1,52 @@
+package broker
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+)
+
+// ObjectPattern matches the names of all objects of a ladder.
+func ObjectPattern(l *ladder.Ladder) string {
+	if !FormatOf(l).Prefixed {
+		return PublishPattern(l)
+	}
+	return regexp.QuoteMeta(l.String() + ".")
+}
+
+// PublishPattern matches the exchanges that publishers write to, and the queues that they bind.
+func PublishPattern(l *ladder.Ladder) string {
+	if !FormatOf(l).Prefixed {
+		level := strings.TrimRight(l.Level(0), "0")
+		return "(" + regexp.QuoteMeta(level) + "[0-9]+$|" + regexp.QuoteMeta(l.DeliveryExchange()) + "$)"
+	}
+	if len(l.HoldingQueues()) > 0 {
+		return ObjectPattern(l) + "(level-|hold-|echo-|delivery$)"
+	}
+	return ObjectPattern(l) + "(level-|delivery$)"
+}
+
+// RosterPattern matches the queues in which the consumers with a RateLimit count each other.
+func RosterPattern(l *ladder.Ladder) string {
+	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
+}
+
+// AnyGeometry matches the part of an object's name that follows the ladder's name, such as
+// ".25x1s.".
+const AnyGeometry = `\.\d+x\d+(ms|s|m|h)\.`
+
+// AnyOf matches names that begin with one of the patterns. Without patterns, it matches no name.
+func AnyOf(patterns ...string) string {
+	switch len(patterns) {
+	case 0:
+		return Nothing
+	case 1:
+		return "^" + patterns[0]
+	}
+	return "^(" + strings.Join(patterns, "|") + ")"
+}
+
+// Nothing matches no name.
+const Nothing = "^$"

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// ReplayExchanges lead replayed messages into their queues with the routing key that they first
+// had. The default exchange would replace that key by the queue's name, and the queue's dead-letter
+// exchange might then route the message nowhere.
+type ReplayExchanges struct {
+	Site    *Site
+	Refused func(queue string, err error) // is called if the user lacks a permission
+	byQueue map[string]string             // "" if the broker has refused the exchange
+}
+
+// For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
+// It returns "" if the queue is missing or the user lacks a permission.
+func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue string) (string, error) {
+	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, on.VHost()) {
+		return name, nil
+	}
+	if e.byQueue == nil {
+		e.byQueue = map[string]string{}
+	}
+	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
+	e.byQueue[queue] = name
+	err := session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
+		// If the process is killed, the exchange ends with the queue.
+		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
+			return err
+		}
+		return ch.QueueBind(queue, "", name, false, nil)
+	}))
+	if !session.Refused(err) {
+		return name, err
+	}
+	deleteExchange(ctx, on, name)
+	e.byQueue[queue] = ""
+	if errors.Is(err, session.ErrAccessRefused) {
+		e.Refused(queue, err)
+	}
+	return "", nil
+}
+
+// Close deletes the exchanges, even if ctx has ended.
+func (e *ReplayExchanges) Close(ctx context.Context, on *session.Session) {
+	for _, name := range e.byQueue {
+		if name != "" {
+			deleteExchange(ctx, on, name)
+		}
+	}
+}
+
+func deleteExchange(ctx context.Context, on *session.Session, name string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	// Nothing is published to an exchange that stays behind.
+	_ = on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
+}

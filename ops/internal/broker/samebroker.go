@@ -1,0 +1,181 @@
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// spreading is how long a new connection or queue may take to appear in the management API.
+const spreading = 2 * time.Second
+
+// RequireSameCluster returns an error if there is proof that the management API belongs to another
+// cluster than the AMQP URLs. It declares a queue only if the API does not show our connections.
+func (at *Site) RequireSameCluster(ctx context.Context, api *management.Client) error {
+	overview, err := api.Overview(ctx)
+	if err != nil {
+		return err
+	}
+	var user string
+	var shown bool
+	if err := at.Connected(ctx, func(s *session.Session) error {
+		if ours, theirs := s.Cluster(), overview.ClusterName; namedApart(ours, theirs) {
+			return fmt.Errorf("%w: ManagementURL %s belongs to cluster %q, but the AMQP URL to cluster %q", ladder.ErrInvalidConfig, api, theirs, ours)
+		}
+		user, shown = s.User, showsAddress(ctx, api, s)
+		return nil
+	}); err != nil || shown {
+		return err
+	}
+	if at.isElsewhere(ctx, api, user) && ctx.Err() == nil {
+		return fmt.Errorf("%w: ManagementURL %s belongs to another broker than the AMQP URL", ladder.ErrInvalidConfig, api)
+	}
+	return context.Cause(ctx)
+}
+
+// namedApart tells whether two names must be of different clusters. Unless a name is configured,
+// each node reports a different one, such as rabbit@host.
+func namedApart(a, b string) bool {
+	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
+}
+
+// showsAddress tells whether the API lists a connection from the session's address and port. That
+// identifies the broker better than a name, which two clusters can share.
+func showsAddress(ctx context.Context, api *management.Client, s *session.Session) bool {
+	names, _ := api.Connections(ctx, s.VHost(), s.User)
+	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })
+}
+
+// isElsewhere tells whether the API misses a new queue or, if we may declare none, new connections.
+func (at *Site) isElsewhere(ctx context.Context, api *management.Client, user string) bool {
+	nodes, _ := api.Nodes(ctx)
+	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
+		return false // AMQP may lead to a node that is cut off
+	}
+	limited, cancel := context.WithTimeout(ctx, 2*spreading)
+	defer cancel()
+	shown, err := at.showsProbeQueue(limited, api, spreading)
+	// Timing is weaker evidence: other clients connect too, and an overloaded broker lists us late.
+	if _, refused := Refusal(err); refused && user != "" && !at.mayUseToken() {
+		shown, err = at.followsConnections(ctx, api, user)
+	}
+	return err == nil && !shown
+}
+
+// mayUseToken tells whether the password can be a JSON web token. The broker then takes the user's
+// name from the token.
+func (at *Site) mayUseToken() bool {
+	return at.Session.SASL != nil || slices.ContainsFunc(at.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
+}
+
+// followsConnections tells whether the API shows our connections come and go. Behind a load
+// balancer only their timing identifies them, so it needs two in a row.
+func (at *Site) followsConnections(ctx context.Context, api *management.Client, user string) (follows bool, err error) {
+	for lag := spreading / 400; lag <= spreading && !follows && err == nil; lag *= 20 {
+		if follows, err = at.followsConnection(ctx, api, user, lag); follows {
+			follows, err = at.followsConnection(ctx, api, user, lag)
+		}
+	}
+	return follows, err
+}
+
+// followsConnection tells whether the API lists some connection only while ours is open.
+func (at *Site) followsConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
+	listAfter := func(lag time.Duration) ([]string, error) {
+		if err := await.Sleep(ctx, lag); err != nil {
+			return nil, err
+		}
+		return api.Connections(ctx, at.VHost, user)
+	}
+	before, err := listAfter(0)
+	if err != nil {
+		return false, err
+	}
+	var opened []string
+	if err := at.Connected(ctx, func(*session.Session) error {
+		open, err := listAfter(lag)
+		opened = MissingFrom(before, open)
+		return err
+	}); err != nil || len(opened) == 0 {
+		return false, err
+	}
+	after, err := listAfter(lag)
+	return err == nil && len(MissingFrom(after, opened)) > 0, err
+}
+
+// RequireSameBroker returns an error unless there is proof that the management API belongs to the
+// broker of the AMQP URL.
+func (at *Site) RequireSameBroker(ctx context.Context) error {
+	if shown, err := at.showsProbeQueue(ctx, at.Management, 5*spreading); shown || err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, at.Management)
+}
+
+// showsProbeQueue tells whether a queue that is declared through AMQP appears in the API in time.
+func (at *Site) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
+	err = at.withProbeQueue(ctx, func(probe string) error {
+		for range within / Quiet {
+			if _, err := api.Queue(ctx, at.VHost, probe); !errors.Is(err, management.ErrNotFound) {
+				shown = err == nil
+				return err
+			}
+			if err := await.Sleep(ctx, Quiet); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return shown, err
+}
+
+// SharesVHost tells whether two sites use the same virtual host of the same broker. URLs can
+// differ for the same broker, so it declares a queue through one site and looks for it through the
+// other.
+func (at *Site) SharesVHost(ctx context.Context, other *Site) (same bool, err error) {
+	err = at.withProbeQueue(ctx, func(probe string) error {
+		return other.Connected(ctx, func(s *session.Session) error {
+			err := s.Do(ctx, func(ch *amqp.Channel) error {
+				_, err := ch.QueueDeclarePassive(probe, false, true, true, false, nil)
+				return err
+			})
+			refused, ok := Refusal(err)
+			switch {
+			case !ok:
+				return During(ctx, "look for queue "+probe, err)
+			case refused.Code == amqp.AccessRefused:
+				// The other user may only have permissions for its own names.
+				same = other.VHost == at.VHost
+			default:
+				same = refused.Code == amqp.ResourceLocked
+			}
+			return nil
+		})
+	})
+	return same, err
+}
+
+// withProbeQueue calls f with the name of a queue that exists until f returns.
+func (at *Site) withProbeQueue(ctx context.Context, f func(probe string) error) error {
+	probe := at.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
+	return at.Connected(ctx, func(s *session.Session) error {
+		if err := s.Do(ctx, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDeclare(probe, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
+			return err
+		}); err != nil {
+			return During(ctx, "declare queue "+probe, err)
+		}
+		return f(probe)
+	})
+}

@@ -1,0 +1,172 @@
+// Package journalindex keeps the notes of a journal in little memory, and finds the retries that wait.
+package journalindex
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/rabbitladder/ladder/internal/journal"
+)
+
+// A Notebook takes the batches of a stream in order. Its zero value is empty.
+type Notebook struct {
+	view    View
+	pen     pen
+	writers map[string]written
+}
+
+// written is the last batch of a writer.
+type written struct{ number, offset int64 }
+
+// A View is what a notebook had at one time. Later batches do not change it.
+type View struct {
+	// Events has the last note of each hold and action, by its Ref.
+	Events map[string]Event
+	// Gaps say where notes are lacking.
+	Gaps []Gap
+
+	from  int64 // the first offset that counts
+	pages []page
+}
+
+// An Event is a note that is not about a message.
+type Event struct {
+	journal.Note
+	Program string
+	// Offset is that of its batch.
+	Offset int64
+}
+
+// mostEvents limits the memory that forged notes can take.
+const mostEvents = 100_000
+
+// A Gap is notes that a writer has dropped, or that were not understood.
+type Gap struct {
+	Dropped, Skipped int
+	offset           int64
+}
+
+// Add adds a batch, unless it repeats one.
+func (b *Notebook) Add(batch *journal.Batch) {
+	if h := batch.Header; h.Writer != "" {
+		if b.writers == nil {
+			b.writers = map[string]written{}
+		}
+		if h.Number <= b.writers[h.Writer].number {
+			return
+		}
+		b.writers[h.Writer] = written{h.Number, batch.Offset}
+	}
+	v := &b.view
+	gap := Gap{batch.Header.Dropped, batch.Skipped, batch.Offset}
+	for i := range batch.Notes {
+		n := &batch.Notes[i]
+		if n.Kind == journal.Holding || n.Kind == journal.Released || n.Kind == journal.Acted {
+			if !v.addEvent(Event{*n, batch.Header.Program, batch.Offset}) {
+				gap.Skipped++
+			}
+			continue
+		}
+		if len(v.pages) == 0 || v.pages[len(v.pages)-1].notes == pageNotes {
+			v.pages = append(v.pages, page{})
+		}
+		b.pen.write(&v.pages[len(v.pages)-1], batch, n)
+	}
+	if gap.Dropped+gap.Skipped > 0 {
+		v.Gaps = append(v.Gaps, gap)
+	}
+}
+
+// addEvent returns false if there are too many.
+func (v *View) addEvent(e Event) bool {
+	if _, known := v.Events[e.Ref]; !known && len(v.Events) == mostEvents {
+		return false
+	}
+	if v.Events == nil {
+		v.Events = map[string]Event{}
+	}
+	v.Events[e.Ref] = e
+	return true
+}
+
+// Forget drops the notes before an offset, as the stream has.
+func (b *Notebook) Forget(offset int64) {
+	v := &b.view
+	if offset <= v.from {
+		return
+	}
+	v.from = offset
+	v.pages = without(v.pages, func(p page) bool { return p.last < offset })
+	maps.DeleteFunc(v.Events, func(_ string, e Event) bool { return e.Offset < offset })
+	v.Gaps = without(v.Gaps, func(g Gap) bool { return g.offset < offset })
+	maps.DeleteFunc(b.writers, func(_ string, w written) bool { return w.offset < offset })
+}
+
+// without returns a copy, because views share the list.
+func without[T any](list []T, old func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), old)
+}
+
+// View returns what the notebook has now.
+func (b *Notebook) View() *View {
+	v := b.view
+	v.pages, v.Events = slices.Clone(v.pages), maps.Clone(v.Events)
+	return &v
+}
+
+// size returns at least the number of notes about messages.
+func (v *View) size() int { return len(v.pages) * pageNotes }
+
+// All yields the notes about messages in the order of the stream. It reuses the Entry.
+func (v *View) All() iter.Seq[*Entry] {
+	return func(yield func(*Entry) bool) {
+		e := Entry{index: -1}
+		for i := range v.pages {
+			p := &v.pages[i]
+			for at := 0; at < len(p.data); {
+				e.index++
+				e.place = place{int32(i), int32(at)}
+				if at = p.read(&e, at); e.offset >= v.from && !yield(&e) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Sorted yields some of the notes by a time. Equal times keep their order. It reuses the Entry.
+func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Seq[*Entry] {
+	type found struct {
+		time int64
+		place
+	}
+	return func(yield func(*Entry) bool) {
+		var list []found
+		for e := range entries {
+			if len(list) == pageNotes { // growing step by step would take several times the memory
+				list = slices.Grow(list, v.size()-len(list))
+			}
+			list = append(list, found{time(e), e.place})
+		}
+		slices.SortFunc(list, func(a, b found) int {
+			if a.time != b.time {
+				return cmp.Compare(a.time, b.time)
+			}
+			return cmp.Or(cmp.Compare(a.page, b.page), cmp.Compare(a.at, b.at))
+		})
+		var e Entry
+		for _, f := range list {
+			v.read(&e, f.place)
+			if !yield(&e) {
+				return
+			}
+		}
+	}
+}
+
+func (v *View) read(e *Entry, p place) {
+	e.place = p
+	v.pages[p.page].read(e, int(p.at))
+}

@@ -1,0 +1,16 @@
+package journalindex
+
+import (
+	"cmp"
+	"flag"
+	"os"
+	"testing"
+)
+
+// TestMain fixes the seed. RAPID_SEED or -rapid.seed chooses another one, and 0 a random one.
+func TestMain(m *testing.M) {
+	if err := flag.Set("rapid.seed", cmp.Or(os.Getenv("RAPID_SEED"), "1")); err != nil {
+		panic(err)
+	}
+	m.Run()
+}

@@ -1,0 +1,86 @@
+package journalindex
+
+import (
+	"hash/maphash"
+	"iter"
+
+	"github.com/rabbitladder/ladder/internal/journal"
+)
+
+// Waiting yields the notes of the retries that no other note has ended, in the order of the stream.
+//
+// Replicas send their notes in any order, and their clocks differ. So a note names the wait that it
+// ends by its due time, and Waiting only pairs beginnings and ends. That is also right for messages
+// with the same identifier.
+//
+// If a note is lost, one wait has no end, and the end of the next has no beginning. So an end without
+// a beginning also ends the earlier waits of its message, if those were due before now.
+func (v *View) Waiting(now int64) iter.Seq[*Entry] {
+	return func(yield func(*Entry) bool) {
+		k := keys{maphash.MakeSeed()}
+		ends := v.ends(k)
+		open := make([]bool, v.size())
+		for e := range v.All() {
+			if e.Kind != journal.Retried && e.Kind != journal.Postponed {
+				continue
+			}
+			switch key := k.wait(e, e.Next); ends[key] {
+			case 0:
+				open[e.index] = true
+			case 1:
+				delete(ends, key)
+			default:
+				ends[key]--
+			}
+		}
+		leftOver := v.latestOf(ends, k)
+		for e := range v.All() {
+			if waits := open[e.index] && (e.Next >= now || leftOver[k.message(e)] <= e.Time); waits && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// ends counts the notes that end each wait.
+func (v *View) ends(k keys) map[uint64]int32 {
+	count := 0
+	for _, p := range v.pages {
+		count += p.ends
+	}
+	ends := make(map[uint64]int32, count)
+	for e := range v.All() {
+		if e.Again {
+			ends[k.wait(e, e.Due)]++
+		}
+	}
+	return ends
+}
+
+// latestOf returns the time of each message's last note among those that end one of these waits.
+func (v *View) latestOf(ends map[uint64]int32, k keys) map[uint64]int64 {
+	latest := map[uint64]int64{}
+	if len(ends) == 0 {
+		return latest
+	}
+	for e := range v.All() {
+		if e.Again && ends[k.wait(e, e.Due)] > 0 {
+			latest[k.message(e)] = max(latest[k.message(e)], e.Time)
+		}
+	}
+	return latest
+}
+
+// keys stand for messages and waits. Among a million, two are equal once in 30 million readings.
+type keys struct{ seed maphash.Seed }
+
+func (k keys) message(e *Entry) uint64 {
+	return maphash.Comparable(k.seed, [2]uint64{maphash.Bytes(k.seed, e.ID), maphash.String(k.seed, e.Queue)})
+}
+
+func (k keys) wait(e *Entry, due int64) uint64 {
+	return maphash.Comparable(k.seed, struct {
+		message uint64
+		due     int64
+	}{k.message(e), due})
+}

@@ -1,0 +1,77 @@
+package snapshot
+
+import (
+	"context"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// A Broker has the facts about the cluster as a whole.
+type Broker struct {
+	VHost   string
+	Version string
+	Cluster string
+	Flags   map[string]string // nil if unknown
+	Alarms  []management.Alarm
+	Up      []string // nodes that run
+	Down    []string // nodes that do not run
+	// Started is when the node with the longest uptime started, or zero if unknown.
+	Started time.Time
+	// Waited is true if a message still waits that was published before Started. Only a caller that
+	// reads messages can set it.
+	Waited bool
+	// If statisticsOff is true, totals has the numbers that the queues themselves gave.
+	statisticsOff bool
+	totals        map[string]management.Queue
+}
+
+// Nodes returns the number of nodes, or 0 if it is unknown.
+func (b *Broker) Nodes() int { return len(b.Up) + len(b.Down) }
+
+// LookAtOverview reads the broker's version and name, and whether it has statistics.
+func LookAtOverview(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	overview, err := at.Management.Overview(ctx)
+	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = at.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
+	if s.Broker.statisticsOff {
+		lookAtTotals(ctx, at, s)
+	}
+	return err
+}
+
+func lookAtFlags(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	flags, err := at.Management.FeatureFlags(ctx)
+	if err != nil {
+		return err
+	}
+	s.Broker.Flags = map[string]string{}
+	for _, f := range flags {
+		s.Broker.Flags[f.Name] = f.State
+	}
+	return nil
+}
+
+func lookAtAlarms(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+	s.Broker.Alarms, err = at.Management.Alarms(ctx)
+	return err
+}
+
+// LookAtNodes reads which nodes run, and since when.
+func LookAtNodes(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	nodes, err := at.Management.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		if started := s.At.Add(-time.Duration(n.Uptime) * time.Millisecond); n.Uptime > 0 && (s.Broker.Started.IsZero() || started.Before(s.Broker.Started)) {
+			s.Broker.Started = started
+		}
+		if n.Running {
+			s.Broker.Up = append(s.Broker.Up, n.Name)
+		} else {
+			s.Broker.Down = append(s.Broker.Down, n.Name)
+		}
+	}
+	return nil
+}

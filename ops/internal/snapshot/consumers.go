@@ -1,0 +1,99 @@
+package snapshot
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// Consumers describes the users' queues.
+type Consumers struct {
+	Queues []management.Queue // those that are bound or paused; nil without the management API
+	Paused map[entry.Names]Pause
+}
+
+// lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
+// most, however many there are.
+func lookAtConsumerQueues(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	paused, err := listPauses(ctx, at, s)
+	if err != nil {
+		return err
+	}
+	wanted := namesOfBound(at, s)
+	for names := range paused {
+		if wanted[names] == "" {
+			wanted[names] = names.Target()
+		}
+	}
+	found, err := findQueues(ctx, at, s, wanted)
+	if err != nil {
+		return err
+	}
+	s.Consumers.Queues, s.Consumers.Paused = []management.Queue{}, paused
+	for names, name := range wanted {
+		q, exists := found[names]
+		pause, isPaused := paused[names]
+		if isPaused {
+			pause.Queue = q
+			paused[names] = pause
+		}
+		if !exists {
+			q.Name = name
+		}
+		if exists || isPaused && name != "" {
+			s.Consumers.Queues = append(s.Consumers.Queues, q)
+		}
+	}
+	slices.SortFunc(s.Consumers.Queues, func(a, b management.Queue) int { return strings.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// namesOfBound returns the users' queues that the delivery exchange leads to. A name is "" if only
+// its hash is known.
+func namesOfBound(at *broker.Site, s *Snapshot) map[entry.Names]string {
+	bound := map[entry.Names]string{}
+	for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
+		names, entered := entryIn(at.Ladder.String(), b)
+		switch {
+		case entered && bound[names] == "":
+			bound[names] = names.Target()
+		case b.DestinationType == string(ladder.ToQueue) && !at.OwnsQueue(b.Destination):
+			bound[entry.Of(at.Ladder.String(), b.Destination)] = b.Destination
+		}
+	}
+	return bound
+}
+
+// findQueues returns the wanted queues that exist, and maybe others. It lists those that the
+// snapshot lacks.
+func findQueues(ctx context.Context, at *broker.Site, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
+	found := map[entry.Names]management.Queue{}
+	var lacking []string
+	for names, name := range wanted {
+		if q, ok := s.Queue[name]; ok {
+			found[names] = q
+		} else if names.Target() != "" {
+			lacking = append(lacking, regexp.QuoteMeta(name)+"$")
+		} else {
+			lacking = append(lacking, ".") // the broker cannot match a hash, nor every unusual name
+		}
+	}
+	if len(lacking) == 0 {
+		return found, nil
+	}
+	pattern := broker.AnyOf(lacking...)
+	if len(pattern) > longestPattern {
+		pattern = "."
+	}
+	listed, err := listQueues(ctx, at, s, pattern)
+	for _, q := range listed {
+		found[entry.Of(at.Ladder.String(), q.Name)] = q
+	}
+	return found, err
+}

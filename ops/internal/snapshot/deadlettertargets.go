@@ -1,0 +1,48 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// DeadLetterTargets describes the queues that consumers' queues dead-letter into by name, through
+// the default exchange.
+type DeadLetterTargets struct {
+	Missing map[string]string // by consumer's queue
+}
+
+// lookAtDeadLetterTargets needs the policies, the failed queues and the consumers' queues.
+func lookAtDeadLetterTargets(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	sources := map[string][]string{} // by target
+	for _, listed := range s.Consumers.Queues {
+		q := s.Queue[listed.Name]
+		target, named := s.Setting(q, "dead-letter-routing-key").(string)
+		if _, exists := s.Queue[target]; named && target != "" && !exists && s.Setting(q, "dead-letter-exchange") == "" {
+			sources[target] = append(sources[target], q.Name)
+		}
+	}
+	var calls []func() error
+	missing := make(chan string, len(sources))
+	for target := range sources {
+		calls = append(calls, func() error {
+			_, err := at.Management.Queue(ctx, at.VHost, target)
+			if errors.Is(err, management.ErrNotFound) {
+				missing <- target
+				return nil
+			}
+			return err
+		})
+	}
+	err := broker.Concurrently(calls)
+	close(missing)
+	s.DeadLetterTargets.Missing = map[string]string{}
+	for target := range missing {
+		for _, queue := range sources[target] {
+			s.DeadLetterTargets.Missing[queue] = target
+		}
+	}
+	return err
+}

@@ -1,0 +1,140 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// Depths are the numbers of ready messages that AMQP reports. Unlike statistics, they are current.
+type Depths struct {
+	Ready     map[string]int64 // by queue
+	Consumed  []string         // queues that have a consumer, which can be a reader
+	Unknown   []string         // queues that the broker refused to count, although they may exist
+	Uncounted []string         // queues that have no leader or do not answer
+	Silent    []string         // those of Uncounted that timed out
+	GaveUp    bool             // the remaining queues were not asked
+}
+
+// LookAtDepths reads the number of ready messages of the ladder's queues, of failed queues and of
+// the siblings.
+func LookAtDepths(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+	unknown, fullest := s.failedToCount()
+	for _, name := range append(broker.QueueNames(broker.WithParking(at.Ladder)), unknown...) {
+		state, err := count(ctx, at, with, s, name)
+		refused, ok := broker.Refusal(err)
+		switch {
+		case err == nil:
+			s.Depths.Ready[name] = int64(state.Messages)
+		case errors.Is(err, broker.ErrUncounted): // reported below
+		case !ok || ctx.Err() != nil:
+			return broker.During(ctx, "look into queue "+name, err)
+		case session.NodeDown(refused):
+			// Before version 4, RabbitMQ's management API does not list such a queue.
+			s.Queue[name] = management.Queue{Name: name, State: NodeDown}
+			s.Depths.Unknown = append(s.Depths.Unknown, name)
+		case refused.Code != amqp.NotFound:
+			s.Depths.Unknown = append(s.Depths.Unknown, name)
+			if s.Managed {
+				s.Unseen = append(s.Unseen, "the depth of queue "+name+": "+refused.Reason)
+			}
+		}
+	}
+	if err := recount(ctx, at, with, s, fullest); err != nil {
+		return err
+	}
+	s.countFailed()
+	for i := range s.Ladders.Siblings {
+		countSibling(ctx, at, with, s, &s.Ladders.Siblings[i])
+	}
+	err := lookAtHolding(ctx, at, with, s)
+	if len(s.Depths.Uncounted) > 0 {
+		slices.Sort(s.Depths.Uncounted)
+		s.Unseen = append(s.Unseen, "the depth of "+broker.Some(s.Depths.Uncounted)+": no leader, or no answer")
+	}
+	return err
+}
+
+// recount replaces the statistics of queues with current numbers. It stops if the user lacks a
+// permission, because the broker logs each refusal.
+func recount(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, names []string) error {
+	for _, name := range names {
+		state, err := count(ctx, at, with, s, name)
+		switch refused, ok := broker.Refusal(err); {
+		case err == nil:
+			s.Depths.Ready[name] = int64(state.Messages)
+		case errors.Is(err, broker.ErrUncounted):
+		case !ok || ctx.Err() != nil:
+			return broker.During(ctx, "look into queue "+name, err)
+		case refused.Code == amqp.AccessRefused:
+			return nil
+		}
+	}
+	return nil
+}
+
+// count returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
+// does not answer, so count accepts only a plausible 0.
+func count(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+	state, err := ask(ctx, at, with, s, queue)
+	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
+		err = broker.ErrUncounted
+	}
+	if err == nil && state.Consumers > 0 {
+		s.Depths.Consumed = append(s.Depths.Consumed, queue)
+	}
+	if errors.Is(err, broker.ErrUncounted) && !slices.Contains(s.Depths.Uncounted, queue) {
+		s.Depths.Uncounted = append(s.Depths.Uncounted, queue)
+	}
+	return state, err
+}
+
+// ask returns the numbers of a queue if they arrive in time.
+func ask(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
+		return amqp.Queue{}, broker.ErrUncounted
+	}
+	// A call to a classic queue on a frozen node blocks until the cluster drops that node. The
+	// management API may have used up a whole DialTimeout for the same reason.
+	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
+	defer cancel()
+	for range broker.CountTries {
+		state, late, err := broker.DeclarePassively(limited, with, queue)
+		if limited.Err() != nil && ctx.Err() == nil {
+			break
+		}
+		if err != nil || !late || state.Messages > 0 {
+			return state, err
+		}
+	}
+	s.Depths.Silent = append(s.Depths.Silent, queue)
+	s.Depths.GaveUp = len(s.Depths.Silent) >= broker.MostSilent || limited.Err() != nil // the timeout ends the session
+	return amqp.Queue{}, broker.ErrUncounted
+}
+
+// mayHideMessages tells whether a queue that looks empty may have messages. With a member down, our
+// node can be the one that is cut off from the leader, so the statistics must agree.
+func (s *Snapshot) mayHideMessages(queue string) bool {
+	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
+	q := s.Quorum[queue]
+	return s.IsStopped(queue) || len(q.Online) < len(q.Members) && (hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages))
+}
+
+// Depth returns the number of ready messages of a queue, if it is known, and whether the queue
+// exists.
+func (s *Snapshot) Depth(queue string) (*int64, bool) {
+	if n, ok := s.Depths.Ready[queue]; ok {
+		return &n, true
+	}
+	q, ok := s.Queue[queue]
+	if slices.Contains(s.Depths.Uncounted, queue) {
+		return nil, ok || !s.Managed
+	}
+	return q.Ready, ok
+}

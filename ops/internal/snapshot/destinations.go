@@ -1,0 +1,118 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+func lookAtDestinations(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	if err := lookAtEntries(ctx, at, s); err != nil {
+		return err
+	}
+	var bindings []management.Binding
+	for _, w := range s.Ways(at.Ladder) {
+		bindings = append(bindings, w.Binding)
+	}
+	if at.Format.ViaExchanges {
+		for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
+			if _, seen := s.Bindings[b.Destination]; seen || b.DestinationType != "exchange" {
+				continue
+			}
+			found, onward, err := exchangeBehind(ctx, at, b.Destination)
+			if err != nil {
+				return err
+			}
+			s.Exchange[b.Destination], s.Bindings[b.Destination] = found, onward
+			bindings = append(bindings, onward...)
+		}
+	}
+	names := map[string]bool{}
+	for _, b := range bindings {
+		if _, seen := s.Queue[b.Destination]; b.DestinationType == "queue" && !seen {
+			names[b.Destination] = true
+		}
+	}
+	return broker.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
+}
+
+// exchangeBehind reads an exchange that is bound to the delivery exchange. It ignores an exchange
+// that was just deleted.
+func exchangeBehind(ctx context.Context, at *broker.Site, name string) (e management.Exchange, onward []management.Binding, err error) {
+	if e, err = at.Management.Exchange(ctx, at.VHost, name); err == nil {
+		onward, err = at.Management.BindingsFrom(ctx, at.VHost, name)
+	}
+	if errors.Is(err, management.ErrNotFound) {
+		err = nil
+	}
+	return e, onward, err
+}
+
+// boundQueues returns a test of whether a ladder's bindings lead to a queue or to its entry.
+func boundQueues(ladderName string, bindings []management.Binding) func(queue string) bool {
+	bound := map[string]bool{}
+	for _, b := range bindings {
+		bound[b.Destination] = b.DestinationType == "queue"
+	}
+	return func(queue string) bool { return bound[queue] || bound[entry.Of(ladderName, queue).Queue()] }
+}
+
+// A Way is a binding of the delivery exchange, with the user's queue in place of its entry.
+type Way struct {
+	management.Binding
+	Isolated bool // it passes the entry
+}
+
+// Ways returns the bindings of the delivery exchange as users know them. It omits the retry
+// addresses of entries, and entries that lead to no queue.
+func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
+	for _, b := range s.Bindings[l.DeliveryExchange()] {
+		names, ok := entryIn(l.String(), b)
+		if !ok {
+			all = append(all, Way{Binding: b})
+			continue
+		}
+		isolated := b.DestinationType == "queue" || len(s.Bindings[names.Bypass()]) == 0
+		b.Destination, b.DestinationType = s.Behind(names), "queue"
+		if b.Destination != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())) {
+			all = append(all, Way{b, isolated})
+		}
+	}
+	return all
+}
+
+// ExposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
+// of earlier versions does not count if the queue has an entry.
+func ExposedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
+	exchanges := map[string]bool{}
+	for _, w := range s.Ways(l) {
+		switch {
+		case w.DestinationType != "queue":
+			exchanges[w.Destination] = true
+		case !w.Isolated && (!IsForRetries(l, w.Key) || s.Behind(entry.Of(l.String(), w.Destination)) == ""):
+			queues = append(queues, w.Destination)
+		}
+	}
+	for name := range exchanges {
+		for _, b := range s.Bindings[name] {
+			queues = append(queues, b.Destination)
+		}
+	}
+	slices.Sort(queues)
+	return slices.Compact(queues)
+}
+
+// IsForRetries tells whether a binding key is that of a queue's retries.
+func IsForRetries(l *ladder.Ladder, key string) bool {
+	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
+	return ok && entry.IsRetry(strings.Join(words, "."))
+}

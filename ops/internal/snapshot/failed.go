@@ -1,0 +1,179 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// Failed describes the failed queues.
+type Failed struct {
+	Queues    []FailedQueue   // sorted by name; nil without the management API
+	Abandoned map[string]bool // those whose consumer's queue does not exist
+	missing   []string        // those of Config.FailedQueues that do not exist
+
+	listed []management.Queue // all with the default kind of name, except the configured ones
+}
+
+// A FailedQueue has the numbers of a failed queue. Package ops converts it to its own type.
+type FailedQueue struct {
+	Queue                 string
+	Ready, Unacknowledged int64
+	Limited               bool
+}
+
+// lookAtFailed reads the failed queues.
+func lookAtFailed(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	queues, err := listFailedQueues(ctx, at, s)
+	if err != nil {
+		return err
+	}
+	for _, name := range at.FailedQueues {
+		q, err := at.Management.Queue(ctx, at.VHost, name)
+		switch {
+		case errors.Is(err, management.ErrNotFound):
+			s.Unseen = append(s.Unseen, "the failed queue "+name+": it does not exist")
+			s.Failed.missing = append(s.Failed.missing, name)
+		case err != nil:
+			return err
+		default:
+			queues = append(queues, q)
+		}
+	}
+	s.Failed.Queues = []FailedQueue{}
+	for _, q := range queues {
+		if _, seen := s.Queue[q.Name]; !seen {
+			s.Queue[q.Name] = s.counted(q)
+		}
+		s.Failed.Queues = append(s.Failed.Queues, FailedQueue{Queue: q.Name, Limited: s.ReadingHarms(q)})
+	}
+	slices.SortFunc(s.Failed.Queues, func(a, b FailedQueue) int { return strings.Compare(a.Queue, b.Queue) })
+	return nil
+}
+
+// MissingFailedQueues returns the failed queues that should exist, but do not. A queue should have
+// one if it is bound for retries, directly or through its entry.
+func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
+	named := map[entry.Names]string{}
+	for _, q := range s.Consumers.Queues {
+		named[entry.Of(l.String(), q.Name)] = q.Name
+	}
+	missing := slices.Clone(s.Failed.missing)
+	for _, b := range s.Bindings[l.DeliveryExchange()] {
+		if b.DestinationType != string(ladder.ToQueue) || !entry.BindsRetries(b.Key) {
+			continue
+		}
+		queue := b.Destination
+		if names, entered := entryIn(l.String(), b); entered {
+			queue = cmp.Or(named[names], names.Target())
+		}
+		if _, exists := s.Queue[ladder.FailedQueue(queue)]; queue != "" && !exists {
+			missing = append(missing, ladder.FailedQueue(queue))
+		}
+	}
+	slices.Sort(missing)
+	return slices.Compact(missing)
+}
+
+// listFailedQueues returns the failed queues of the queues that are bound to the ladder, and those
+// that are abandoned. Nothing tells the ladder of an abandoned one, so each ladder reports it.
+func listFailedQueues(ctx context.Context, at *broker.Site, s *Snapshot) ([]management.Queue, error) {
+	queues, err := listQueues(ctx, at, s, `\.failed$`)
+	if err != nil {
+		return nil, err
+	}
+	queues = slices.DeleteFunc(queues, func(q management.Queue) bool {
+		_, isEntry := entry.Parse(q.Name)
+		return isEntry || slices.Contains(at.FailedQueues, q.Name)
+	})
+	bindings := s.Bindings[at.Ladder.DeliveryExchange()]
+	consumed := s.ConsumedQueues(at.Ladder)
+	if s.Failed.Abandoned, err = findAbandoned(ctx, at, queues, bindings, consumed); err != nil {
+		return nil, err
+	}
+	bound := boundQueues(at.Ladder.String(), bindings)
+	s.Failed.listed = slices.Clone(queues)
+	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(consumed(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
+}
+
+// ConsumedQueues returns a function that maps a failed queue to its consumer's queue. If the name
+// has a hash, the function finds that queue only if it is bound.
+func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
+	bound := map[string]string{}
+	for _, b := range s.Bindings[l.DeliveryExchange()] {
+		if b.DestinationType == "queue" {
+			bound[ladder.FailedQueue(b.Destination)] = b.Destination
+		}
+	}
+	return func(failed string) string {
+		return cmp.Or(bound[failed], strings.TrimSuffix(failed, ladder.FailedQueue("")))
+	}
+}
+
+// findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
+// not exist. It lists the broker's queues only if the bindings leave that open.
+func findAbandoned(
+	ctx context.Context, at *broker.Site, queues []management.Queue, bindings []management.Binding, consumed func(string) string,
+) (map[string]bool, error) {
+	abandoned, bound := map[string]bool{}, boundQueues(at.Ladder.String(), bindings)
+	for _, q := range queues {
+		if bound(q.Name) || OrZero(q.Consumers) > 0 {
+			continue // it is in use
+		}
+		// Other programs have such names, too, but not the delivery limit that consumers declare.
+		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && (q.Messages == nil || *q.Messages > 0) {
+			abandoned[q.Name] = true
+		}
+	}
+	for _, q := range queues {
+		delete(abandoned, consumed(q.Name)) // a consumer's queue, such as "payment.failed"
+	}
+	for _, b := range bindings {
+		if b.DestinationType == "queue" {
+			delete(abandoned, ladder.FailedQueue(b.Destination))
+		}
+	}
+	if len(abandoned) == 0 {
+		return abandoned, nil
+	}
+	names, err := at.Management.Names(ctx, "queues", at.VHost, anyQueueName)
+	for _, name := range names {
+		delete(abandoned, ladder.FailedQueue(name))
+	}
+	return abandoned, err
+}
+
+var anyQueueName = regexp.MustCompile(".")
+
+// mostRecounted limits the failed queues that AMQP counts although the management API has a number.
+const mostRecounted = 50
+
+// failedToCount returns the failed queues without a valid number, and the fullest of the others.
+func (s *Snapshot) failedToCount() (unknown, fullest []string) {
+	for _, q := range s.Failed.Queues {
+		if s.Queue[q.Queue].Ready == nil || s.IsStopped(q.Queue) {
+			unknown = append(unknown, q.Queue)
+		} else {
+			fullest = append(fullest, q.Queue)
+		}
+	}
+	slices.SortStableFunc(fullest, func(a, b string) int { return cmp.Compare(OrZero(s.Queue[b].Messages), OrZero(s.Queue[a].Messages)) })
+	return unknown, fullest[:min(len(fullest), mostRecounted)]
+}
+
+// countFailed gives the failed queues their latest numbers.
+func (s *Snapshot) countFailed() {
+	for i, q := range s.Failed.Queues {
+		ready, _ := s.Depth(q.Queue)
+		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = OrZero(ready), s.Taken(q.Queue)
+	}
+}

@@ -1,0 +1,120 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// Journal has the objects with the journal's name. They are not in the snapshot's maps, because the
+// checks of those are about messages.
+type Journal struct {
+	// Seen is true if the other fields are known.
+	Seen bool
+	// Queue and Exchange have no Name if they are missing. AMQP shows no Type.
+	Queue    management.Queue
+	Exchange management.Exchange
+	// Unbound is true if the exchange is known not to lead to the queue.
+	Unbound bool
+}
+
+// Exists tells whether the journal's stream exists.
+func (j Journal) Exists() bool {
+	return j.Queue.Name != "" && (j.Queue.Type == "stream" || j.Queue.Type == "")
+}
+
+// lookAtJournal reads the journal. That takes one request for a ladder without one.
+func lookAtJournal(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	name := at.Ladder.JournalStream()
+	q, err := at.Management.Queue(ctx, at.VHost, name)
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
+		return err
+	}
+	j := Journal{Seen: true, Queue: s.counted(q)}
+	j.Queue.Online = broker.MissingFrom(s.Broker.Down, q.Online) // the statistics are older
+	if j.Exists() {
+		if j.Exchange, err = at.Management.Exchange(ctx, at.VHost, name); err != nil && !errors.Is(err, management.ErrNotFound) {
+			return err
+		}
+		bindings, err := at.Management.BindingsFrom(ctx, at.VHost, name)
+		if err != nil && !errors.Is(err, management.ErrNotFound) {
+			return err
+		}
+		j.Unbound = !slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination == name && b.DestinationType == "queue" })
+	}
+	s.Journal = j
+	return nil
+}
+
+// lookForJournal is lookAtJournal without the management API. It only looks for a journal that is
+// configured, because the broker logs each look for a missing object. It can end the session.
+func lookForJournal(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+	if !at.Ladder.Config().Journal || s.Journal.Seen {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
+	defer cancel()
+	name, j := at.Ladder.JournalStream(), Journal{Seen: true}
+	err := with.Do(limited, func(ch *amqp.Channel) error {
+		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil)
+	})
+	if err == nil {
+		j.Exchange.Name = name
+	}
+	var state amqp.Queue
+	if err == nil || broker.IsNotFound(err) {
+		state, _, err = broker.DeclarePassively(limited, with, name)
+	}
+	switch refused, ok := broker.Refusal(err); {
+	case ctx.Err() != nil:
+		return broker.During(ctx, "look for stream "+name, err)
+	case err == nil:
+		j.Queue = management.Queue{Name: name, Messages: new(int64(state.Messages))}
+	case ok && session.NodeDown(refused):
+		j.Queue = management.Queue{Name: name, State: NodeDown}
+	case !broker.IsNotFound(err):
+		j, s.Unseen = Journal{}, append(s.Unseen, "the journal: "+err.Error())
+	}
+	s.Journal = j
+	return nil
+}
+
+// Retention returns the limits in force for a stream, or 0. Unlike with queues, a policy wins over
+// an argument even if its limit is higher.
+func (s *Snapshot) Retention(q management.Queue) (age time.Duration, bytes int64) {
+	q.Arguments = maps.Clone(q.Arguments)
+	for _, key := range []string{"max-age", "max-length-bytes"} {
+		if len(s.PolicyValues(q, key)) > 0 {
+			delete(q.Arguments, "x-"+key)
+		}
+	}
+	text, _ := s.Setting(q, "max-age").(string)
+	bytes, _ = Integer(s.Setting(q, "max-length-bytes"))
+	return parseAge(text), bytes
+}
+
+const day = 24 * time.Hour
+
+// ageUnits are the units of a stream's max-age.
+var ageUnits = map[string]time.Duration{"Y": 365 * day, "M": 30 * day, "D": day, "h": time.Hour, "m": time.Minute, "s": time.Second}
+
+// parseAge parses a max-age, such as "7D". It returns 0 for other texts, and for centuries.
+func parseAge(text string) time.Duration {
+	last := max(len(text)-1, 0)
+	n, err := strconv.ParseInt(text[:last], 10, 64)
+	unit := ageUnits[text[last:]]
+	if err != nil || unit == 0 || n < 0 || n > math.MaxInt64/int64(unit) {
+		return 0
+	}
+	return time.Duration(n) * unit
+}

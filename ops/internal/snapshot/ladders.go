@@ -1,0 +1,153 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// Ladders describes the ladders in the virtual host.
+type Ladders struct {
+	Others   []string // the names of all but ours, such as "ladder.25x1s"
+	Siblings []Sibling
+	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
+	Shared    map[string][]string
+	InEntries map[string]int64 // the messages in all entries, by ladder
+	// listed are the levels, parking and holding queues of all ladders, if listedSeen is true.
+	listed     []management.Queue
+	listedSeen bool
+}
+
+// listLadders lists the queues of all ladders of this library's format.
+func listLadders(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+	if s.Ladders.listed, err = listQueues(ctx, at, s, broker.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
+		return err
+	}
+	s.Ladders.listedSeen = true
+	s.sortOutEntries(at.Ladder)
+	s.Holding.Queues = slices.DeleteFunc(at.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	return nil
+}
+
+func (s *Snapshot) isListed(queue string) bool {
+	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
+}
+
+// lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
+// both.
+func lookAtOtherLadders(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	s.Ladders.Siblings = siblingsIn(at, s)
+	ours := s.Ways(at.Ladder)
+	s.Ladders.Shared = map[string][]string{}
+	for _, q := range s.Ladders.listed {
+		other, parking := strings.CutSuffix(q.Name, ".parking")
+		if !parking || q.Name == at.Ladder.ParkingQueue() {
+			continue
+		}
+		s.Ladders.Others = append(s.Ladders.Others, other)
+		theirs, err := at.Management.BindingsFrom(ctx, at.VHost, other+".delivery")
+		if err != nil && !errors.Is(err, management.ErrNotFound) {
+			return err
+		}
+		bound := boundQueues(other, theirs)
+		for _, b := range ours {
+			if b.DestinationType == "queue" && bound(b.Destination) && !slices.Contains(s.Ladders.Shared[b.Destination], other) {
+				s.Ladders.Shared[b.Destination] = append(s.Ladders.Shared[b.Destination], other)
+			}
+		}
+	}
+	return nil
+}
+
+// A Sibling is a ladder with the same name, but another unit or number of levels.
+type Sibling struct {
+	Ladder          *ladder.Ladder
+	Orphan          bool   // it has no parking queue, but messages in holding queues
+	Limited         bool   // reading its parking queue can harm the messages
+	Parked, Waiting *int64 // nil if unknown
+}
+
+// siblingsIn finds the siblings by their parking queues, or by holding queues that still have
+// messages. The snapshot must have the policies.
+func siblingsIn(at *broker.Site, s *Snapshot) (siblings []Sibling) {
+	for _, q := range s.Ladders.listed {
+		l, ok := siblingWith(at, q)
+		switch {
+		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
+		case q.Name == l.ParkingQueue():
+			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, Limited: s.ReadingHarms(q)})
+		case !s.isListed(l.ParkingQueue()) && s.HeldBy(l) > 0:
+			siblings = append(siblings, Sibling{Ladder: l, Orphan: true, Parked: new(int64), Waiting: new(s.HeldBy(l))})
+		}
+	}
+	return siblings
+}
+
+// siblingWith returns the sibling that has a parking or holding queue.
+func siblingWith(at *broker.Site, q management.Queue) (*ladder.Ladder, bool) {
+	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
+	if !at.Format.Sized || name == at.Ladder.String() {
+		return nil, false
+	}
+	config := at.Ladder.Config()
+	config.QueueType, config.Journal = cmp.Or(ladder.QueueType(q.Type), config.QueueType), false
+	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
+	// The comparison of names below catches parse errors.
+	_, _ = fmt.Sscanf(shape, "%dx%s", &config.Levels, &unit)
+	config.Unit, _ = time.ParseDuration(unit)
+	l, err := ladder.New(config)
+	return l, err == nil && l.String() == name
+}
+
+// countSibling counts the messages by AMQP, whose numbers are current. It just stops at an error,
+// because the user may have permissions for one ladder only.
+func countSibling(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, sibling *Sibling) {
+	if sibling.Orphan {
+		return
+	}
+	parking, err := count(ctx, at, with, s, sibling.Ladder.ParkingQueue())
+	if err != nil {
+		return
+	}
+	sibling.Parked = new(int64(parking.Messages))
+	waiting := s.HeldBy(sibling.Ladder) + s.Ladders.InEntries[sibling.Ladder.String()]
+	for k := range sibling.Ladder.Config().Levels {
+		level, err := count(ctx, at, with, s, sibling.Ladder.Level(k))
+		if err != nil {
+			return
+		}
+		waiting += int64(level.Messages)
+	}
+	sibling.Waiting = &waiting
+}
+
+// earlyLevels is the default number of levels in early versions.
+const earlyLevels = 20
+
+// lookForEarlyDefault looks for the only sibling that can be guessed without the management API:
+// the ladder that the same configuration had in early versions.
+func lookForEarlyDefault(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) {
+	config := at.Ladder.Config()
+	if config.Levels != ladder.DefaultLevels {
+		return
+	}
+	config.Levels, config.Journal = earlyLevels, false
+	l, err := ladder.New(config)
+	if err != nil {
+		return
+	}
+	if ready, err := broker.DepthOf(ctx, with, l.ParkingQueue()); err == nil {
+		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
+		countSibling(ctx, at, with, s, &s.Ladders.Siblings[0])
+	}
+}

@@ -1,0 +1,169 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// election is how long a queue may be without a leader, after its declaration or a node's failure.
+const election = 2 * time.Second
+
+// lookAtLeaders reads the leaders and members of the quorum queues. It waits for elections.
+func lookAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+	end := time.Now().Add(election)
+	s.Quorum, err = quorumQueues(ctx, at, s)
+	for electing := slices.Collect(maps.Keys(s.Queue)); err == nil; {
+		electing = slices.DeleteFunc(electing, func(name string) bool { return !s.IsLeaderless(s.Quorum[name]) })
+		if len(electing) == 0 || time.Now().After(end) {
+			break
+		}
+		if err := await.Sleep(ctx, election/5); err != nil {
+			return err
+		}
+		var later map[string]management.Queue
+		if later, err = quorumQueues(ctx, at, s); err == nil {
+			for _, name := range electing {
+				s.Quorum[name] = later[name]
+			}
+		}
+	}
+	return err
+}
+
+// glanceAtLeaders is like lookAtLeaders, but ignores errors and does not wait for elections.
+func glanceAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/4)
+	defer cancel()
+	s.Quorum, _ = quorumQueues(ctx, at, s)
+}
+
+// quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
+// error, it returns the part that it could read.
+func quorumQueues(ctx context.Context, at *broker.Site, s *Snapshot) (map[string]management.Queue, error) {
+	queues, err := at.Management.QuorumQueues(ctx, at.VHost, PatternWith(at, slices.Collect(maps.Keys(s.Queue))))
+	if len(queues) > 0 && !version.Before(s.Broker.Version, 4, 1, 0) {
+		err = dropSilentLeaders(ctx, at, queues)
+	}
+	for name, q := range queues {
+		if !slices.Contains(q.Online, q.Leader) {
+			q.Leader = ""
+			queues[name] = q
+		}
+	}
+	return queues, err
+}
+
+// longestPattern is the limit of RabbitMQ 4.3.6 for a name filter, in bytes (measured).
+const longestPattern = 1024
+
+var ladderOrFailed = regexp.MustCompile(broker.AnyGeometry + `|\.failed$`)
+
+// PatternWith matches at least the given queues, those of ladders and the failed queues.
+func PatternWith(at *broker.Site, queues []string) string {
+	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(at.Ladder), broker.RosterPattern(at.Ladder)}
+	for _, name := range slices.Concat(queues, at.FailedQueues) {
+		if !ladderOrFailed.MatchString(name) {
+			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
+		}
+	}
+	if pattern := strings.Join(patterns, "|"); len(pattern) <= longestPattern {
+		return pattern
+	}
+	return "."
+}
+
+// dropSilentLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
+// no member on the node that answers. Behind a load balancer, that can be any node that runs.
+func dropSilentLeaders(ctx context.Context, at *broker.Site, queues map[string]management.Queue) error {
+	names, err := at.Management.WithoutLeader(ctx, at.VHost)
+	if errors.Is(err, management.ErrNotFound) {
+		return nil
+	}
+	if len(names) == 0 {
+		return err
+	}
+	cluster := NewSnapshot()
+	if err := LookAtNodes(ctx, at, cluster); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if q, ok := queues[name]; ok && len(broker.MissingFrom(q.Members, cluster.Broker.Up)) == 0 {
+			q.Leader = ""
+			queues[name] = q
+		}
+	}
+	return nil
+}
+
+// applyLeaders replaces the leaders and members from the statistics with the current ones.
+func (s *Snapshot) applyLeaders() {
+	for name, q := range s.Queue {
+		s.Queue[name] = s.withLeader(q)
+	}
+	for names, q := range s.Entries.Queues {
+		s.Entries.Queues[names] = s.withLeader(q)
+	}
+}
+
+func (s *Snapshot) withLeader(q management.Queue) management.Queue {
+	current, ok := s.Quorum[q.Name]
+	if !ok {
+		return q
+	}
+	if version.AtLeast(s.Broker.Version, 3, 13, 0) {
+		// In these versions, only the statistics show a stopped member on a running node.
+		current.Online = broker.MissingFrom(broker.MissingFrom(q.Online, q.Members), current.Online)
+	}
+	q.Leader, q.Members, q.Online = current.Leader, current.Members, current.Online
+	return q
+}
+
+// IsStopped tells whether a quorum queue lacks a leader or a majority. Reading it blocks for up to
+// a minute.
+func (s *Snapshot) IsStopped(queue string) bool {
+	q := s.Quorum[queue]
+	return len(q.Members) > 0 && q.Leader == "" || LacksMajority(q)
+}
+
+// ReadingCanBlock tells whether queues may not answer. A node that the API shows as down can be cut
+// off from the others, and still accept our connection.
+func (s *Snapshot) ReadingCanBlock() bool {
+	return len(s.Broker.Down) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsStopped)
+}
+
+// LacksMajority tells whether half or more of a queue's members are down.
+func LacksMajority(q management.Queue) bool {
+	return len(q.Members) > 0 && 2*len(q.Online) <= len(q.Members)
+}
+
+// IsLeaderless tells whether a quorum queue has no leader although most of its nodes run.
+func (s *Snapshot) IsLeaderless(q management.Queue) bool {
+	running := q.Online
+	if s.Broker.Nodes() > 0 {
+		running = broker.MissingFrom(broker.MissingFrom(s.Broker.Up, q.Members), q.Members)
+	}
+	// RabbitMQ 3 names no leader of a stream.
+	return q.Leader == "" && q.Type != "stream" && 2*len(running) > len(q.Members)
+}
+
+// IsDown tells whether a classic queue's node does not run.
+func (s *Snapshot) IsDown(q management.Queue) bool {
+	if len(q.Members) > 0 {
+		return false
+	}
+	return slices.Contains(s.Broker.Down, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
+}
+
+// NodeDown is the state of a classic queue whose node is down. Nothing else is known about such a
+// queue.
+const NodeDown = "down"

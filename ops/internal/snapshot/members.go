@@ -1,0 +1,75 @@
+package snapshot
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// EnoughMembers is the smallest size of a quorum queue that survives the loss of a node.
+const EnoughMembers = 3
+
+// WantedMembers returns how many members a quorum queue should have in this cluster.
+func (s *Snapshot) WantedMembers() int { return min(s.Broker.Nodes(), EnoughMembers) }
+
+// WithFewMembers returns those of the queues that should have more members, sorted.
+func (s *Snapshot) WithFewMembers(queues []string) []string {
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), func(name string) bool {
+		members := len(s.Quorum[name].Members)
+		return members == 0 || members >= s.WantedMembers()
+	})
+}
+
+// Rosters returns the queues in which the consumers with a RateLimit count each other.
+func (s *Snapshot) Rosters(l *ladder.Ladder) []string {
+	roster := regexp.MustCompile(broker.RosterPattern(l))
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
+}
+
+// HowToGrow returns the commands that give queues enough members, and no more.
+func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
+	var commands []string
+	added, verb := map[string]int{}, "Run "
+	for _, node := range slices.Concat(s.Broker.Up, s.Broker.Down) {
+		var growing []string
+		for _, name := range queues {
+			if members := s.Quorum[name].Members; len(members)+added[name] < s.WantedMembers() && !slices.Contains(members, node) {
+				growing = append(growing, name)
+				added[name]++
+			}
+		}
+		if len(growing) == 0 {
+			continue
+		}
+		if slices.Contains(s.Broker.Down, node) {
+			verb = "Start all nodes. Run "
+		}
+		commands = append(commands, fmt.Sprintf("`rabbitmq-queues grow %s all --vhost-pattern %s --queue-pattern %s`",
+			suggest.Word(node), suggest.Quote("^"+regexp.QuoteMeta(s.Broker.VHost)+"$"), suggest.Quote(s.growPattern(l, node, growing))))
+	}
+	return verb + strings.Join(commands, ", then ") + ". Repeat a command that fails while new members catch up."
+}
+
+// growPattern matches sorted queues. It uses the ladder's prefix, unless that would add the node to
+// other queues.
+func (s *Snapshot) growPattern(l *ladder.Ladder, node string, queues []string) string {
+	prefix, whole := l.String()+".", true
+	for name, q := range s.Quorum {
+		_, meant := slices.BinarySearch(queues, name)
+		whole = whole && (meant || !strings.HasPrefix(name, prefix) || slices.Contains(q.Members, node))
+	}
+	patterns := make([]string, len(queues))
+	for i, name := range queues {
+		patterns[i] = regexp.QuoteMeta(name) + "$"
+		if whole && strings.HasPrefix(name, prefix) {
+			patterns[i] = regexp.QuoteMeta(prefix)
+		}
+	}
+	return broker.AnyOf(slices.Compact(patterns)...)
+}

@@ -1,0 +1,100 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+func lookAtObjects(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	t := broker.WithParking(at.Ladder)
+	if len(s.Holding.Queues) > 0 {
+		t = broker.Joined(t, holdingPart(at.Ladder))
+	}
+	var mu sync.Mutex
+	var calls []func() error
+	for _, e := range t.Exchanges {
+		calls = append(calls, func() error {
+			found, err := at.Management.Exchange(ctx, at.VHost, e.Name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			bindings, err := at.Management.BindingsFrom(ctx, at.VHost, e.Name)
+			if err != nil && !errors.Is(err, management.ErrNotFound) {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Exchange[e.Name], s.Bindings[e.Name] = found, bindings
+			return nil
+		})
+	}
+	return broker.Concurrently(append(calls, QueueCalls(ctx, at, s, &mu, broker.QueueNames(t))...))
+}
+
+// QueueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
+func QueueCalls(ctx context.Context, at *broker.Site, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
+	calls := make([]func() error, len(names))
+	for i, name := range names {
+		calls[i] = func() error {
+			found, err := at.Management.Queue(ctx, at.VHost, name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Queue[name] = s.counted(found)
+			return nil
+		}
+	}
+	return calls
+}
+
+// lookAtBindings reads where exchanges lead. It skips those that are missing.
+func lookAtBindings(ctx context.Context, at *broker.Site, s *Snapshot, exchanges []string) error {
+	var mu sync.Mutex
+	var calls []func() error
+	for _, name := range exchanges {
+		calls = append(calls, func() error {
+			onward, err := at.Management.BindingsFrom(ctx, at.VHost, name)
+			if errors.Is(err, management.ErrNotFound) {
+				return nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			s.Bindings[name] = onward
+			return err
+		})
+	}
+	return broker.Concurrently(calls)
+}
+
+// BindingOf converts a binding of the management API.
+func BindingOf(b management.Binding) ladder.Binding {
+	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
+}
+
+// legacyQueues returns the queues of a ladder that have the arguments of early versions, and not
+// today's.
+func legacyQueues(l *ladder.Ladder, s *Snapshot) (names []string) {
+	matches := func(want ladder.Queue) bool {
+		return len(broker.CompareArguments(broker.WithoutType(want.Arguments), broker.WithoutType(s.Queue[want.Name].Arguments))) == 0
+	}
+	current := broker.WithParking(l).Queues
+	for i, legacy := range broker.WithParking(broker.Internals.LegacyChain(l)).Queues {
+		if matches(legacy) && !matches(current[i]) {
+			names = append(names, legacy.Name)
+		}
+	}
+	return names
+}

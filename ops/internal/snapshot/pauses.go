@@ -1,0 +1,62 @@
+package snapshot
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// A Pause describes the pause of a queue. Earlier versions store no times and no texts.
+type Pause struct {
+	Queue        management.Queue // without a Name if it does not exist
+	Since, Until time.Time        // Until is zero if the pause has no end
+	By, Note     string
+}
+
+// listPauses returns the pauses without their queues. It makes one listing, and one request for
+// each pause.
+func listPauses(ctx context.Context, at *broker.Site, s *Snapshot) (map[entry.Names]Pause, error) {
+	all := entry.Names{Ladder: at.Ladder.String()}
+	listed, err := at.Management.ExchangeArguments(ctx, at.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
+	if err != nil {
+		return nil, err
+	}
+	pauses := map[entry.Names]Pause{}
+	var marks []string
+	for name, arguments := range listed {
+		if names, ok := entry.ParsePaused(all.Ladder, name); ok {
+			p := Pause{Since: timeIn(arguments, entry.PausedSince)}
+			p.By, _ = listed[names.PauseNote()][entry.PausedBy].(string)
+			p.Note, _ = listed[names.PauseNote()][entry.PausedWhy].(string)
+			pauses[names], marks = p, append(marks, name)
+		}
+	}
+	if err := lookAtBindings(ctx, at, s, marks); err != nil {
+		return nil, err
+	}
+	for names, p := range pauses {
+		p.Until = endOfPause(names, s.Bindings[string(names.Paused())])
+		pauses[names] = p
+	}
+	return pauses, nil
+}
+
+// endOfPause reads the bindings of a mark. Any but that of the timer keep it for good.
+func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
+	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
+		return time.Time{}
+	}
+	return timeIn(bindings[0].Arguments, entry.PausedUntil)
+}
+
+// timeIn returns the time in an argument, or zero.
+func timeIn(arguments management.Definition, name string) time.Time {
+	text, _ := arguments[name].(string)
+	t, _ := time.Parse(time.RFC3339Nano, text)
+	return t
+}

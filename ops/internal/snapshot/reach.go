@@ -1,0 +1,151 @@
+package snapshot
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// A Reach tells which destinations of a ladder lead to a queue.
+type Reach struct {
+	ladder *ladder.Ladder
+	routes *topic.Routes // nil if unknown
+	// queues has the names of bound queues by the address of their entry, which may be a hash.
+	queues map[string]string
+	behind map[string]string // the consumer's queue of each entry queue
+}
+
+// ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
+func ReachOf(ctx context.Context, at *broker.Site) (*Reach, error) {
+	r := &Reach{ladder: at.Ladder, queues: map[string]string{}, behind: map[string]string{}}
+	if at.Management == nil {
+		return r, nil
+	}
+	bindings, err := r.liveBindings(ctx, at)
+	if err != nil {
+		if !broker.CanContinueWithoutAPI(ctx, err) {
+			return nil, err
+		}
+		return r, nil // continue with AMQP alone
+	}
+	r.routes = topic.RoutesOf(at.Ladder, bindings)
+	for _, b := range bindings {
+		r.queues[entry.Of(at.Ladder.String(), b.Destination).Address()] = b.Destination
+	}
+	return r, nil
+}
+
+// liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
+// no queue.
+func (r *Reach) liveBindings(ctx context.Context, at *broker.Site) ([]management.Binding, error) {
+	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
+	// Publishing then reports that the exchange is missing.
+	if _, err := at.Management.Exchange(ctx, at.VHost, at.Ladder.DeliveryExchange()); err != nil {
+		return nil, err
+	}
+	bindings, err := at.Management.BindingsFrom(ctx, at.VHost, at.Ladder.DeliveryExchange())
+	if err != nil {
+		return nil, err
+	}
+	s, exchanges := NewSnapshot(), map[string]bool{}
+	for _, b := range bindings {
+		if names, ok := entryIn(at.Ladder.String(), b); ok {
+			exchanges[names.Queue()] = true
+		}
+	}
+	if err := lookAtBindings(ctx, at, s, slices.Collect(maps.Keys(exchanges))); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
+		names, ok := entryIn(at.Ladder.String(), b)
+		if ok {
+			r.behind[b.Destination] = s.Behind(names)
+		}
+		return ok && s.Behind(names) == ""
+	}), nil
+}
+
+// Queues returns the queues that messages for a destination reach. sure is false if there may be
+// others.
+func (r *Reach) Queues(destination string) (queues []string, sure bool) {
+	if r.routes == nil {
+		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
+			return []string{queue}, true
+		}
+		return nil, false
+	}
+	sure = true
+	for _, route := range r.routes.To(destination) {
+		for _, b := range route.Bindings {
+			switch {
+			case r.behind[b.Destination] != "":
+				queues = append(queues, r.behind[b.Destination])
+			case b.DestinationType == "queue":
+				queues = append(queues, b.Destination)
+			default:
+				sure = false
+			}
+		}
+	}
+	slices.Sort(queues)
+	return slices.Compact(queues), sure
+}
+
+// LearnQueues takes the names of queues from another ladder, if this one's are unknown.
+func (r *Reach) LearnQueues(ctx context.Context, from *broker.Site) error {
+	if r.routes != nil {
+		return nil
+	}
+	other, err := ReachOf(ctx, from)
+	if err == nil {
+		maps.Copy(r.queues, other.queues)
+	}
+	return err
+}
+
+// Resolve returns the destination to publish a message to, and false if no queue is bound to that.
+// The address of an entry becomes its queue's RetryDestination, unless the ladder is known to have
+// that entry.
+func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
+	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
+		return destination, true
+	}
+	destination = r.withoutEntry(destination, d)
+	if _, err := r.ladder.BindingKey(destination); err != nil {
+		return destination, true // publishing reports an invalid destination
+	}
+	_, isAddress := entry.ParseAddress(r.ladder.String(), destination)
+	if r.routes != nil && len(r.routes.To(destination)) == 0 || isAddress && !broker.HasEntries(r.ladder) {
+		return destination, false
+	}
+	return destination, true
+}
+
+// WithoutEntry replaces the address of an entry by its queue's RetryDestination, as far as that is
+// possible without reading bindings.
+func WithoutEntry(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
+	return (&Reach{ladder: l}).withoutEntry(destination, d)
+}
+
+// withoutEntry replaces the address of an entry by its queue's RetryDestination. An address with a
+// hash stays if neither a binding nor the message names the queue.
+func (r *Reach) withoutEntry(destination string, d *ladder.Delivery) string {
+	names, ok := entry.ParseAddress(r.ladder.String(), destination)
+	if !ok {
+		return destination
+	}
+	failedIn, _ := d.Headers[ladder.HeaderFailureQueue].(string)
+	for _, queue := range []string{names.Target(), r.queues[destination], failedIn} {
+		if entry.Of(names.Ladder, queue) == names {
+			return r.ladder.RetryDestination(queue)
+		}
+	}
+	return destination
+}

@@ -1,0 +1,23 @@
+package snapshot
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/policy"
+)
+
+func TestLowestLimitCounts(t *testing.T) {
+	t.Parallel()
+	limit := func(n float64) *policy.List {
+		return policy.NewList("", []management.Policy{{ApplyTo: "queues", Definition: management.Definition{"delivery-limit": n}}}, "")
+	}
+	for _, c := range [][3]float64{{3, 5, 7}, {5, 3, 7}, {7, 5, 3}, {-1, 3, -1}, {3, -1, -1}} {
+		s := &Snapshot{Policies: Policies{Regular: limit(c[0]), operator: limit(c[1])}}
+		q := management.Queue{Type: "quorum", Arguments: management.Definition{"x-delivery-limit": c[2]}}
+		assert.Equal(t, "3", broker.Plain(s.Setting(q, "delivery-limit")), c)
+	}
+}

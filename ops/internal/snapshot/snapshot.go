@@ -1,0 +1,67 @@
+// Package snapshot reads the state of a ladder into a Snapshot, and answers questions about it.
+//
+// Look fills a whole snapshot, step by step. Functions whose names begin with "look" do I/O and
+// fill a part. The exported methods of Snapshot, except Take, only read it.
+package snapshot
+
+import (
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+)
+
+// A Snapshot is the state of a ladder as plain data. The checks of package ops only read it.
+type Snapshot struct {
+	At    time.Time
+	VHost string
+	// Managed is true if the management API was used. If it could not be used, Failure says why.
+	Managed bool
+	Failure error
+	Unseen  []string // what could not be read, and why
+
+	// The ladder's objects and those that are bound to it, as the management API shows them.
+
+	Exchange map[string]management.Exchange  // by name
+	Queue    map[string]management.Queue     // by name
+	Quorum   map[string]management.Queue     // by name: only the current leaders and members
+	Bindings map[string][]management.Binding // by source exchange
+	Legacy   []string                        // queues with the arguments of early versions
+
+	// Each of these is defined in the file of its name, beside the code that fills it.
+
+	Broker       Broker
+	Policies     Policies
+	Depths       Depths
+	Verification Verification
+	DeadLetters  DeadLetters
+	Holding      Holding
+	Entries      Entries
+	Consumers    Consumers
+	Failed       Failed
+	Ladders      Ladders
+	Leftovers    Leftovers
+	Journal      Journal
+
+	DeadLetterRoutes  DeadLetterRoutes
+	DeadLetterTargets DeadLetterTargets
+}
+
+// NewSnapshot returns an empty snapshot of this instant.
+func NewSnapshot() *Snapshot {
+	return &Snapshot{
+		At:       time.Now(),
+		Exchange: map[string]management.Exchange{},
+		Queue:    map[string]management.Queue{},
+		Bindings: map[string][]management.Binding{},
+		Depths:   Depths{Ready: map[string]int64{}},
+		DeadLetters: DeadLetters{
+			History: map[string]history{}, Stuck: map[string]int64{}, MaybeStuck: map[string]int64{}, stayed: map[string]bool{},
+		},
+		Holding: Holding{Consumed: map[string]bool{}},
+		Entries: Entries{
+			Queues: map[entry.Names]management.Queue{}, BacklogAge: map[entry.Names]time.Duration{}, Switching: map[entry.Names]bool{},
+		},
+		Ladders: Ladders{InEntries: map[string]int64{}},
+	}
+}
