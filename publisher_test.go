@@ -86,7 +86,7 @@ func TestNothingListens(t *testing.T) {
 // A paced sender confirms each message when the duration in its MessageId has passed.
 type paced struct{ confirm.Sender }
 
-func (paced) Obstacle(confirm.Setup) error { return nil }
+func (paced) HealthErr(confirm.Setup) error { return nil }
 
 func (paced) Send(ctx context.Context, m *confirm.Message) error {
 	m.Begin()

@@ -166,7 +166,7 @@ func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) err
 
 // obstacle returns why messages cannot be republished at the moment, or nil.
 func (w *worker) obstacle() error {
-	err := w.publisher.sender.Obstacle(w.publisher.packer.setup)
+	err := w.publisher.sender.HealthErr(w.publisher.packer.setup)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (sender) Ready(ctx context.Context, _ confirm.Setup) error { return ctx.Err
 
 func (sender) Ping(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
 
-func (sender) Obstacle(confirm.Setup) error { return nil }
+func (sender) HealthErr(confirm.Setup) error { return nil }
 
 func (sender) Healthy(confirm.Setup) error { return nil }
 

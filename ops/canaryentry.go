@@ -65,7 +65,7 @@ func (c *canary) addExchange(ctx context.Context, s *session.Session, name, kind
 	exchange := func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclare(name, kind, true, true, true, noWait, arguments)
 	}
-	return s.Ask(ctx, exchange, declare.Binding(name, key, c.queue))
+	return s.Pipeline(ctx, exchange, declare.Binding(name, key, c.queue))
 }
 
 // closeEntry deletes what exists of the entry. The exchanges go first: deleting a quorum queue while

@@ -14,7 +14,7 @@ func TestFailedQueueThatDoesNotRun(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
+	d := &diagnosis{ladder: l, snapshot: snapshot.New()}
 	d.snapshot.Failed.Queues = []snapshot.FailedQueue{{Queue: "mailer.failed"}}
 	d.snapshot.Queue["mailer.failed"] = management.Queue{Name: "mailer.failed", State: snapshot.NodeDown}
 	d.checkFailedMessages()
@@ -30,7 +30,7 @@ func TestAdviceQuotesTheFailedQueue(t *testing.T) {
 		"mailer.failed": "mailer", "it's $(x).failed": `'it'\''s $(x)'`, "-v.failed": "-- -v", ".failed": ".failed",
 		"payment.failed.failed": "payment.failed.failed",
 	} {
-		d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
+		d := &diagnosis{ladder: l, snapshot: snapshot.New()}
 		d.snapshot.Failed.Queues = []snapshot.FailedQueue{{Queue: queue, Ready: 1}}
 		d.checkFailedMessages()
 		require.Len(t, d.findings, 1)

@@ -20,7 +20,7 @@ func TestFederationInEachFormat(t *testing.T) {
 	require.NoError(t, err)
 	for _, l := range []*ladder.Ladder{ours, ladder.NServiceBusV2(), celery} {
 		check := func(pattern string) []Finding {
-			d := &diagnosis{ladder: l, snapshot: snapshot.NewSnapshot()}
+			d := &diagnosis{ladder: l, snapshot: snapshot.New()}
 			for _, name := range []string{"orders", l.Level(3), l.DeliveryExchange()} {
 				d.snapshot.Exchange[name] = management.Exchange{Name: name}
 			}

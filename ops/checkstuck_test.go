@@ -32,7 +32,7 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		"busy, with no limit": {false, 30, 0, 0, 0},
 		"was down":            {false, 2, snapshot.MediumStay, 0, 1},
 	} {
-		s := snapshot.NewSnapshot()
+		s := snapshot.New()
 		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{Name: names.Queue(), DeadLettering: &c.held}, c.age
 		s.Bindings[names.Queue()] = []management.Binding{{Destination: "orders", DestinationType: "queue"}}
 		if c.limited {

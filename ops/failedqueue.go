@@ -107,11 +107,11 @@ func (o *Operator) askForUse(ctx context.Context, queue string) (use queueUse, e
 	if err != nil {
 		return use, err
 	}
-	s := snapshot.NewSnapshot()
+	s := snapshot.New()
 	if isFailedQueue(queue) {
 		q.Effective = nil // a policy for "^mailer" must not hide the messages of mailer.failed
 	} else {
-		_ = s.Take(ctx, &o.site, snapshot.LookAtOverview, snapshot.LookAtPolicies) // or the effective definition decides
+		_ = s.Take(ctx, &o.site, snapshot.ReadOverview, snapshot.ReadPolicies) // or the effective definition decides
 	}
 	if use = (queueUse{live: s.IsTemporary(q), lasting: !q.AutoDelete}); use.live {
 		return use, nil

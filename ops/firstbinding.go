@@ -84,7 +84,7 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 	if len(unbound) == 0 {
 		return nil, nil, nil
 	}
-	s, err := snapshot.LookAtSettings(ctx, &o.site, unbound)
+	s, err := snapshot.ReadSettings(ctx, &o.site, unbound)
 	if err != nil {
 		return nil, nil, err
 	}

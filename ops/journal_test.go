@@ -18,7 +18,7 @@ var noon = time.Date(2026, 10, 25, 12, 0, 0, 0, time.UTC)
 func before(d time.Duration) int64 { return noon.Add(-d).UnixMilli() }
 
 func journalOf(notes ...journal.Note) *Journal {
-	var book journalindex.Notebook
+	var book journalindex.Index
 	book.Add(&journal.Batch{Header: journal.Header{Slack: 0.1}, Notes: notes})
 	return &Journal{At: noon, view: book.View(), allowance: time.Minute}
 }

@@ -25,12 +25,12 @@ func (o *Operator) HasJournal(ctx context.Context) (bool, error) { return o.site
 // A JournalReader reads the journal, and keeps its notes in memory: about 70 bytes for each. It is
 // safe for concurrent use. It has no connection between two calls, and need not be closed.
 type JournalReader struct {
-	site      *broker.Site
+	site      *broker.Client
 	since     time.Time
 	allowance time.Duration
 
 	turn    chan struct{} // holds a token during a Read, and guards the rest
-	book    journalindex.Notebook
+	book    journalindex.Index
 	last    *lastRead // nil before the first
 	trimmed bool      // the stream has deleted notes that the reader would have read
 }
@@ -66,7 +66,7 @@ func (r *JournalReader) Read(ctx context.Context) (*Journal, error) {
 	began := time.Now()
 	err := r.site.ReadJournal(ctx, func(from *journal.Reader) error { return r.catchUp(ctx, from) })
 	if errors.Is(err, broker.ErrNoStream) {
-		r.book, r.last = journalindex.Notebook{}, nil
+		r.book, r.last = journalindex.Index{}, nil
 		return nil, noJournal(r.site.Ladder)
 	}
 	if err != nil {
@@ -99,7 +99,7 @@ func (r *JournalReader) catchUp(ctx context.Context, from *journal.Reader) error
 			return err
 		}
 	}
-	r.book, r.last = journalindex.Notebook{}, nil
+	r.book, r.last = journalindex.Index{}, nil
 	return r.read(ctx, from, span)
 }
 

@@ -30,7 +30,7 @@ func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
 	if o.dry {
 		return Cleaned{}, errNoDryRun
 	}
-	c := &change.Cleanup{Site: &o.site, Queues: []string{}, Exchanges: []string{}}
+	c := &change.Cleanup{Client: &o.site, Queues: []string{}, Exchanges: []string{}}
 	err := change.RequireStatistics(ctx, &o.site)
 	if err == nil {
 		err = c.Run(ctx)

@@ -124,7 +124,7 @@ func (o *Operator) requireReadable(ctx context.Context, with *session.Session, q
 	}
 	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = snapshot.LookAtPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
+		_ = snapshot.ReadPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
 	}
 	switch {
 	case s.DelaysReturns(q):

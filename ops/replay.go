@@ -41,7 +41,7 @@ var ErrNoRoom = errors.New("ladder: the queue has no room")
 type replay struct {
 	from      *Operator
 	publisher *ladder.Publisher
-	gate      *backpressure.Gate
+	gate      *backpressure.Limiter
 	exchanges broker.ReplayExchanges
 	progress  func(Result) // can be nil
 	strict    bool         // as for settleAll
@@ -61,7 +61,7 @@ func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) 
 	if o.rate != 0 && (o.rate < backpressure.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
 		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, backpressure.LeastRate)
 	}
-	p := &replay{from: o, gate: &backpressure.Gate{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[backpressure.FullError]bool{}}
+	p := &replay{from: o, gate: &backpressure.Limiter{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[backpressure.FullError]bool{}}
 	p.exchanges = broker.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
 		p.gate.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}

@@ -17,11 +17,11 @@ import (
 )
 
 // Bind declares the entry unless it is deferred, and binds the retries and the destinations.
-func (in *Intake) Bind(ctx context.Context, on *session.Session, destinations []string) error {
+func (in *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
 	return in.bind(ctx, on, destinations, in.bindEntry)
 }
 
-func (in *Intake) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
+func (in *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
 	direct, movable := in.divide(destinations)
 	// Earlier versions need the RetryDestination. Binding it fails if the ladder was removed, or if
 	// the user may not bind the queue. An entry would then lead nowhere.
@@ -38,7 +38,7 @@ func (in *Intake) bind(ctx context.Context, on *session.Session, destinations []
 }
 
 // divide returns the destinations that always lead to the queue itself, and those that follow the marks.
-func (in *Intake) divide(destinations []string) (direct, movable []string) {
+func (in *Binder) divide(destinations []string) (direct, movable []string) {
 	direct = []string{in.ladder.RetryDestination(in.queue)}
 	for _, destination := range destinations {
 		switch {
@@ -52,7 +52,7 @@ func (in *Intake) divide(destinations []string) (direct, movable []string) {
 }
 
 // bindEntry declares the entry with its bindings, unless the broker has refused that before.
-func (in *Intake) bindEntry(ctx context.Context, on *session.Session) error {
+func (in *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	if in.refused.Load() {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (in *Intake) bindEntry(ctx context.Context, on *session.Session) error {
 // bindDestinations binds destinations to the queue or to its entry. If an operator has switched
 // between the two meanwhile, it corrects its bindings. Otherwise it never unbinds: a call that
 // stalls during a switch would remove the only binding.
-func (in *Intake) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
+func (in *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (in *Intake) bindDestinations(ctx context.Context, on *session.Session, des
 func since(t time.Time) time.Duration { return max(time.Since(t), time.Since(t.Round(0))) }
 
 // Unbind removes destinations from the queue and from its entry.
-func (in *Intake) Unbind(ctx context.Context, on *session.Session, destinations []string) error {
+func (in *Binder) Unbind(ctx context.Context, on *session.Session, destinations []string) error {
 	isolated, err := in.isIsolated(ctx, on) // it waits for a switch, which would restore them
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ var ErrSwitching = errors.New("`ladder isolate` is running: if it was interrupte
 
 // isIsolated reports whether the destinations lead to the entry. It waits some seconds for an
 // operator who is changing that.
-func (in *Intake) isIsolated(ctx context.Context, on *session.Session) (bool, error) {
+func (in *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, error) {
 	patience := 10 * time.Second
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline)/2)
@@ -158,9 +158,9 @@ func (in *Intake) isIsolated(ctx context.Context, on *session.Session) (bool, er
 }
 
 // lookAtMarks returns both marks, in one round trip if they are as expected.
-func (in *Intake) lookAtMarks(ctx context.Context, on *session.Session) (switching, isolated bool, err error) {
+func (in *Binder) lookAtMarks(ctx context.Context, on *session.Session) (switching, isolated bool, err error) {
 	expected := in.isolated.Load()
-	switch err = on.Ask(ctx, in.names.Switching().Is(false), in.names.Isolated().Is(expected)); {
+	switch err = on.Pipeline(ctx, in.names.Switching().Is(false), in.names.Isolated().Is(expected)); {
 	case in.names.Isolated().Refuses(err, expected):
 		return false, !expected, nil
 	case !session.ChannelRefused(err):
@@ -175,7 +175,7 @@ func (in *Intake) lookAtMarks(ctx context.Context, on *session.Session) (switchi
 
 // bindEach binds a queue, which is the consumer's or its entry. A destination that the broker refuses
 // does not keep the others from being bound.
-func (in *Intake) bindEach(ctx context.Context, on *session.Session, queue string, destinations []string) error {
+func (in *Binder) bindEach(ctx context.Context, on *session.Session, queue string, destinations []string) error {
 	apart := func() error {
 		return declare.ForEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
 			return in.ladder.Bind(ctx, ch, queue, destination)

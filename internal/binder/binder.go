@@ -28,10 +28,10 @@ type Ladder interface {
 	Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error
 }
 
-// An Intake leads a ladder's messages into one queue. Retries pass the queue's entry. Destinations
+// An Binder leads a ladder's messages into one queue. Retries pass the queue's entry. Destinations
 // do so only if the queue is marked as isolated: earlier versions bind the queue itself, and with
 // both bindings each message would come twice.
-type Intake struct {
+type Binder struct {
 	ladder  Ladder
 	queue   string
 	group   *Group
@@ -60,34 +60,34 @@ type Intake struct {
 
 // New returns the intake of a queue. declareEntry declares its entry, and is nil if the ladder has
 // no entries.
-func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, program suggest.Program, logger *slog.Logger) *Intake {
+func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, program suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
-	return &Intake{
+	return &Binder{
 		ladder: l, queue: queue, group: group, names: names, address: names.Address(), declareEntry: declareEntry,
 		logger: logger, program: program, renewal: renewal,
 	}
 }
 
 // Address returns the destination of retries that pass the entry.
-func (in *Intake) Address() string { return in.address }
+func (in *Binder) Address() string { return in.address }
 
 // HasEntry reports whether the entry existed at the last look.
-func (in *Intake) HasEntry() bool { return in.found.Load() }
+func (in *Binder) HasEntry() bool { return in.found.Load() }
 
 // DeclareEntry declares the entry and binds nothing else. The ladder must have entries.
-func (in *Intake) DeclareEntry(ctx context.Context, on *session.Session) error {
+func (in *Binder) DeclareEntry(ctx context.Context, on *session.Session) error {
 	return in.declareEntry(ctx, on)
 }
 
-func (in *Intake) hasEntries() bool { return in.declareEntry != nil }
+func (in *Binder) hasEntries() bool { return in.declareEntry != nil }
 
 // ForgetRefusal makes Bind try again to declare an entry that the broker has refused.
-func (in *Intake) ForgetRefusal() { in.refused.Store(false) }
+func (in *Binder) ForgetRefusal() { in.refused.Store(false) }
 
 // Prepare marks the queue as isolated if it is new, and if all queues are isolated or this one can
 // be full. Other new queues stay open to earlier versions. Call Prepare before declaring the queue,
 // so that any program that finds the queue also finds the mark.
-func (in *Intake) Prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
+func (in *Binder) Prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
 	// The destinations of a temporary queue must end with it.
 	if !in.hasEntries() || arguments["x-expires"] != nil {
 		return nil
@@ -115,19 +115,19 @@ func Rejects(arguments map[string]any) bool {
 }
 
 // isMissing reports whether the queue certainly does not exist.
-func (in *Intake) isMissing(ctx context.Context, on *session.Session) bool {
-	return entry.CanLookFor(in.queue, on.VHost()) && errors.Is(session.Explain(on.Ask(ctx, declare.Look(in.queue))), session.ErrMissing)
+func (in *Binder) isMissing(ctx context.Context, on *session.Session) bool {
+	return entry.CanLookFor(in.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.Look(in.queue))), session.ErrMissing)
 }
 
 // LookForEntry returns nil if the queue has an entry.
-func (in *Intake) LookForEntry(ctx context.Context, on *session.Session) error {
-	return session.Explain(on.Ask(ctx, func(ch *amqp.Channel, noWait bool) error {
+func (in *Binder) LookForEntry(ctx context.Context, on *session.Session) error {
+	return session.Explain(on.Pipeline(ctx, func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclarePassive(in.names.Queue(), "fanout", true, false, true, noWait, nil)
 	}))
 }
 
 // Find is for passive consumers: they use the entry if it exists.
-func (in *Intake) Find(ctx context.Context, on *session.Session) error {
+func (in *Binder) Find(ctx context.Context, on *session.Session) error {
 	if !in.hasEntries() {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (in *Intake) Find(ctx context.Context, on *session.Session) error {
 
 // note stores the result of a call for the entry. A refusal is no error, because the queue works
 // without its entry.
-func (in *Intake) note(err error) error {
+func (in *Binder) note(err error) error {
 	if err != nil && !session.Refused(err) {
 		return err
 	}
@@ -149,23 +149,23 @@ func (in *Intake) note(err error) error {
 }
 
 // TakesRetries reports whether retries go to the entry.
-func (in *Intake) TakesRetries() bool { return in.found.Load() && !in.avoided.Load() }
+func (in *Binder) TakesRetries() bool { return in.found.Load() && !in.avoided.Load() }
 
 // Avoid sends all further retries to the queue itself.
-func (in *Intake) Avoid(reason error) {
+func (in *Binder) Avoid(reason error) {
 	in.avoided.Store(true)
 	in.warn(reason)
 }
 
 // Watch avoids the entry if a retry for it has also reached the queue directly. The copies would
 // otherwise double with each attempt. It takes messages from the ladder's exchanges.
-func (in *Intake) Watch(exchange, key string) {
+func (in *Binder) Watch(exchange, key string) {
 	if strings.HasSuffix(key, in.address) && exchange != in.names.Queue() {
 		in.Avoid(errors.New("a binding of the queue with a wildcard doubles them"))
 	}
 }
 
-func (in *Intake) warn(reason error) {
+func (in *Binder) warn(reason error) {
 	in.warning.Do(func() {
 		in.logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
 			in.program.Attributes(reason, "queue", in.queue, "reason", suggest.WithRemedy(reason))...)

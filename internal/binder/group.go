@@ -12,7 +12,7 @@ import (
 
 // A Group is what the intakes of one Connection share. The zero value is ready for use.
 type Group struct {
-	renewals stagger.Rota
+	renewals stagger.Schedule
 
 	mu      sync.Mutex
 	ladders map[string]*expectation

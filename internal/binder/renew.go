@@ -19,12 +19,12 @@ const (
 )
 
 // SetRenewal sets the shortest time between two renewals. Tests call it before the consumer runs.
-func (in *Intake) SetRenewal(d time.Duration) { in.renewal = d }
+func (in *Binder) SetRenewal(d time.Duration) { in.renewal = d }
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It does not declare the ladder, because that would restore one that was removed on
 // purpose.
-func (in *Intake) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+func (in *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
 	seat := in.group.renewals.Join(in.renewalCalls(destinations))
 	defer seat.Leave()
 	for {
@@ -42,7 +42,7 @@ func (in *Intake) KeepBound(ctx context.Context, on *session.Session, destinatio
 }
 
 // renewalCalls returns how many calls a renewal makes if nothing is missing.
-func (in *Intake) renewalCalls(destinations []string) int {
+func (in *Binder) renewalCalls(destinations []string) int {
 	const ofEntry, marks = 2, 2
 	direct, movable := in.divide(destinations)
 	calls := len(direct) + len(movable)
@@ -56,7 +56,7 @@ func (in *Intake) renewalCalls(destinations []string) int {
 }
 
 // renewEntry is bindEntry, but declares nothing if the entry exists.
-func (in *Intake) renewEntry(ctx context.Context, on *session.Session) error {
+func (in *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	if !in.found.Load() {
 		return in.bindEntry(ctx, on)
 	}
@@ -68,7 +68,7 @@ func (in *Intake) renewEntry(ctx context.Context, on *session.Session) error {
 
 // NoteBinding stores for Unbound why the queue could not be bound, or nil. It logs an error unless
 // the previous attempt failed, too.
-func (in *Intake) NoteBinding(err error) {
+func (in *Binder) NoteBinding(err error) {
 	in.mu.Lock()
 	worse := err != nil && in.unbound == nil
 	in.unbound = err
@@ -80,7 +80,7 @@ func (in *Intake) NoteBinding(err error) {
 }
 
 // Unbound returns why the queue could not be bound again, or nil.
-func (in *Intake) Unbound() error {
+func (in *Binder) Unbound() error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.unbound

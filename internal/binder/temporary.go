@@ -14,7 +14,7 @@ import (
 
 // Defer says whether the queue is temporary. Call it before Bind. An entry that exists stays in
 // use, because retries may be on their way to it.
-func (in *Intake) Defer(ctx context.Context, on *session.Session, temporary bool) error {
+func (in *Binder) Defer(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
 	if temporary && in.hasEntries() {
 		err = in.LookForEntry(ctx, on)
@@ -33,7 +33,7 @@ func (in *Intake) Defer(ctx context.Context, on *session.Session, temporary bool
 
 // WarnIfExposed warns about a temporary queue that can stop all others. Its consumer does not
 // isolate it, because each queue that is gone would then park messages. Call it after Bind.
-func (in *Intake) WarnIfExposed(facts declare.Facts) {
+func (in *Binder) WarnIfExposed(facts declare.Facts) {
 	if in.hasEntries() && facts.Temporary && Rejects(facts.Arguments) && !in.isolated.Load() {
 		in.exposure.Do(func() {
 			in.logger.Warn("ladder: temporary queue is not isolated, and delays all others while it is full: remove reject-publish, or isolate it",
@@ -43,11 +43,11 @@ func (in *Intake) WarnIfExposed(facts declare.Facts) {
 }
 
 // IsDeferred reports whether the entry waits for the first retry.
-func (in *Intake) IsDeferred() bool { return in.deferred.Load() }
+func (in *Binder) IsDeferred() bool { return in.deferred.Load() }
 
 // NeedEntry declares the entry if it was deferred. If that fails, retries go to the queue itself
 // until the next call of Bind.
-func (in *Intake) NeedEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
+func (in *Binder) NeedEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
 	if !in.deferred.Load() {
 		return
 	}
@@ -57,7 +57,7 @@ func (in *Intake) NeedEntry(ctx context.Context, connect func(context.Context) (
 }
 
 // An entrySetup declares a deferred entry, once for all retries that wait for it.
-type entrySetup struct{ in *Intake }
+type entrySetup struct{ in *Binder }
 
 // SetUp declares the entry, unless it would lead nowhere.
 func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {

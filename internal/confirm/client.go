@@ -23,7 +23,7 @@ type Config struct {
 // A Client sends messages to a broker. Publishers with different setups can share one.
 type Client struct {
 	config Config
-	keeper *session.Keeper
+	keeper *session.Reconnector
 
 	mu      sync.Mutex
 	current *connection // of the last session
@@ -31,7 +31,7 @@ type Client struct {
 
 // New returns a Client, which connects in the background.
 func New(config Config) *Client {
-	return &Client{config: config, keeper: session.Keep(config.Session, config.Logger, config.Events)}
+	return &Client{config: config, keeper: session.NewReconnector(config.Session, config.Logger, config.Events)}
 }
 
 // ready waits for a connection on which setup has run. It returns an error at once if the broker
@@ -187,8 +187,8 @@ func (c *Client) Ping(ctx context.Context, setup Setup) error {
 	}
 }
 
-// Obstacle implements Sender.
-func (c *Client) Obstacle(setup Setup) error {
+// HealthErr implements Sender.
+func (c *Client) HealthErr(setup Setup) error {
 	s, err := c.keeper.Present()
 	if err != nil {
 		return err

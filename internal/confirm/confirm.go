@@ -131,9 +131,9 @@ type Sender interface {
 	Ready(ctx context.Context, setup Setup) error
 	// Ping is like Ready, but also waits while the broker blocks the connection.
 	Ping(ctx context.Context, setup Setup) error
-	// Obstacle returns why no message that needs setup can be sent at the moment, or nil.
-	Obstacle(setup Setup) error
-	// Healthy is like Obstacle, but also returns an error until setup has succeeded on the present
+	// HealthErr returns why no message that needs setup can be sent at the moment, or nil.
+	HealthErr(setup Setup) error
+	// Healthy is like HealthErr, but also returns an error until setup has succeeded on the present
 	// connection. It starts setup if necessary.
 	Healthy(setup Setup) error
 }

@@ -59,7 +59,7 @@ type lessons struct {
 	maxSize atomic.Int64
 
 	// refused has the destinations for which the broker has refused a message.
-	refused session.Memory
+	refused session.ExpiringSet
 }
 
 // learnSize stores the broker's max_message_size if that was the reason for a refusal. Then exactly
@@ -85,7 +85,7 @@ func (l *lessons) checkSize(m *Message) error {
 	return nil
 }
 
-func (l *lessons) remember(destination string) { l.refused.Note(10*time.Second, destination) }
+func (l *lessons) remember(destination string) { l.refused.Add(10*time.Second, destination) }
 
 // wasRefused reports whether the broker recently refused a message to a destination.
 func (l *lessons) wasRefused(destination string) bool { return l.refused.Has(destination) }

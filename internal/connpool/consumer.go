@@ -28,11 +28,11 @@ const (
 // except for a while after a fault that may be this consumer's. Its methods must not be called
 // concurrently.
 type Consumer struct {
-	open      func() *session.Keeper
+	open      func() *session.Reconnector
 	firstStay time.Duration
 
-	pool        *Shared[*session.Keeper]
-	shared, own *session.Keeper // one can be nil; it has both only after Approach
+	pool        *Shared[*session.Reconnector]
+	shared, own *session.Reconnector // one can be nil; it has both only after Approach
 
 	harmed time.Time // when a connection was last harmed
 	stay   time.Duration
@@ -43,14 +43,14 @@ type Consumer struct {
 }
 
 // Join returns a link to the shared connection. open opens that, or the consumer's own.
-func Join(pool *Shared[*session.Keeper], open func() *session.Keeper, firstStay time.Duration) *Consumer {
+func Join(pool *Shared[*session.Reconnector], open func() *session.Reconnector, firstStay time.Duration) *Consumer {
 	l := &Consumer{pool: pool, open: open, shared: pool.Join(open), firstStay: firstStay}
 	l.lasting, l.endLinks = context.WithCancel(context.Background())
 	return l
 }
 
-// Keeper returns the keeper of the present connection.
-func (l *Consumer) Keeper() *session.Keeper {
+// Reconnector returns the keeper of the present connection.
+func (l *Consumer) Reconnector() *session.Reconnector {
 	if l.own != nil {
 		return l.own
 	}

@@ -59,7 +59,7 @@ func (c *Subscriber) size(s *subscription) {
 	switch {
 	case s.kept:
 		s.prefetch = max(s.prefetch, config.Concurrency)
-	case state.Holding || state.Pace > longestSupply:
+	case state.Tripped || state.Pace > longestSupply:
 		s.prefetch, s.oneMessage = 1, true
 		s.held.hold() // or the broker would send a second message
 	}
@@ -71,16 +71,16 @@ func (s *subscription) suits(state gate.State) bool {
 	case s.oneMessage:
 		return state.Wait <= s.patience || state.Wait == gate.Unknown
 	case s.leaving:
-		return !state.Holding && state.Wait <= s.patience
+		return !state.Tripped && state.Wait <= s.patience
 	}
-	return !state.Holding && state.Pace <= s.longestSupply/time.Duration(s.prefetch)
+	return !state.Tripped && state.Pace <= s.longestSupply/time.Duration(s.prefetch)
 }
 
 // stays reports whether the subscription must be kept even if it does not suit the gate. The broker
 // could delete a temporary queue, or hand a queue to the next single active consumer, which would
 // call the dependency again.
 func (s *subscription) stays(state gate.State) bool {
-	return !s.leaving && (s.kept || s.singleActive && state.Holding && !s.oneMessage)
+	return !s.leaving && (s.kept || s.singleActive && state.Tripped && !s.oneMessage)
 }
 
 // follow handles messages until running ends or a subscription fails, and replaces the subscription
@@ -152,7 +152,7 @@ func (c *Subscriber) awaitTurn(ctx context.Context, st *stint) error {
 }
 
 // turn returns a turn for a message that has arrived, or the zero Turn if ctx ends first.
-func (c *Subscriber) turn(ctx context.Context, s *subscription) (gate.Turn, error) {
+func (c *Subscriber) turn(ctx context.Context, s *subscription) (gate.Permit, error) {
 	for {
 		turn, state := c.config.Gate.Take()
 		switch {
@@ -204,7 +204,7 @@ func (s *subscription) full() bool { return s.handlers.Load() >= int64(s.prefetc
 // It returns nil then. After an error, or if running ends first, it returns the subscription.
 func (c *Subscriber) replace(ctx, running context.Context, s *subscription) (*subscription, error) {
 	s.held.hold()
-	if state := c.config.Gate.State(); state.Pace > 0 && !state.Holding && !s.oneMessage && !s.full() {
+	if state := c.config.Gate.State(); state.Pace > 0 && !state.Tripped && !s.oneMessage && !s.full() {
 		patient, cancel := context.WithTimeout(running, s.patience)
 		defer cancel()
 		err := c.takeLast(patient, s)
@@ -299,7 +299,7 @@ func (c *Subscriber) putBack(s *subscription) {
 			c.working.Add(1)
 			s.unsettled.Go(func() {
 				defer func() { <-copying; c.working.Add(-1) }()
-				c.handle(s.during, raw, gate.Turn{}, func() {})
+				c.handle(s.during, raw, gate.Permit{}, func() {})
 			})
 		}
 	}

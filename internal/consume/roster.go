@@ -79,7 +79,7 @@ func (r *roster) keep(ctx context.Context, on *session.Session) {
 	for ctx.Err() == nil {
 		if r.config.Gate.Rested() >= restTime {
 			r.note(nil)
-			await.Gate(ctx, r.config.Gate.Used())
+			await.Signal(ctx, r.config.Gate.Used())
 			continue
 		}
 		if err := r.attend(ctx, on); err != nil && ctx.Err() == nil && !on.Closed() {

@@ -130,7 +130,7 @@ func (c *Subscriber) work(ctx, staying context.Context, st *stint, start <-chan 
 		go c.config.KeepBound(lasting, st.on)
 	}
 	switch {
-	case !await.Gate(ctx, start):
+	case !await.Signal(ctx, start):
 		return st.first, nil
 	case st.paused:
 		return nil, c.rest(ctx, staying, st.on)

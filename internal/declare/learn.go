@@ -34,7 +34,7 @@ func Learn(ctx context.Context, on *session.Session, queue string, arguments map
 		return facts, false
 	}
 	g := guess{arguments: arguments}
-	return g.learn(ctx, on, queue, on.Ask(ctx, g.comparison(queue)))
+	return g.learn(ctx, on, queue, on.Pipeline(ctx, g.comparison(queue)))
 }
 
 // A guess is what a queue may have been declared with.
@@ -58,7 +58,7 @@ func (g *guess) learn(ctx context.Context, on *session.Session, queue string, an
 		if mute = !ok; mute || !g.correct(argument, got, told) {
 			break // whatever it was, the consumer can do without
 		}
-		answer = on.Ask(ctx, g.comparison(queue))
+		answer = on.Pipeline(ctx, g.comparison(queue))
 	}
 	return Facts{Temporary: g.transient || g.autoDelete}, mute
 }

@@ -13,7 +13,7 @@ import (
 // Together makes requests in one round trip. If the broker refuses one, it calls apart, which does
 // the same step by step, so that its error can name the object. what names the whole.
 func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, apart func() error) error {
-	err := on.Ask(ctx, requests...)
+	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
 		return apart()
 	}

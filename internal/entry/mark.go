@@ -20,9 +20,9 @@ type Mark string
 // AMQP answers questions by refusing a call. A passive declaration is refused for a missing
 // exchange, and a deletion "if unused" for one that has a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	exists, err := m.ask(ctx, on.Ask, expected)
+	exists, err := m.ask(ctx, on.Pipeline, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {
-		return m.ask(ctx, on.Ask, true) // that needs no configure permission
+		return m.ask(ctx, on.Pipeline, true) // that needs no configure permission
 	}
 	return exists, err
 }
@@ -30,7 +30,7 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 // Peek is like Exists, but waits for a slow broker instead of ending the session. Unless the mark
 // is expected, it needs configure permission.
 func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	return m.ask(ctx, on.AskAside, expected)
+	return m.ask(ctx, on.PipelineBestEffort, expected)
 }
 
 // Is returns the request that the broker refuses unless the mark is as expected.

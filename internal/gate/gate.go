@@ -49,8 +49,8 @@ type State struct {
 	Wait time.Duration
 	// Pace is the time between two turns of this consumer under the rate, or 0.
 	Pace time.Duration
-	// Holding is true while the consumer holds back.
-	Holding bool
+	// Tripped is true while the consumer holds back.
+	Tripped bool
 	// Changed is closed when the state may have changed for another reason than time.
 	Changed <-chan struct{}
 }
@@ -66,7 +66,7 @@ func (g *Gate) state(now time.Time) State {
 	if g.changed == nil {
 		g.changed = make(chan struct{})
 	}
-	s := State{Wait: g.wait(now), Pace: g.rate.pace(), Holding: g.hold.closed(), Changed: g.changed}
+	s := State{Wait: g.wait(now), Pace: g.rate.pace(), Tripped: g.hold.closed(), Changed: g.changed}
 	switch {
 	case s.Wait == Unknown:
 		g.blocked = now
@@ -86,15 +86,15 @@ func (g *Gate) announce() {
 }
 
 // Take returns a turn if there is one now. Otherwise it returns the zero Turn, and the state.
-func (g *Gate) Take() (Turn, State) {
+func (g *Gate) Take() (Permit, State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.config.Interval == 0 && !g.hold.closed() {
-		return Turn{gate: g}, State{}
+		return Permit{gate: g}, State{}
 	}
 	now := time.Now()
 	if g.wait(now) > 0 {
-		return Turn{}, g.state(now)
+		return Permit{}, g.state(now)
 	}
 	g.rate.spend(now)
 	select {
@@ -102,16 +102,16 @@ func (g *Gate) Take() (Turn, State) {
 	default:
 	}
 	if !g.hold.closed() {
-		return Turn{gate: g}, State{}
+		return Permit{gate: g}, State{}
 	}
 	g.probes++
 	g.hold.probe = g.probes
-	return Turn{gate: g, probe: g.probes}, State{}
+	return Permit{gate: g, probe: g.probes}, State{}
 }
 
-// Excuses reports whether the gate is to blame if a message with this due time is late. The backlog
+// CausedDelay reports whether the gate is to blame if a message with this due time is late. The backlog
 // that the gate has caused makes later messages late, too. They are excused until it is gone.
-func (g *Gate) Excuses(due time.Time) bool {
+func (g *Gate) CausedDelay(due time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.hold.closed() && due.After(g.blocked) {

@@ -27,7 +27,7 @@ func newGate(interval time.Duration, events *[]string) *Gate {
 	})
 }
 
-func take(t *testing.T, g *Gate) Turn {
+func take(t *testing.T, g *Gate) Permit {
 	t.Helper()
 	turn, state := g.Take()
 	require.True(t, turn.Granted(), state)

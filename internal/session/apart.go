@@ -10,19 +10,19 @@ import (
 )
 
 // ErrGarbled is wrapped when the broker has closed the connection, probably instead of refusing a
-// call; see [Session.DoAbout].
+// call; see [Session.DoForQueue].
 var ErrGarbled = errors.New("the broker could not send its refusal")
 
-// DoAbout is Do for a call about a queue that the broker may refuse. RabbitMQ 4.3.6 closes the
+// DoForQueue is Do for a call about a queue that the broker may refuse. RabbitMQ 4.3.6 closes the
 // connection if it has to cut a character in two to shorten its refusal. If the name is long enough
 // for that and not ASCII, f therefore gets another connection.
-func (s *Session) DoAbout(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
+func (s *Session) DoForQueue(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
 	return s.about(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
 }
 
-// AskAbout is to Ask what DoAbout is to Do.
-func (s *Session) AskAbout(ctx context.Context, queue string, request Request) error {
-	return s.about(ctx, queue, func(on *Session) error { return on.Ask(ctx, request) })
+// PipelineForQueue is to Ask what DoForQueue is to Do.
+func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Request) error {
+	return s.about(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
 }
 
 func (s *Session) about(ctx context.Context, queue string, f func(*Session) error) error {

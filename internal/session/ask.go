@@ -11,16 +11,16 @@ import (
 // Its only result is whether the broker refuses it.
 type Request func(ch *amqp.Channel, noWait bool) error
 
-// Ask makes requests in one round trip. The broker handles them in order, and ignores those after
+// Pipeline makes requests in one round trip. The broker handles them in order, and ignores those after
 // one that it refuses. The error does not say which that was, except in the broker's words.
 //
 // Otherwise Ask is like Do, but it keeps its channel for the next call.
-func (s *Session) Ask(ctx context.Context, requests ...Request) error {
+func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
 	return s.Try(ctx, func(s *Session) error { return s.ask(ctx, requests) })
 }
 
-// AskAside is to Ask what DoAside is to Do.
-func (s *Session) AskAside(ctx context.Context, requests ...Request) error {
+// PipelineBestEffort is to Ask what DoBestEffort is to Do.
+func (s *Session) PipelineBestEffort(ctx context.Context, requests ...Request) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// A Memory remembers names for a limited time.
-type Memory struct {
+// A ExpiringSet remembers names for a limited time.
+type ExpiringSet struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 }
 
-// Note remembers names for the given time.
-func (m *Memory) Note(span time.Duration, names ...string) {
+// Add remembers names for the given time.
+func (m *ExpiringSet) Add(span time.Duration, names ...string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
@@ -28,7 +28,7 @@ func (m *Memory) Note(span time.Duration, names ...string) {
 }
 
 // Has reports whether the Memory still has one of the names.
-func (m *Memory) Has(names ...string) bool {
+func (m *ExpiringSet) Has(names ...string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.ContainsFunc(names, func(name string) bool { return time.Now().Before(m.until[name]) })

@@ -36,7 +36,7 @@ type Session struct {
 
 	channels channels
 	spares   spares
-	keeper   *Keeper // nil if it does not make the next session
+	keeper   *Reconnector // nil if it does not make the next session
 
 	setupMu sync.Mutex
 	setups  map[Setup]*setupRun // the last run of each
@@ -213,8 +213,8 @@ func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
 	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
 }
 
-// DoAside is like Do for optional work. It never ends the session and makes no new login.
-func (s *Session) DoAside(ctx context.Context, f func(*amqp.Channel) error) error {
+// DoBestEffort is like Do for optional work. It never ends the session and makes no new login.
+func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // interrupted is a setup whose session is closed before it has declared anything.
-type interrupted struct{ keeper *session.Keeper }
+type interrupted struct{ keeper *session.Reconnector }
 
 func (i interrupted) SetUp(ctx context.Context, s *session.Session) error {
 	return s.Do(ctx, func(ch *amqp.Channel) error {
@@ -33,7 +33,7 @@ func TestClosingWhileDeclaringIsNoError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	keeper := session.Keep(session.Config{
+	keeper := session.NewReconnector(session.Config{
 		URLs: []string{brokertest.VHost(t)}, DialTimeout: time.Minute, Heartbeat: 10 * time.Second, WriteTimeout: time.Minute, SetupTimeout: time.Minute,
 	}, logger, session.Events{})
 	s, err := keeper.Current(t.Context())

@@ -18,7 +18,7 @@ type trials struct {
 	login *Session // nil if there is none
 	began time.Time
 
-	forbidden Memory // what was refused to a new login
+	forbidden ExpiringSet // what was refused to a new login
 }
 
 const (
@@ -63,7 +63,7 @@ func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...stri
 	login, failed := s.newLogin(ctx, since)
 	switch {
 	case errors.Is(failed, ErrAccessRefused):
-		t.forbidden.Note(certainty, names...)
+		t.forbidden.Add(certainty, names...)
 		return err
 	case failed != nil:
 		return NotConnected(fmt.Errorf("a new login failed: %w", failed))
@@ -73,7 +73,7 @@ func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...stri
 	err = f(login)
 	switch {
 	case denied(err) != nil:
-		t.forbidden.Note(certainty, names...)
+		t.forbidden.Add(certainty, names...)
 	case err == nil || Refused(err): // not for lack of permission
 		s.Drop(errOutdated)
 		<-s.done // the waiting calls need no login

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A Rota gives each of its members one turn in each round. The zero value has no members.
-type Rota struct {
+// A Schedule gives each of its members one turn in each round. The zero value has no members.
+type Schedule struct {
 	mu     sync.Mutex
 	began  time.Time // when the first of the present members joined
 	joined int       // since then
@@ -24,15 +24,15 @@ type Limit struct {
 	Longest  time.Duration // 0 means no limit
 }
 
-// A Seat is a member's place in a Rota.
-type Seat struct {
-	rota  *Rota
+// A Slot is a member's place in a Rota.
+type Slot struct {
+	rota  *Schedule
 	calls int
 	phase float64 // the part of a round that comes before its turn
 }
 
 // Join adds a member that makes the given number of calls in each turn, at least one.
-func (r *Rota) Join(calls int) *Seat {
+func (r *Schedule) Join(calls int) *Slot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.calls == 0 {
@@ -42,11 +42,11 @@ func (r *Rota) Join(calls int) *Seat {
 	_, phase := math.Modf(float64(r.joined) * math.Phi)
 	r.joined++
 	r.calls += calls
-	return &Seat{rota: r, calls: calls, phase: phase}
+	return &Slot{rota: r, calls: calls, phase: phase}
 }
 
 // Leave removes the member. Call it once.
-func (s *Seat) Leave() {
+func (s *Slot) Leave() {
 	s.rota.mu.Lock()
 	defer s.rota.mu.Unlock()
 	s.rota.calls -= s.calls
@@ -54,7 +54,7 @@ func (s *Seat) Leave() {
 
 // Wait waits for the member's next turn, which is at most a round away. It returns the length of that
 // round, or false if ctx has ended.
-func (s *Seat) Wait(ctx context.Context, limit Limit) (round time.Duration, ok bool) {
+func (s *Slot) Wait(ctx context.Context, limit Limit) (round time.Duration, ok bool) {
 	for from := time.Now(); ctx.Err() == nil; {
 		var turn time.Time
 		if turn, round = s.turnAfter(from, limit); !turn.After(time.Now()) {
@@ -68,7 +68,7 @@ func (s *Seat) Wait(ctx context.Context, limit Limit) (round time.Duration, ok b
 	return round, false
 }
 
-func (s *Seat) turnAfter(t time.Time, limit Limit) (turn time.Time, round time.Duration) {
+func (s *Slot) turnAfter(t time.Time, limit Limit) (turn time.Time, round time.Duration) {
 	s.rota.mu.Lock()
 	defer s.rota.mu.Unlock()
 	round = time.Duration(float64(s.rota.calls) / limit.Rate * float64(time.Second))

@@ -17,7 +17,7 @@ var limit = stagger.Limit{Rate: 30, Shortest: 5 * time.Second, Longest: 20 * tim
 func TestRoundGrowsWithItsCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var r stagger.Rota
+		var r stagger.Schedule
 		first := r.Join(1)
 		expect := func(want time.Duration) {
 			first.Wait(t.Context(), limit)
@@ -41,7 +41,7 @@ func TestRoundGrowsWithItsCalls(t *testing.T) {
 func TestTurnsAreSpreadEvenlyFromTheStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var r stagger.Rota
+		var r stagger.Schedule
 		var inSecond [16]atomic.Int64
 		var members sync.WaitGroup
 		began := time.Now()

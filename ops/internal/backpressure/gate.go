@@ -17,9 +17,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A Gate decides when messages may be sent. Close it after use.
-type Gate struct {
-	Site *broker.Site
+// A Limiter decides when messages may be sent. Close it after use.
+type Limiter struct {
+	Site *broker.Client
 	Rate float64 // messages a second; 0: no limit
 	// Dry means that nothing is sent. The gate then never waits, and assumes that consumers make room.
 	Dry bool
@@ -62,7 +62,7 @@ func (e FullError) Error() string {
 // follow those in loads. Call Sent after sending them.
 //
 // A [FullError] or ladder.ErrUnroutable means that the first message must stay, and others may go.
-func (g *Gate) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
+func (g *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
 	most := len(loads)
 	if g.Rate > 0 && !g.Dry {
 		most = int(min(float64(most), max(g.Rate/10, 1)))
@@ -93,7 +93,7 @@ func pause(began time.Time) time.Duration {
 }
 
 // fit reserves room for the first messages, up to most, and returns their number.
-func (g *Gate) fit(ctx context.Context, loads []Load, most, more int) (int, error) {
+func (g *Limiter) fit(ctx context.Context, loads []Load, most, more int) (int, error) {
 	measured := map[string]bool{}
 	for n, load := range loads[:most] {
 		for _, name := range load.queues {
@@ -121,7 +121,7 @@ func (g *Gate) fit(ctx context.Context, loads []Load, most, more int) (int, erro
 
 // Sent notes that the admitted messages were confirmed, except for some that have failed. It
 // returns the queues that may lose or have lost messages. They take no more.
-func (g *Gate) Sent(ctx context.Context, failed int) (endangered []FullError, err error) {
+func (g *Limiter) Sent(ctx context.Context, failed int) (endangered []FullError, err error) {
 	for _, q := range g.queues {
 		err := q.follow(ctx, q.sent()-failed)
 		if full, ok := errors.AsType[FullError](err); ok {
@@ -134,7 +134,7 @@ func (g *Gate) Sent(ctx context.Context, failed int) (endangered []FullError, er
 }
 
 // queue returns a queue with its limits.
-func (g *Gate) queue(ctx context.Context, name string) (q *queue, err error) {
+func (g *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
 	if g.session == nil {
 		if g.session, err = session.Open(ctx, g.Site.Session, g.Site.Logger); err != nil {
 			return nil, err
@@ -155,7 +155,7 @@ func (g *Gate) queue(ctx context.Context, name string) (q *queue, err error) {
 }
 
 // Note adds something that could not be checked, once.
-func (g *Gate) Note(unseen string) {
+func (g *Limiter) Note(unseen string) {
 	if unseen = "not checked: " + unseen; !slices.Contains(g.Unseen, unseen) {
 		g.Unseen = append(g.Unseen, unseen)
 		if g.OnUnseen != nil {
@@ -165,10 +165,10 @@ func (g *Gate) Note(unseen string) {
 }
 
 // Session returns the gate's connection. It is nil until a message for a queue was admitted.
-func (g *Gate) Session() *session.Session { return g.session }
+func (g *Limiter) Session() *session.Session { return g.session }
 
 // Close closes the gate's connection.
-func (g *Gate) Close(ctx context.Context) error {
+func (g *Limiter) Close(ctx context.Context) error {
 	if g.session == nil {
 		return nil
 	}

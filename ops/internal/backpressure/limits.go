@@ -90,7 +90,7 @@ func (q *queue) learn(ctx context.Context) error {
 		g.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
 	}
-	err := g.session.DoAbout(ctx, q.name, func(ch *amqp.Channel) error {
+	err := g.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
 		return err
 	})
@@ -115,7 +115,7 @@ func (q *queue) ask(ctx context.Context) error {
 	}
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.gate.session.Version()}}
 	// Without the policies, the queue's effective definition decides, which comes with its statistics.
-	err = snapshot.LookAtPolicies(ctx, at, s)
+	err = snapshot.ReadPolicies(ctx, at, s)
 	if q.blind = err != nil && found.Effective == nil && found.Messages == nil; q.blind {
 		q.gate.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
 	}

@@ -39,7 +39,7 @@ type portion struct {
 
 // A queue is the target of a replay.
 type queue struct {
-	gate      *Gate
+	gate      *Limiter
 	name      string
 	missing   bool
 	limits    limits

@@ -12,7 +12,7 @@ func TestAMatchingCountProvesNoSize(t *testing.T) {
 	own := amount{9, 90}
 	for _, consumers := range []int{0, 1} {
 		for _, reported := range []*amount{{9, 9000}, {}, nil} {
-			q := &queue{gate: &Gate{}, limits: limits{amount: amount{unlimited, 10_000}}, consumers: consumers}
+			q := &queue{gate: &Limiter{}, limits: limits{amount: amount{unlimited, 10_000}}, consumers: consumers}
 			q.estimate() // it is empty
 			q.sinceEmpty, q.recent = own, []portion{{own, time.Now()}}
 			q.ready, q.reported = 9, reported

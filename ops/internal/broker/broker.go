@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Site is what every operation needs.
-type Site struct {
+// A Client is what every operation needs.
+type Client struct {
 	Ladder       *ladder.Ladder
 	Format       Format
 	FailedQueues []string // those with other names than the default

@@ -12,7 +12,7 @@ import (
 )
 
 // Connected calls f with a session, which is closed afterwards.
-func (at *Site) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
+func (at *Client) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
 	s, err := session.Open(ctx, at.Session, at.Logger)
 	if err != nil {
 		return CutOff(ctx, err)

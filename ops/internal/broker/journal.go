@@ -29,13 +29,13 @@ func JournalFlags(l *ladder.Ladder) string {
 }
 
 // Journal returns the ladder's journal.
-func (at *Site) Journal() journal.Stream {
+func (at *Client) Journal() journal.Stream {
 	return journal.Stream{Name: at.Ladder.JournalStream(), Session: at.Session, Logger: at.Logger}
 }
 
 // HasJournal reports whether the journal's stream exists. The broker logs each look for a missing
 // queue, so it avoids one where the ladder is not known to have a journal.
-func (at *Site) HasJournal(ctx context.Context) (exists bool, err error) {
+func (at *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	name := at.Ladder.JournalStream()
 	if at.Management != nil {
 		q, err := at.Management.Queue(ctx, at.VHost, name)
@@ -72,7 +72,7 @@ func (at *Site) HasJournal(ctx context.Context) (exists bool, err error) {
 
 // ReadJournal calls f with a reader. Only a node with a replica can deliver a stream's messages, so
 // it tries one URL after the other.
-func (at *Site) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
+func (at *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
 	name := at.Ladder.JournalStream()
 	if at.Management != nil { // it keeps a missing stream out of the broker's log
 		if exists, err := at.HasJournal(ctx); err == nil && !exists {

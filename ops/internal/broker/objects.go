@@ -51,7 +51,7 @@ func LevelsOf(l *ladder.Ladder) []string {
 }
 
 // OwnsQueue tells whether a queue is part of the ladder.
-func (at *Site) OwnsQueue(queue string) bool {
+func (at *Client) OwnsQueue(queue string) bool {
 	if strings.HasPrefix(queue, at.Ladder.String()+".") {
 		return true
 	}

@@ -17,7 +17,7 @@ import (
 // had. The default exchange would replace that key by the queue's name, and the queue's dead-letter
 // exchange might then route the message nowhere.
 type ReplayExchanges struct {
-	Site    *Site
+	Site    *Client
 	Refused func(queue string, err error) // is called if the user lacks a permission
 	byQueue map[string]string             // "" if the broker has refused the exchange
 }

@@ -22,7 +22,7 @@ const spreading = 2 * time.Second
 
 // RequireSameCluster returns an error if there is proof that the management API belongs to another
 // cluster than the AMQP URLs. It declares a queue only if the API does not show our connections.
-func (at *Site) RequireSameCluster(ctx context.Context, api *management.Client) error {
+func (at *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
 	overview, err := api.Overview(ctx)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func showsAddress(ctx context.Context, api *management.Client, s *session.Sessio
 }
 
 // isElsewhere tells whether the API misses a new queue or, if we may declare none, new connections.
-func (at *Site) isElsewhere(ctx context.Context, api *management.Client, user string) bool {
+func (at *Client) isElsewhere(ctx context.Context, api *management.Client, user string) bool {
 	nodes, _ := api.Nodes(ctx)
 	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
 		return false // AMQP may lead to a node that is cut off
@@ -75,13 +75,13 @@ func (at *Site) isElsewhere(ctx context.Context, api *management.Client, user st
 
 // mayUseToken tells whether the password can be a JSON web token. The broker then takes the user's
 // name from the token.
-func (at *Site) mayUseToken() bool {
+func (at *Client) mayUseToken() bool {
 	return at.Session.SASL != nil || slices.ContainsFunc(at.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
 }
 
 // followsConnections tells whether the API shows our connections come and go. Behind a load
 // balancer only their timing identifies them, so it needs two in a row.
-func (at *Site) followsConnections(ctx context.Context, api *management.Client, user string) (follows bool, err error) {
+func (at *Client) followsConnections(ctx context.Context, api *management.Client, user string) (follows bool, err error) {
 	for lag := spreading / 400; lag <= spreading && !follows && err == nil; lag *= 20 {
 		if follows, err = at.followsConnection(ctx, api, user, lag); follows {
 			follows, err = at.followsConnection(ctx, api, user, lag)
@@ -91,7 +91,7 @@ func (at *Site) followsConnections(ctx context.Context, api *management.Client, 
 }
 
 // followsConnection tells whether the API lists some connection only while ours is open.
-func (at *Site) followsConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
+func (at *Client) followsConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
 	listAfter := func(lag time.Duration) ([]string, error) {
 		if err := await.Sleep(ctx, lag); err != nil {
 			return nil, err
@@ -116,7 +116,7 @@ func (at *Site) followsConnection(ctx context.Context, api *management.Client, u
 
 // RequireSameBroker returns an error unless there is proof that the management API belongs to the
 // broker of the AMQP URL.
-func (at *Site) RequireSameBroker(ctx context.Context) error {
+func (at *Client) RequireSameBroker(ctx context.Context) error {
 	if shown, err := at.showsProbeQueue(ctx, at.Management, 5*spreading); shown || err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (at *Site) RequireSameBroker(ctx context.Context) error {
 }
 
 // showsProbeQueue tells whether a queue that is declared through AMQP appears in the API in time.
-func (at *Site) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
+func (at *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
 	err = at.withProbeQueue(ctx, func(probe string) error {
 		for range within / Quiet {
 			if _, err := api.Queue(ctx, at.VHost, probe); !errors.Is(err, management.ErrNotFound) {
@@ -143,7 +143,7 @@ func (at *Site) showsProbeQueue(ctx context.Context, api *management.Client, wit
 // SharesVHost tells whether two sites use the same virtual host of the same broker. URLs can
 // differ for the same broker, so it declares a queue through one site and looks for it through the
 // other.
-func (at *Site) SharesVHost(ctx context.Context, other *Site) (same bool, err error) {
+func (at *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
 	err = at.withProbeQueue(ctx, func(probe string) error {
 		return other.Connected(ctx, func(s *session.Session) error {
 			err := s.Do(ctx, func(ch *amqp.Channel) error {
@@ -167,7 +167,7 @@ func (at *Site) SharesVHost(ctx context.Context, other *Site) (same bool, err er
 }
 
 // withProbeQueue calls f with the name of a queue that exists until f returns.
-func (at *Site) withProbeQueue(ctx context.Context, f func(probe string) error) error {
+func (at *Client) withProbeQueue(ctx context.Context, f func(probe string) error) error {
 	probe := at.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
 	return at.Connected(ctx, func(s *session.Session) error {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error {

@@ -26,7 +26,7 @@ import (
 // "if empty", and its statistics lag. So a Cleanup unbinds the entries, waits for the statistics,
 // and deletes only the objects that are leftovers before and after that.
 type Cleanup struct {
-	*broker.Site
+	*broker.Client
 	Queues, Exchanges []string // those that Run has deleted
 
 	fenced map[string][]management.Binding // the bindings that it has removed, by entry queue
@@ -70,7 +70,7 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 }
 
 func (c *Cleanup) look(ctx context.Context) (*snapshot.Snapshot, error) {
-	s, err := snapshot.Look(ctx, c.Site)
+	s, err := snapshot.Read(ctx, c.Client)
 	if err != nil {
 		return nil, err
 	}

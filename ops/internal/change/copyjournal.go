@@ -25,7 +25,7 @@ type JournalCopy struct {
 	// Copied is the number of batches that the journal has confirmed.
 	Copied int
 
-	to    *broker.Site
+	to    *broker.Client
 	seed  maphash.Seed
 	known map[uint64]struct{} // the hashes of the journal's batches
 
@@ -36,7 +36,7 @@ type JournalCopy struct {
 }
 
 // NewJournalCopy reads the batches that a journal has. The error can be [broker.ErrNoStream].
-func NewJournalCopy(ctx context.Context, to *broker.Site) (*JournalCopy, error) {
+func NewJournalCopy(ctx context.Context, to *broker.Client) (*JournalCopy, error) {
 	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, patience: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
 	return c, eachBatch(ctx, to, func(body []byte) error {
 		c.learn(body)
@@ -44,7 +44,7 @@ func NewJournalCopy(ctx context.Context, to *broker.Site) (*JournalCopy, error) 
 	})
 }
 
-func eachBatch(ctx context.Context, at *broker.Site, f func(body []byte) error) error {
+func eachBatch(ctx context.Context, at *broker.Client, f func(body []byte) error) error {
 	return at.ReadJournal(ctx, func(r *journal.Reader) error {
 		span, err := r.Span(ctx, time.Time{})
 		if err != nil {
@@ -64,7 +64,7 @@ func (c *JournalCopy) learn(body []byte) bool {
 var errNotWritten = errors.New("the batch was not written")
 
 // From copies the batches of another journal, in their order. The error can be [broker.ErrNoStream].
-func (c *JournalCopy) From(ctx context.Context, from *broker.Site) error {
+func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	return c.to.Connected(ctx, func(on *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { on.Drop(ctx.Err()) }) // ends a write that is stuck
 		defer stop()

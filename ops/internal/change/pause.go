@@ -20,7 +20,7 @@ import (
 // can be repeated, and an interruption leaves a pause without an end. Only setMark has a moment in
 // which it leaves none.
 type Pause struct {
-	*broker.Site
+	*broker.Client
 	Names    entry.Names
 	By, Note string
 	For      time.Duration // 0 means no end
@@ -144,7 +144,7 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 }
 
 // Resume deletes the objects of a pause.
-func Resume(ctx context.Context, at *broker.Site, names entry.Names) error {
+func Resume(ctx context.Context, at *broker.Client, names entry.Names) error {
 	return at.Connected(ctx, func(s *session.Session) error {
 		for _, mark := range []entry.Mark{names.Paused(), names.PauseHint()} {
 			if err := mark.Clear(ctx, s); err != nil {

@@ -12,7 +12,7 @@ import (
 
 // RemoveJournal deletes the journal of a ladder that was just removed, if it has one. The stream
 // goes first, because AMQP finds it by its exchange.
-func RemoveJournal(ctx context.Context, at *broker.Site) error {
+func RemoveJournal(ctx context.Context, at *broker.Client) error {
 	name, configured := []string{at.Ladder.JournalStream()}, at.Ladder.Config().Journal
 	switch exists, err := at.HasJournal(ctx); {
 	case errors.Is(err, ladder.ErrAccessRefused) && !configured:
@@ -28,7 +28,7 @@ func RemoveJournal(ctx context.Context, at *broker.Site) error {
 }
 
 // hasUnboundExchange tells whether the management API shows the exchange of a deleted stream.
-func hasUnboundExchange(ctx context.Context, at *broker.Site) bool {
+func hasUnboundExchange(ctx context.Context, at *broker.Client) bool {
 	if at.Management == nil {
 		return false
 	}

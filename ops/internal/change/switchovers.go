@@ -26,7 +26,7 @@ import (
 // for their calls, and only one new switchover stands in line with those that have begun. The slower
 // the broker is, the fewer queues are marked at a time.
 type Switchovers struct {
-	*broker.Site
+	*broker.Client
 	On       *session.Session
 	Isolate  bool           // the direction
 	Progress func(done int) // is called after each queue

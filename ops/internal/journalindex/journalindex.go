@@ -10,8 +10,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// A Notebook takes the batches of a stream in order. Its zero value is empty.
-type Notebook struct {
+// A Index takes the batches of a stream in order. Its zero value is empty.
+type Index struct {
 	view    View
 	pen     pen
 	writers map[string]written
@@ -49,7 +49,7 @@ type Gap struct {
 }
 
 // Add adds a batch, unless it repeats one.
-func (b *Notebook) Add(batch *journal.Batch) {
+func (b *Index) Add(batch *journal.Batch) {
 	if h := batch.Header; h.Writer != "" {
 		if b.writers == nil {
 			b.writers = map[string]written{}
@@ -92,7 +92,7 @@ func (v *View) addEvent(e Event) bool {
 }
 
 // Forget drops the notes before an offset, as the stream has.
-func (b *Notebook) Forget(offset int64) {
+func (b *Index) Forget(offset int64) {
 	v := &b.view
 	if offset <= v.from {
 		return
@@ -110,7 +110,7 @@ func without[T any](list []T, old func(T) bool) []T {
 }
 
 // View returns what the notebook has now.
-func (b *Notebook) View() *View {
+func (b *Index) View() *View {
 	v := b.view
 	v.pages, v.Events = slices.Clone(v.pages), maps.Clone(v.Events)
 	return &v

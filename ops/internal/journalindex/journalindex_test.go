@@ -13,8 +13,8 @@ import (
 )
 
 // bookOf returns a notebook with a batch for each note.
-func bookOf(notes ...journal.Note) *Notebook {
-	var b Notebook
+func bookOf(notes ...journal.Note) *Index {
+	var b Index
 	for i := range notes {
 		b.Add(&journal.Batch{Offset: int64(i), Notes: notes[i : i+1]})
 	}
@@ -82,7 +82,7 @@ func TestALaterAttemptStandsInForALostNote(t *testing.T) {
 }
 
 func TestARepeatedBatchCountsOnce(t *testing.T) {
-	var b Notebook
+	var b Index
 	for offset, writer := range []string{"a", "b", "a"} {
 		b.Add(&journal.Batch{
 			Offset: int64(offset), Header: journal.Header{Writer: writer, Number: 1, Dropped: 5},

@@ -30,8 +30,8 @@ type Broker struct {
 // Nodes returns the number of nodes, or 0 if it is unknown.
 func (b *Broker) Nodes() int { return len(b.Up) + len(b.Down) }
 
-// LookAtOverview reads the broker's version and name, and whether it has statistics.
-func LookAtOverview(ctx context.Context, at *broker.Site, s *Snapshot) error {
+// ReadOverview reads the broker's version and name, and whether it has statistics.
+func ReadOverview(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	overview, err := at.Management.Overview(ctx)
 	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = at.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
 	if s.Broker.statisticsOff {
@@ -40,7 +40,7 @@ func LookAtOverview(ctx context.Context, at *broker.Site, s *Snapshot) error {
 	return err
 }
 
-func lookAtFlags(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtFlags(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	flags, err := at.Management.FeatureFlags(ctx)
 	if err != nil {
 		return err
@@ -52,13 +52,13 @@ func lookAtFlags(ctx context.Context, at *broker.Site, s *Snapshot) error {
 	return nil
 }
 
-func lookAtAlarms(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+func lookAtAlarms(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
 	s.Broker.Alarms, err = at.Management.Alarms(ctx)
 	return err
 }
 
-// LookAtNodes reads which nodes run, and since when.
-func LookAtNodes(ctx context.Context, at *broker.Site, s *Snapshot) error {
+// ReadNodes reads which nodes run, and since when.
+func ReadNodes(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	nodes, err := at.Management.Nodes(ctx)
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ type Consumers struct {
 
 // lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
 // most, however many there are.
-func lookAtConsumerQueues(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtConsumerQueues(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	paused, err := listPauses(ctx, at, s)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func lookAtConsumerQueues(ctx context.Context, at *broker.Site, s *Snapshot) err
 
 // namesOfBound returns the users' queues that the delivery exchange leads to. A name is "" if only
 // its hash is known.
-func namesOfBound(at *broker.Site, s *Snapshot) map[entry.Names]string {
+func namesOfBound(at *broker.Client, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
 	for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
 		names, entered := entryIn(at.Ladder.String(), b)
@@ -72,7 +72,7 @@ func namesOfBound(at *broker.Site, s *Snapshot) map[entry.Names]string {
 
 // findQueues returns the wanted queues that exist, and maybe others. It lists those that the
 // snapshot lacks.
-func findQueues(ctx context.Context, at *broker.Site, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
+func findQueues(ctx context.Context, at *broker.Client, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
 	found := map[entry.Names]management.Queue{}
 	var lacking []string
 	for names, name := range wanted {

@@ -30,7 +30,7 @@ type DeadLetterExchange struct {
 
 // lookAtDeadLetterRoutes reads the bindings around the queues that get retries. It needs the
 // policies.
-func lookAtDeadLetterRoutes(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtDeadLetterRoutes(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	routes := DeadLetterRoutes{Queues: map[string]KeyedQueue{}, Exchanges: map[string]DeadLetterExchange{}}
 	var mu sync.Mutex
 	var calls []func() error

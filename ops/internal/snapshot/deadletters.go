@@ -43,7 +43,7 @@ func (s *Snapshot) withDeadLetters(l *ladder.Ladder) []string {
 }
 
 // lookAtDeadLetters reads the history of the levels that have other than ready messages.
-func lookAtDeadLetters(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtDeadLetters(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range broker.LevelsOf(at.Ladder) {
@@ -68,7 +68,7 @@ func lookAtDeadLetters(ctx context.Context, at *broker.Site, s *Snapshot) error 
 
 // lookForCrashes finds the nodes that have dead letters, but no workers for them. Without an
 // answer, the dead letters are reported later and without their cause.
-func lookForCrashes(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookForCrashes(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}
 	for _, name := range s.withDeadLetters(at.Ladder) {
@@ -115,7 +115,7 @@ const (
 )
 
 // sampleDeadLetters watches the queues that need it. The snapshot keeps the last sample.
-func sampleDeadLetters(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func sampleDeadLetters(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	suspects, _ := s.Suspects(at.Ladder)
 	seen, before := map[string][]backlog{}, maps.Clone(s.Queue)
 	for _, name := range s.withDeadLetters(at.Ladder) {

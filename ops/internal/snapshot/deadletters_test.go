@@ -18,7 +18,7 @@ func TestBacklogsOfAHoldingQueue(t *testing.T) {
 		"a full worker":            {[]backlog{{32, 32, 50, 7}, {40, 40, 50, 8}, {45, 45, 50, 9}}, 0, 45},
 		"a full worker that works": {[]backlog{{32, 32, 90, 7}, {40, 40, 80, 8}, {45, 45, 70, 9}}, 0, 0},
 	} {
-		s := NewSnapshot()
+		s := New()
 		s.Holding.Queues = []string{"hold"}
 		s.judgeBacklog("hold", c.samples)
 		assert.Equal(t, c.stuck, s.DeadLetters.Stuck["hold"], name)

@@ -15,7 +15,7 @@ type DeadLetterTargets struct {
 }
 
 // lookAtDeadLetterTargets needs the policies, the failed queues and the consumers' queues.
-func lookAtDeadLetterTargets(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtDeadLetterTargets(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	sources := map[string][]string{} // by target
 	for _, listed := range s.Consumers.Queues {
 		q := s.Queue[listed.Name]

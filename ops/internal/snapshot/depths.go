@@ -22,9 +22,9 @@ type Depths struct {
 	GaveUp    bool             // the remaining queues were not asked
 }
 
-// LookAtDepths reads the number of ready messages of the ladder's queues, of failed queues and of
+// ReadDepths reads the number of ready messages of the ladder's queues, of failed queues and of
 // the siblings.
-func LookAtDepths(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+func ReadDepths(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
 	unknown, fullest := s.failedToCount()
 	for _, name := range append(broker.QueueNames(broker.WithParking(at.Ladder)), unknown...) {
 		state, err := count(ctx, at, with, s, name)
@@ -63,7 +63,7 @@ func LookAtDepths(ctx context.Context, at *broker.Site, with *session.Session, s
 
 // recount replaces the statistics of queues with current numbers. It stops if the user lacks a
 // permission, because the broker logs each refusal.
-func recount(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, names []string) error {
+func recount(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
 		state, err := count(ctx, at, with, s, name)
 		switch refused, ok := broker.Refusal(err); {
@@ -81,7 +81,7 @@ func recount(ctx context.Context, at *broker.Site, with *session.Session, s *Sna
 
 // count returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
 // does not answer, so count accepts only a plausible 0.
-func count(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+func count(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	state, err := ask(ctx, at, with, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
 		err = broker.ErrUncounted
@@ -96,7 +96,7 @@ func count(ctx context.Context, at *broker.Site, with *session.Session, s *Snaps
 }
 
 // ask returns the numbers of a queue if they arrive in time.
-func ask(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+func ask(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, broker.ErrUncounted
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-func lookAtDestinations(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtDestinations(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	if err := lookAtEntries(ctx, at, s); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func lookAtDestinations(ctx context.Context, at *broker.Site, s *Snapshot) error
 
 // exchangeBehind reads an exchange that is bound to the delivery exchange. It ignores an exchange
 // that was just deleted.
-func exchangeBehind(ctx context.Context, at *broker.Site, name string) (e management.Exchange, onward []management.Binding, err error) {
+func exchangeBehind(ctx context.Context, at *broker.Client, name string) (e management.Exchange, onward []management.Binding, err error) {
 	if e, err = at.Management.Exchange(ctx, at.VHost, name); err == nil {
 		onward, err = at.Management.BindingsFrom(ctx, at.VHost, name)
 	}

@@ -55,7 +55,7 @@ func (s *Snapshot) sortOutEntries(l *ladder.Ladder) {
 }
 
 // lookAtEntries reads all that concerns the listed entries.
-func lookAtEntries(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtEntries(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	if !broker.HasEntries(at.Ladder) && len(s.Entries.Queues) == 0 {
 		return nil
 	}
@@ -69,7 +69,7 @@ func lookAtEntries(ctx context.Context, at *broker.Site, s *Snapshot) error {
 }
 
 // glanceAtEntries examines only the fullest entries, because each takes three requests.
-func glanceAtEntries(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func glanceAtEntries(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	fullest := s.Occupied()
 	fullest = fullest[:min(len(fullest), broker.AtOnce)]
 	if err := lookBehind(ctx, at, s, fullest); err != nil {
@@ -81,7 +81,7 @@ func glanceAtEntries(ctx context.Context, at *broker.Site, s *Snapshot) error {
 var anyMark = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
 
 // lookForMarks reads the marks. That of a running switchover has a queue of the same name.
-func lookForMarks(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookForMarks(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	marks, err := at.Management.Names(ctx, "exchanges", at.VHost, anyMark)
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func lookForMarks(ctx context.Context, at *broker.Site, s *Snapshot) error {
 }
 
 // lookBehind reads where entries and their bypasses lead, and the queues that they belong to.
-func lookBehind(ctx context.Context, at *broker.Site, s *Snapshot, entries []entry.Names) error {
+func lookBehind(ctx context.Context, at *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var exchanges, queues []string
 	for _, names := range entries {
 		exchanges = append(exchanges, names.Queue())

@@ -26,7 +26,7 @@ func (s *Snapshot) Occupied() []entry.Names {
 
 // lookAtBacklogs finds out for how long entries have had their messages. It reads the broker's
 // history, so it need not wait for samples.
-func lookAtBacklogs(ctx context.Context, at *broker.Site, s *Snapshot, entries []entry.Names) error {
+func lookAtBacklogs(ctx context.Context, at *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, names := range entries {
@@ -45,7 +45,7 @@ func lookAtBacklogs(ctx context.Context, at *broker.Site, s *Snapshot, entries [
 }
 
 // backlogAge returns a lower bound of the age of an entry's backlog, up to an hour.
-func backlogAge(ctx context.Context, at *broker.Site, queue string) (time.Duration, error) {
+func backlogAge(ctx context.Context, at *broker.Client, queue string) (time.Duration, error) {
 	_, lengths, err := pastOf(ctx, at, queue, func(past []management.Sample) bool {
 		return standstill(past).Milliseconds() == past[0].At-past[len(past)-1].At
 	})

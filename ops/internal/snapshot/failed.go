@@ -32,7 +32,7 @@ type FailedQueue struct {
 }
 
 // lookAtFailed reads the failed queues.
-func lookAtFailed(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtFailed(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	queues, err := listFailedQueues(ctx, at, s)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 
 // listFailedQueues returns the failed queues of the queues that are bound to the ladder, and those
 // that are abandoned. Nothing tells the ladder of an abandoned one, so each ladder reports it.
-func listFailedQueues(ctx context.Context, at *broker.Site, s *Snapshot) ([]management.Queue, error) {
+func listFailedQueues(ctx context.Context, at *broker.Client, s *Snapshot) ([]management.Queue, error) {
 	queues, err := listQueues(ctx, at, s, `\.failed$`)
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
 // findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
 // not exist. It lists the broker's queues only if the bindings leave that open.
 func findAbandoned(
-	ctx context.Context, at *broker.Site, queues []management.Queue, bindings []management.Binding, consumed func(string) string,
+	ctx context.Context, at *broker.Client, queues []management.Queue, bindings []management.Binding, consumed func(string) string,
 ) (map[string]bool, error) {
 	abandoned, bound := map[string]bool{}, boundQueues(at.Ladder.String(), bindings)
 	for _, q := range queues {

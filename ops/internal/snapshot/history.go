@@ -97,7 +97,7 @@ var periods = []struct{ age, step time.Duration }{{50 * time.Second, HistoryStep
 
 // pastOf returns a queue and its samples, newest first. It reads further back while needsMore
 // returns true, up to an hour.
-func pastOf(ctx context.Context, at *broker.Site, queue string, needsMore func([]management.Sample) bool) (management.Queue, []management.Sample, error) {
+func pastOf(ctx context.Context, at *broker.Client, queue string, needsMore func([]management.Sample) bool) (management.Queue, []management.Sample, error) {
 	q, past, err := at.Management.History(ctx, at.VHost, queue, periods[0].age, periods[0].step)
 	for _, period := range periods[1:] {
 		if err != nil || len(past) == 0 || !needsMore(past) {

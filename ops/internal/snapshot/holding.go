@@ -50,7 +50,7 @@ func (s *Snapshot) HeldBy(l *ladder.Ladder) (n int64) {
 
 // lookAtHolding reads the ready messages and the consumers of the holding queues. Without the
 // management API, it also finds out which of them exist.
-func lookAtHolding(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+func lookAtHolding(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
 	if s.Ladders.listedSeen {
 		_, err := readHolding(ctx, at, with, s, s.Holding.Queues...)
 		return err
@@ -70,7 +70,7 @@ func lookAtHolding(ctx context.Context, at *broker.Site, with *session.Session, 
 }
 
 // readHolding reads the current numbers of holding queues, and returns the queues that answered.
-func readHolding(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, names ...string) (found []string, err error) {
+func readHolding(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, names ...string) (found []string, err error) {
 	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
 	used := version.Holds(with.Version()) || version.Holds(s.Broker.Version)
 	for _, name := range names {
@@ -97,7 +97,7 @@ const (
 
 // lookForBlocked finds holding queues whose ready messages do not leave. A busy queue always has
 // some, but their number soon falls.
-func lookForBlocked(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+func lookForBlocked(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
 	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsStopped(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
 		// With equal intervals, a publisher with the same rhythm would always show the same number.

@@ -34,7 +34,7 @@ func (j Journal) Exists() bool {
 }
 
 // lookAtJournal reads the journal. That takes one request for a ladder without one.
-func lookAtJournal(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtJournal(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	name := at.Ladder.JournalStream()
 	q, err := at.Management.Queue(ctx, at.VHost, name)
 	if err != nil && !errors.Is(err, management.ErrNotFound) {
@@ -58,7 +58,7 @@ func lookAtJournal(ctx context.Context, at *broker.Site, s *Snapshot) error {
 
 // lookForJournal is lookAtJournal without the management API. It only looks for a journal that is
 // configured, because the broker logs each look for a missing object. It can end the session.
-func lookForJournal(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+func lookForJournal(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
 	if !at.Ladder.Config().Journal || s.Journal.Seen {
 		return nil
 	}

@@ -29,7 +29,7 @@ type Ladders struct {
 }
 
 // listLadders lists the queues of all ladders of this library's format.
-func listLadders(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+func listLadders(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
 	if s.Ladders.listed, err = listQueues(ctx, at, s, broker.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (s *Snapshot) isListed(queue string) bool {
 
 // lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
-func lookAtOtherLadders(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtOtherLadders(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	s.Ladders.Siblings = siblingsIn(at, s)
 	ours := s.Ways(at.Ladder)
 	s.Ladders.Shared = map[string][]string{}
@@ -79,7 +79,7 @@ type Sibling struct {
 
 // siblingsIn finds the siblings by their parking queues, or by holding queues that still have
 // messages. The snapshot must have the policies.
-func siblingsIn(at *broker.Site, s *Snapshot) (siblings []Sibling) {
+func siblingsIn(at *broker.Client, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
 		l, ok := siblingWith(at, q)
 		switch {
@@ -94,7 +94,7 @@ func siblingsIn(at *broker.Site, s *Snapshot) (siblings []Sibling) {
 }
 
 // siblingWith returns the sibling that has a parking or holding queue.
-func siblingWith(at *broker.Site, q management.Queue) (*ladder.Ladder, bool) {
+func siblingWith(at *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
 	if !at.Format.Sized || name == at.Ladder.String() {
 		return nil, false
@@ -111,7 +111,7 @@ func siblingWith(at *broker.Site, q management.Queue) (*ladder.Ladder, bool) {
 
 // countSibling counts the messages by AMQP, whose numbers are current. It just stops at an error,
 // because the user may have permissions for one ladder only.
-func countSibling(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot, sibling *Sibling) {
+func countSibling(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, sibling *Sibling) {
 	if sibling.Orphan {
 		return
 	}
@@ -136,7 +136,7 @@ const earlyLevels = 20
 
 // lookForEarlyDefault looks for the only sibling that can be guessed without the management API:
 // the ladder that the same configuration had in early versions.
-func lookForEarlyDefault(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) {
+func lookForEarlyDefault(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) {
 	config := at.Ladder.Config()
 	if config.Levels != ladder.DefaultLevels {
 		return

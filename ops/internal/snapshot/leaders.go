@@ -19,7 +19,7 @@ import (
 const election = 2 * time.Second
 
 // lookAtLeaders reads the leaders and members of the quorum queues. It waits for elections.
-func lookAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) (err error) {
+func lookAtLeaders(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
 	end := time.Now().Add(election)
 	s.Quorum, err = quorumQueues(ctx, at, s)
 	for electing := slices.Collect(maps.Keys(s.Queue)); err == nil; {
@@ -41,7 +41,7 @@ func lookAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) (err error
 }
 
 // glanceAtLeaders is like lookAtLeaders, but ignores errors and does not wait for elections.
-func glanceAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) {
+func glanceAtLeaders(ctx context.Context, at *broker.Client, s *Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/4)
 	defer cancel()
 	s.Quorum, _ = quorumQueues(ctx, at, s)
@@ -49,7 +49,7 @@ func glanceAtLeaders(ctx context.Context, at *broker.Site, s *Snapshot) {
 
 // quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
 // error, it returns the part that it could read.
-func quorumQueues(ctx context.Context, at *broker.Site, s *Snapshot) (map[string]management.Queue, error) {
+func quorumQueues(ctx context.Context, at *broker.Client, s *Snapshot) (map[string]management.Queue, error) {
 	queues, err := at.Management.QuorumQueues(ctx, at.VHost, PatternWith(at, slices.Collect(maps.Keys(s.Queue))))
 	if len(queues) > 0 && !version.Before(s.Broker.Version, 4, 1, 0) {
 		err = dropSilentLeaders(ctx, at, queues)
@@ -69,7 +69,7 @@ const longestPattern = 1024
 var ladderOrFailed = regexp.MustCompile(broker.AnyGeometry + `|\.failed$`)
 
 // PatternWith matches at least the given queues, those of ladders and the failed queues.
-func PatternWith(at *broker.Site, queues []string) string {
+func PatternWith(at *broker.Client, queues []string) string {
 	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(at.Ladder), broker.RosterPattern(at.Ladder)}
 	for _, name := range slices.Concat(queues, at.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
@@ -84,7 +84,7 @@ func PatternWith(at *broker.Site, queues []string) string {
 
 // dropSilentLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
 // no member on the node that answers. Behind a load balancer, that can be any node that runs.
-func dropSilentLeaders(ctx context.Context, at *broker.Site, queues map[string]management.Queue) error {
+func dropSilentLeaders(ctx context.Context, at *broker.Client, queues map[string]management.Queue) error {
 	names, err := at.Management.WithoutLeader(ctx, at.VHost)
 	if errors.Is(err, management.ErrNotFound) {
 		return nil
@@ -92,8 +92,8 @@ func dropSilentLeaders(ctx context.Context, at *broker.Site, queues map[string]m
 	if len(names) == 0 {
 		return err
 	}
-	cluster := NewSnapshot()
-	if err := LookAtNodes(ctx, at, cluster); err != nil {
+	cluster := New()
+	if err := ReadNodes(ctx, at, cluster); err != nil {
 		return err
 	}
 	for _, name := range names {

@@ -35,7 +35,7 @@ type LeftEntry struct {
 func (e LeftEntry) Counted() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
 // lookAtLeftovers finds the leftovers. It lists all queues only if an owner is not in the snapshot.
-func lookAtLeftovers(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtLeftovers(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	entries, err := listEntryParts(ctx, at, s)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func isIdle(q management.Queue) bool {
 }
 
 // listEntryParts returns all entries of which a part exists.
-func listEntryParts(ctx context.Context, at *broker.Site, s *Snapshot) (map[entry.Names]LeftEntry, error) {
+func listEntryParts(ctx context.Context, at *broker.Client, s *Snapshot) (map[entry.Names]LeftEntry, error) {
 	entries := map[entry.Names]LeftEntry{}
 	if !broker.HasEntries(at.Ladder) {
 		return entries, nil
@@ -132,7 +132,7 @@ func listEntryParts(ctx context.Context, at *broker.Site, s *Snapshot) (map[entr
 }
 
 // withoutBound drops the queues that an exchange leads to, such as a consumer's "payment.failed".
-func withoutBound(ctx context.Context, at *broker.Site, queues []management.Queue) ([]management.Queue, error) {
+func withoutBound(ctx context.Context, at *broker.Client, queues []management.Queue) ([]management.Queue, error) {
 	calls := make([]func() error, len(queues))
 	for i, q := range queues {
 		calls[i] = func() error {

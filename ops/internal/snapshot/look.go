@@ -16,9 +16,9 @@ import (
 
 const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
 
-// Look takes a snapshot.
-func Look(ctx context.Context, at *broker.Site) (*Snapshot, error) {
-	s := NewSnapshot()
+// Read takes a snapshot.
+func Read(ctx context.Context, at *broker.Client) (*Snapshot, error) {
+	s := New()
 	s.VHost = at.VHost
 	if at.Management == nil {
 		s.Unseen = append(s.Unseen, onlyManaged+"this needs the management API, and no URL of it is configured")
@@ -40,13 +40,13 @@ func Look(ctx context.Context, at *broker.Site) (*Snapshot, error) {
 }
 
 // lookManaged reads everything that the management API shows.
-func lookManaged(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookManaged(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	err := s.Take(ctx, at,
-		LookAtOverview, listLadders, lookAtObjects, lookAtDestinations,
+		ReadOverview, listLadders, lookAtObjects, lookAtDestinations,
 		Optional("feature flags", lookAtFlags),
 		Optional("memory and disk alarms", lookAtAlarms),
-		Optional("which nodes run, and since when", LookAtNodes),
-		Optional("policies", LookAtPolicies),
+		Optional("which nodes run, and since when", ReadNodes),
+		Optional("policies", ReadPolicies),
 		Optional("where the consumers' queues dead-letter", lookAtDeadLetterRoutes),
 		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues, lookAtLeftovers,
 		Optional("whether dead-letter queues exist", lookAtDeadLetterTargets),
@@ -60,8 +60,8 @@ func lookManaged(ctx context.Context, at *broker.Site, s *Snapshot) error {
 }
 
 // lookAMQP reads the depths of the queues. Without the management API, it also checks all objects.
-func lookAMQP(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
-	if err := LookAtDepths(ctx, at, with, s); err != nil {
+func lookAMQP(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
+	if err := ReadDepths(ctx, at, with, s); err != nil {
 		return err
 	}
 	if err := lookForBlocked(ctx, at, with, s); err != nil || s.Managed || s.Depths.GaveUp {
@@ -76,8 +76,8 @@ func lookAMQP(ctx context.Context, at *broker.Site, with *session.Session, s *Sn
 
 // GlanceManaged reads the part of the management API that a glance needs. It returns the
 // dead letters that are stuck without a known cause, by queue.
-func GlanceManaged(ctx context.Context, at *broker.Site, s *Snapshot) (stuck map[string]int64, err error) {
-	if err := LookAtOverview(ctx, at, s); err != nil {
+func GlanceManaged(ctx context.Context, at *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
+	if err := ReadOverview(ctx, at, s); err != nil {
 		return nil, err
 	}
 	delivery, parking := at.Ladder.DeliveryExchange(), at.Ladder.ParkingQueue()
@@ -88,7 +88,7 @@ func GlanceManaged(ctx context.Context, at *broker.Site, s *Snapshot) (stuck map
 		return nil, err
 	}
 	s.Queue[parking] = s.counted(s.Queue[parking])
-	if err := LookAtPolicies(ctx, at, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
+	if err := ReadPolicies(ctx, at, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
 		return nil, err
 	}
 	if err := listLadders(ctx, at, s); err != nil {
@@ -111,10 +111,10 @@ func GlanceManaged(ctx context.Context, at *broker.Site, s *Snapshot) (stuck map
 }
 
 // A Step reads a part of a snapshot. It can use the parts before it.
-type Step = func(context.Context, *broker.Site, *Snapshot) error
+type Step = func(context.Context, *broker.Client, *Snapshot) error
 
 // Take runs steps that fill the snapshot, up to the first error.
-func (s *Snapshot) Take(ctx context.Context, at *broker.Site, steps ...Step) error {
+func (s *Snapshot) Take(ctx context.Context, at *broker.Client, steps ...Step) error {
 	for _, look := range steps {
 		if err := look(ctx, at, s); err != nil {
 			return err
@@ -126,7 +126,7 @@ func (s *Snapshot) Take(ctx context.Context, at *broker.Site, steps ...Step) err
 // Optional returns a step whose subject stays unseen if the API refuses it or takes long. Health
 // checks wait for frozen nodes.
 func Optional(subject string, look Step) Step {
-	return func(ctx context.Context, at *broker.Site, s *Snapshot) error {
+	return func(ctx context.Context, at *broker.Client, s *Snapshot) error {
 		limited, cancel := deadline.Within(ctx, at.Session.DialTimeout/2)
 		defer cancel()
 		err := look(limited, at, s)

@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-func lookAtObjects(ctx context.Context, at *broker.Site, s *Snapshot) error {
+func lookAtObjects(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	t := broker.WithParking(at.Ladder)
 	if len(s.Holding.Queues) > 0 {
 		t = broker.Joined(t, holdingPart(at.Ladder))
@@ -40,7 +40,7 @@ func lookAtObjects(ctx context.Context, at *broker.Site, s *Snapshot) error {
 }
 
 // QueueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
-func QueueCalls(ctx context.Context, at *broker.Site, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
+func QueueCalls(ctx context.Context, at *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
 	calls := make([]func() error, len(names))
 	for i, name := range names {
 		calls[i] = func() error {
@@ -61,7 +61,7 @@ func QueueCalls(ctx context.Context, at *broker.Site, s *Snapshot, mu *sync.Mute
 }
 
 // lookAtBindings reads where exchanges lead. It skips those that are missing.
-func lookAtBindings(ctx context.Context, at *broker.Site, s *Snapshot, exchanges []string) error {
+func lookAtBindings(ctx context.Context, at *broker.Client, s *Snapshot, exchanges []string) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range exchanges {

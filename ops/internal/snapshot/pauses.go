@@ -20,7 +20,7 @@ type Pause struct {
 
 // listPauses returns the pauses without their queues. It makes one listing, and one request for
 // each pause.
-func listPauses(ctx context.Context, at *broker.Site, s *Snapshot) (map[entry.Names]Pause, error) {
+func listPauses(ctx context.Context, at *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
 	all := entry.Names{Ladder: at.Ladder.String()}
 	listed, err := at.Management.ExchangeArguments(ctx, at.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
 	if err != nil {

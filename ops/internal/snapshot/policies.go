@@ -18,8 +18,8 @@ type Policies struct {
 // some seconds late.
 func (p Policies) Seen() bool { return p.Regular != nil }
 
-// LookAtPolicies reads the policies and the operator policies.
-func LookAtPolicies(ctx context.Context, at *broker.Site, s *Snapshot) error {
+// ReadPolicies reads the policies and the operator policies.
+func ReadPolicies(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	policies, err := at.Management.Policies(ctx, at.VHost)
 	if err != nil {
 		return err
@@ -38,10 +38,10 @@ func LookAtPolicies(ctx context.Context, at *broker.Site, s *Snapshot) error {
 	return nil
 }
 
-// LookAtSettings returns a snapshot with the policies and with those of the queues that exist.
-func LookAtSettings(ctx context.Context, at *broker.Site, queues []string) (*Snapshot, error) {
-	s := NewSnapshot()
-	if err := s.Take(ctx, at, LookAtOverview, Optional("policies", LookAtPolicies)); err != nil {
+// ReadSettings returns a snapshot with the policies and with those of the queues that exist.
+func ReadSettings(ctx context.Context, at *broker.Client, queues []string) (*Snapshot, error) {
+	s := New()
+	if err := s.Take(ctx, at, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
 		return nil, err
 	}
 	return s, broker.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), queues))

@@ -23,7 +23,7 @@ type Reach struct {
 }
 
 // ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
-func ReachOf(ctx context.Context, at *broker.Site) (*Reach, error) {
+func ReachOf(ctx context.Context, at *broker.Client) (*Reach, error) {
 	r := &Reach{ladder: at.Ladder, queues: map[string]string{}, behind: map[string]string{}}
 	if at.Management == nil {
 		return r, nil
@@ -44,7 +44,7 @@ func ReachOf(ctx context.Context, at *broker.Site) (*Reach, error) {
 
 // liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
 // no queue.
-func (r *Reach) liveBindings(ctx context.Context, at *broker.Site) ([]management.Binding, error) {
+func (r *Reach) liveBindings(ctx context.Context, at *broker.Client) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
 	if _, err := at.Management.Exchange(ctx, at.VHost, at.Ladder.DeliveryExchange()); err != nil {
@@ -54,7 +54,7 @@ func (r *Reach) liveBindings(ctx context.Context, at *broker.Site) ([]management
 	if err != nil {
 		return nil, err
 	}
-	s, exchanges := NewSnapshot(), map[string]bool{}
+	s, exchanges := New(), map[string]bool{}
 	for _, b := range bindings {
 		if names, ok := entryIn(at.Ladder.String(), b); ok {
 			exchanges[names.Queue()] = true
@@ -99,7 +99,7 @@ func (r *Reach) Queues(destination string) (queues []string, sure bool) {
 }
 
 // LearnQueues takes the names of queues from another ladder, if this one's are unknown.
-func (r *Reach) LearnQueues(ctx context.Context, from *broker.Site) error {
+func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
 	if r.routes != nil {
 		return nil
 	}

@@ -47,8 +47,8 @@ type Snapshot struct {
 	DeadLetterTargets DeadLetterTargets
 }
 
-// NewSnapshot returns an empty snapshot of this instant.
-func NewSnapshot() *Snapshot {
+// New returns an empty snapshot of this instant.
+func New() *Snapshot {
 	return &Snapshot{
 		At:       time.Now(),
 		Exchange: map[string]management.Exchange{},

@@ -10,7 +10,7 @@ import (
 )
 
 // lookAtTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
-func lookAtTotals(ctx context.Context, at *broker.Site, s *Snapshot) {
+func lookAtTotals(ctx context.Context, at *broker.Client, s *Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
 	defer cancel()
 	var err error
@@ -34,7 +34,7 @@ func (s *Snapshot) counted(q management.Queue) management.Queue {
 }
 
 // listQueues lists the queues whose names match a pattern, with their numbers.
-func listQueues(ctx context.Context, at *broker.Site, s *Snapshot, pattern string) ([]management.Queue, error) {
+func listQueues(ctx context.Context, at *broker.Client, s *Snapshot, pattern string) ([]management.Queue, error) {
 	queues, err := at.Management.Queues(ctx, at.VHost, pattern)
 	for i, q := range queues {
 		queues[i] = s.counted(q)

@@ -39,7 +39,7 @@ func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string
 		case h.isStuck(c):
 			stuck[name] = n
 		case h.isDoubtful() || c != NoCause && n >= Blocking:
-			unseen = append(unseen, LookAgain(name, n))
+			unseen = append(unseen, ReadAgain(name, n))
 		}
 	}
 	return stuck, unseen
@@ -69,8 +69,8 @@ func (s *Snapshot) WhyRefusing(q management.Queue) string {
 	return ""
 }
 
-// LookAgain describes due messages that cannot be judged yet.
-func LookAgain(queue string, n int64) string {
+// ReadAgain describes due messages that cannot be judged yet.
+func ReadAgain(queue string, n int64) string {
 	return fmt.Sprintf("whether the due messages in %s (%d) are stuck: the broker may only be busy, so look again in a minute", queue, n)
 }
 

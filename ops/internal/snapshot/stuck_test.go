@@ -15,7 +15,7 @@ func TestABacklogThatDrainsIsNotStuck(t *testing.T) {
 	l, err := ladder.New(ladder.Config{Levels: 1})
 	require.NoError(t, err)
 	for last, stuck := range map[int64]int64{10_000: 0, 50_000: 50_000} {
-		s := NewSnapshot()
+		s := New()
 		s.Queue[l.Level(0)] = management.Queue{DeadLettering: &last}
 		s.judgeBacklog(l.Level(0), []backlog{{held: 50_000, all: 50_000}, {held: 49_000, all: 49_000}, {held: last, all: last}})
 		judged, _ := s.JudgeDeadLetters(l, PossibleCause)

@@ -21,7 +21,7 @@ type Verification struct {
 }
 
 // verifyObjects checks each object of the ladder by AMQP.
-func verifyObjects(ctx context.Context, at *broker.Site, with *session.Session, s *Snapshot) error {
+func verifyObjects(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
 	var errs map[string]error
 	errs, s.Legacy = broker.Internals.VerifyEach(ctx, at.Ladder, with)
 	for what, err := range errs {

@@ -51,7 +51,7 @@ func TestBadMessagesWithAPriorityAreNotEveryProbe(t *testing.T) {
 			}
 			fixture.Start(t, l, config, func(ctx context.Context, d *ladder.Delivery) error {
 				if calls.Add(1) == 6 { // the first probe
-					await.Gate(ctx, sent)
+					await.Signal(ctx, sent)
 				}
 				switch d.Type {
 				case "good":

@@ -311,7 +311,7 @@ func TestPauseOfAPassiveConsumerWithSlowHandlers(t *testing.T) {
 	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
 	fixture.Internals.Subscriber(c).SetPauseInterval(briskly)
-	fixture.Internals.Subscriber(c).SetLongestHold(0)
+	fixture.Internals.Subscriber(c).SetMaxAckDelay(0)
 	fixture.StartConsumer(t, c, g.handle)
 	s.send(10)
 	fixture.WaitForCount(t, s.url, workQueue, 6)
@@ -337,7 +337,7 @@ func TestPauseKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
 		c, err := ladder.NewConsumer(s.ladder, config)
 		require.NoError(t, err)
 		fixture.Internals.Subscriber(c).SetPauseInterval(interval)
-		fixture.Internals.Subscriber(c).SetLongestHold(0)
+		fixture.Internals.Subscriber(c).SetMaxAckDelay(0)
 		fixture.StartConsumer(t, c, func(ctx context.Context, d *ladder.Delivery) error {
 			handled <- fixture.NumberOf(d)
 			return g.handle(ctx, d)

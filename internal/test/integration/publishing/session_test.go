@@ -34,9 +34,9 @@ func sessionConfig(urls ...string) session.Config {
 
 var quietLogger = slog.New(slog.DiscardHandler)
 
-func keepSession(t *testing.T, c session.Config, events session.Events) *session.Keeper {
+func keepSession(t *testing.T, c session.Config, events session.Events) *session.Reconnector {
 	t.Helper()
-	k := session.Keep(c, quietLogger, events)
+	k := session.NewReconnector(c, quietLogger, events)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), testwait.Limit)
 		defer cancel()
@@ -176,7 +176,7 @@ func TestCloseOfStalledSessionIsPrompt(t *testing.T) {
 	proxy, through := brokertest.Proxied(t, brokertest.For(t).URL)
 	c := sessionConfig(through)
 	c.WriteTimeout, c.Heartbeat = time.Hour, time.Hour
-	k := session.Keep(c, quietLogger, session.Events{})
+	k := session.NewReconnector(c, quietLogger, session.Events{})
 	s, err := k.Current(testwait.Context(t))
 	require.NoError(t, err)
 	channel, _, err := s.OpenChannel()
@@ -289,7 +289,7 @@ func TestLogsHaveNoPassword(t *testing.T) {
 	env := brokertest.For(t)
 	var log fixture.LockedBuffer
 	logger := slog.New(slog.NewTextHandler(&log, nil))
-	k := session.Keep(sessionConfig(env.Broker.UserURL("nobody", "topsecret", env.VHost)), logger, session.Events{})
+	k := session.NewReconnector(sessionConfig(env.Broker.UserURL("nobody", "topsecret", env.VHost)), logger, session.Events{})
 	_, err := k.Ready(testwait.Context(t))
 	require.Error(t, err)
 	require.NoError(t, k.Close(testwait.Context(t)))

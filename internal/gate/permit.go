@@ -2,21 +2,21 @@ package gate
 
 import "time"
 
-// A Turn allows one call of a handler. Its methods tell the gate what came of it.
-type Turn struct {
+// A Permit allows one call of a handler. Its methods tell the gate what came of it.
+type Permit struct {
 	gate  *Gate
 	probe uint64 // the number of the probe, or 0 if the gate was open
 }
 
 // Granted reports whether t is a turn, and not the zero value.
-func (t Turn) Granted() bool { return t.gate != nil }
+func (t Permit) Granted() bool { return t.gate != nil }
 
 // isProbe reports whether the gate waits for this turn's result. It needs the lock.
-func (t Turn) isProbe() bool { return t.probe != 0 && t.probe == t.gate.hold.probe }
+func (t Permit) isProbe() bool { return t.probe != 0 && t.probe == t.gate.hold.probe }
 
 // Available notes a result that says nothing against the dependency. A probe's result ends the
 // hold. Results of handlers that started before the hold are ignored, because its cause is newer.
-func (t Turn) Available() {
+func (t Permit) Available() {
 	g := t.gate
 	if t.probe == 0 {
 		g.mu.Lock()
@@ -35,7 +35,7 @@ func (t Turn) Available() {
 
 // Unavailable notes that the dependency is down, for the time wait if that is positive. It returns
 // true if the attempt counts against the message with this identifier.
-func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
+func (t Permit) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g := t.gate
 	g.update(func(now time.Time) {
 		counts = !g.stopped && g.hold.note(now, t.isProbe(), id, wait, cause)
@@ -48,7 +48,7 @@ func (t Turn) Unavailable(id string, wait time.Duration, cause error) (counts bo
 // skip is how long the message must stay out of its queue to miss the next probe, or 0. It is set
 // for a message that was probed twice in a row and will never use an attempt: its queue may rank it
 // above all others.
-func (t Turn) Probed() (skip time.Duration, ok bool) {
+func (t Permit) Probed() (skip time.Duration, ok bool) {
 	if t.probe == 0 {
 		return 0, false
 	}
@@ -64,7 +64,7 @@ func (t Turn) Probed() (skip time.Duration, ok bool) {
 
 // Abandon ends a turn without a result, so that another probe can start. It does nothing after any
 // other method.
-func (t Turn) Abandon() {
+func (t Permit) Abandon() {
 	if t.probe == 0 {
 		return
 	}
@@ -76,7 +76,7 @@ func (t Turn) Abandon() {
 }
 
 // Refund gives back a turn in which no handler was called. It does nothing for the zero Turn.
-func (t Turn) Refund() {
+func (t Permit) Refund() {
 	if t.Granted() {
 		t.gate.update(t.gate.rate.refund)
 		t.Abandon()

@@ -41,9 +41,9 @@ func (e Events) blocking(generation uint64, b amqp.Blocking) {
 	}
 }
 
-// A Keeper maintains one session: when it ends, the Keeper dials the next one, with exponential
+// A Reconnector maintains one session: when it ends, the Keeper dials the next one, with exponential
 // back-off and full jitter, until Close.
-type Keeper struct {
+type Reconnector struct {
 	config Config
 	logger *slog.Logger
 	events Events
@@ -61,16 +61,16 @@ type Keeper struct {
 	changed chan struct{} // closed and replaced when one of the fields above changes
 }
 
-// Keep starts a Keeper, which dials in the background.
-func Keep(config Config, logger *slog.Logger, events Events) *Keeper {
-	k := &Keeper{config: config, logger: logger, events: events, gone: make(chan struct{}), changed: make(chan struct{})}
+// NewReconnector starts a Keeper, which dials in the background.
+func NewReconnector(config Config, logger *slog.Logger, events Events) *Reconnector {
+	k := &Reconnector{config: config, logger: logger, events: events, gone: make(chan struct{}), changed: make(chan struct{})}
 	k.trials.turn, k.trials.next = make(chan struct{}, 1), make(chan struct{})
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	go k.run()
 	return k
 }
 
-func (k *Keeper) set(session *Session, lastErr error, refused bool) {
+func (k *Reconnector) set(session *Session, lastErr error, refused bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.session, k.lastErr, k.refused = session, lastErr, refused
@@ -81,15 +81,15 @@ func (k *Keeper) set(session *Session, lastErr error, refused bool) {
 // Current returns the current session, and waits for one if there is none. It returns ErrClosed
 // after Close. If ctx ends first, the error wraps ErrNotConnected, ctx's error and the reason why
 // there is no session.
-func (k *Keeper) Current(ctx context.Context) (*Session, error) { return k.Wait(ctx, false, nil) }
+func (k *Reconnector) Current(ctx context.Context) (*Session, error) { return k.Wait(ctx, false, nil) }
 
 // Ready is like Current, but returns an error at once while the broker refuses the connection; see
 // Refused.
-func (k *Keeper) Ready(ctx context.Context) (*Session, error) { return k.Wait(ctx, true, nil) }
+func (k *Reconnector) Ready(ctx context.Context) (*Session, error) { return k.Wait(ctx, true, nil) }
 
 // Wait is Ready if unlessRefused is true, and otherwise Current. If tell is not nil, Wait calls it
 // with each new reason why there is no session.
-func (k *Keeper) Wait(ctx context.Context, unlessRefused bool, tell func(error)) (*Session, error) {
+func (k *Reconnector) Wait(ctx context.Context, unlessRefused bool, tell func(error)) (*Session, error) {
 	for {
 		k.mu.Lock()
 		session, lastErr, refused, changed := k.session, k.lastErr, k.refused, k.changed
@@ -115,7 +115,7 @@ func (k *Keeper) Wait(ctx context.Context, unlessRefused bool, tell func(error))
 
 // Present returns the current session without waiting, or an error that wraps ErrNotConnected and
 // the reason why there is none.
-func (k *Keeper) Present() (*Session, error) {
+func (k *Reconnector) Present() (*Session, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.session == nil {
@@ -125,7 +125,7 @@ func (k *Keeper) Present() (*Session, error) {
 }
 
 // run creates the sessions, one after the other. It is the only goroutine that does.
-func (k *Keeper) run() {
+func (k *Reconnector) run() {
 	defer close(k.gone)
 	failures := 0
 	lastURL := ""
@@ -231,7 +231,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // Close ends the session in an orderly way, or drops it when ctx ends. It returns when the Keeper's
 // goroutines have ended. Closing again does nothing.
-func (k *Keeper) Close(ctx context.Context) error {
+func (k *Reconnector) Close(ctx context.Context) error {
 	k.cancel()
 	<-k.gone
 	k.mu.Lock()
