@@ -24,21 +24,21 @@ func (l *Ladder) parseAge(d *Delivery, raw *amqp.Delivery) {
 	if f := d.Failure; f != nil && !f.First.IsZero() && f.First.Before(d.FirstDue) {
 		d.FirstDue = f.First
 	}
-	if first := instantIn(raw.Headers, HeaderFirstDue); !first.IsZero() {
+	if first := timeHeader(raw.Headers, HeaderFirstDue); !first.IsZero() {
 		// A forwarded message, or a parked one after its replay, is not a retry. Its header is
 		// trusted if it makes the message younger.
-		if _, believed := d.Headers[HeaderFirstDue]; believed || !d.FirstDue.IsZero() && first.After(d.FirstDue) {
+		if _, trusted := d.Headers[HeaderFirstDue]; trusted || !d.FirstDue.IsZero() && first.After(d.FirstDue) {
 			d.FirstDue = first
 		}
 	}
 	// RabbitMQ removes the expiration of a message that it dead-letters.
-	if _, expires := d.Headers[HeaderExpires]; expires && len(l.usersDeaths(raw.Headers)) == 0 {
-		d.Expires = instantIn(d.Headers, HeaderExpires)
+	if _, expires := d.Headers[HeaderExpires]; expires && len(l.deathsOutsideLadders(raw.Headers)) == 0 {
+		d.Expires = timeHeader(d.Headers, HeaderExpires)
 	}
 }
 
-// instantIn returns the instant in a header, or the zero time.
-func instantIn(headers amqp.Table, key string) time.Time {
+// timeHeader returns the instant in a header, or the zero time.
+func timeHeader(headers amqp.Table, key string) time.Time {
 	if ms, ok := table.Integer(headers[key]); ok {
 		return time.UnixMilli(ms)
 	}
@@ -67,8 +67,8 @@ func addAge(d *Delivery, headers amqp.Table) {
 	}
 }
 
-// deadline returns when a message becomes too old, or the zero time for never.
-func (w *worker) deadline(d *Delivery) time.Time {
+// ageDeadline returns when a message becomes too old, or the zero time for never.
+func (w *worker) ageDeadline(d *Delivery) time.Time {
 	if w.config.MaxAge == 0 {
 		return time.Time{}
 	}

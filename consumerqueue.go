@@ -21,25 +21,25 @@ import (
 // about that queue.
 func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Facts, error) {
 	// Under a limit on connections, the journal must not come before the consumer.
-	if c.ladder.config.Journal && c.notes.Load() == nil {
-		c.work.notes = c.ladder.newScribe(c.config) //nolint:contextcheck // other consumers share its writer
-		c.notes.Store(c.work.notes)
+	if c.ladder.config.Journal && c.recorder.Load() == nil {
+		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
+		c.recorder.Store(c.worker.recorder)
 	}
 	facts, err := c.examine(ctx, on)
 	switch {
 	case err != nil:
 	case c.config.Passive:
-		err = c.intake.Find(ctx, on)
+		err = c.binder.Find(ctx, on)
 	default:
-		err = c.complete(ctx, on, facts)
+		err = c.setUpRoutes(ctx, on, facts)
 	}
 	if err != nil {
 		return facts, err
 	}
-	c.work.classic.Store(facts.Classic)
-	c.work.noteQueue(facts)
+	c.worker.isClassic.Store(facts.Classic)
+	c.worker.checkDeadLetterKeys(facts)
 	if len(c.config.Destinations) > 0 {
-		c.intake.WarnIfExposed(facts)
+		c.binder.WarnIfExposed(facts)
 	}
 	return facts, nil
 }
@@ -47,9 +47,9 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Fa
 // examine returns what is known about the consumer's queue, and declares that if it may.
 func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.Facts, err error) {
 	if !c.config.Passive {
-		c.intake.ForgetRefusal()
+		c.binder.ForgetRefusal()
 		if !c.examiner.IsForeign() {
-			err = c.intake.Prepare(ctx, on, c.config.QueueArguments)
+			err = c.binder.Prepare(ctx, on, c.config.QueueArguments)
 		}
 		if err == nil {
 			facts, err = c.examiner.Examine(ctx, on)
@@ -61,11 +61,11 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts decl
 	return facts, err
 }
 
-// complete declares what the consumer's queue needs around it, and binds that queue.
-func (c *Consumer) complete(ctx context.Context, on *session.Session, facts declare.Facts) error {
-	err := c.intake.Defer(ctx, on, facts.Temporary)
+// setUpRoutes declares what the consumer's queue needs around it, and binds that queue.
+func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.Facts) error {
+	err := c.binder.Defer(ctx, on, facts.Temporary)
 	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
-		err = on.SetUp(ctx, c.work.failedQueue) // otherwise the first failure does that
+		err = on.SetUp(ctx, c.worker.failedQueue) // otherwise the first failure does that
 	}
 	if err != nil {
 		return err
@@ -76,18 +76,18 @@ func (c *Consumer) complete(ctx context.Context, on *session.Session, facts decl
 // bind binds the consumer's queue, and declares the ladder again if that is missing.
 func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	began := time.Now()
-	err := c.intake.Bind(ctx, on, c.config.Destinations)
+	err := c.binder.Bind(ctx, on, c.config.Destinations)
 	if errors.Is(err, ErrTopologyMissing) {
 		if err = on.SetUpAgain(ctx, ladderSetup{ladder: c.ladder}, began, err); err == nil {
-			err = c.intake.Bind(ctx, on, c.config.Destinations)
+			err = c.binder.Bind(ctx, on, c.config.Destinations)
 		}
 	}
 	if c.subscriber.WasReady() && session.Refused(err) || errors.Is(err, binder.ErrSwitching) {
-		c.intake.NoteBinding(err)
+		c.binder.NoteBinding(err)
 		return nil // better to consume without some bindings than not at all
 	}
 	if err == nil {
-		c.intake.NoteBinding(nil)
+		c.binder.NoteBinding(nil)
 	}
 	return err
 }
@@ -112,17 +112,17 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 
 // keepBound binds the queue again from time to time, until ctx ends.
 func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
-	c.intake.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
+	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsMarks reports whether the consumer leaves an isolated queue's destinations to its entry.
-func (c *Consumer) respectsMarks() bool {
-	return c.intake.HasEntry() || c.intake.IsDeferred() || c.config.Passive && c.ladder.hasEntries()
+// respectsIsolation reports whether the consumer leaves an isolated queue's destinations to its entry.
+func (c *Consumer) respectsIsolation() bool {
+	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }
 
-// maxArguments limits the size of a queue's arguments in bytes. They must fit into a frame, and the
+// maxArgumentsBytes limits the size of a queue's arguments in bytes. They must fit into a frame, and the
 // smallest frame_max that a broker can have is 4 KiB.
-const maxArguments = 3 << 10
+const maxArgumentsBytes = 3 << 10
 
 // queueArguments returns a copy of a queue's arguments with the defaults.
 func queueArguments(defaultType QueueType, given map[string]any) (amqp.Table, error) {
@@ -139,8 +139,8 @@ func queueArguments(defaultType QueueType, given map[string]any) (amqp.Table, er
 	if t := arguments["x-queue-type"]; t != string(Classic) && t != string(Quorum) {
 		return nil, invalidConfig("QueueArguments", `"x-queue-type"`, "is %v: must be %q or %q", t, Quorum, Classic)
 	}
-	if size := table.Size(arguments); size > maxArguments {
-		return nil, invalidConfig("QueueArguments", fmt.Sprintf("of %d bytes", size), "must have at most %d", maxArguments)
+	if size := table.Size(arguments); size > maxArgumentsBytes {
+		return nil, invalidConfig("QueueArguments", fmt.Sprintf("of %d bytes", size), "must have at most %d", maxArgumentsBytes)
 	}
 	return arguments, nil
 }

@@ -187,7 +187,7 @@ func (l *Ladder) Waits(units uint64) iter.Seq2[int, time.Duration] {
 	return func(yield func(level int, wait time.Duration) bool) {
 		for rest := units; rest != 0; {
 			level := bits.Len64(rest) - 1
-			if !yield(level, l.wait(level)) {
+			if !yield(level, l.levelTTL(level)) {
 				return
 			}
 			rest &^= 1 << level
@@ -195,8 +195,8 @@ func (l *Ladder) Waits(units uint64) iter.Seq2[int, time.Duration] {
 	}
 }
 
-// wait returns the time a message spends in the queue of a level.
-func (l *Ladder) wait(level int) time.Duration { return l.config.Unit << level }
+// levelTTL returns the time a message spends in the queue of a level.
+func (l *Ladder) levelTTL(level int) time.Duration { return l.config.Unit << level }
 
 func (l *Ladder) checkDestination(destination string) error {
 	switch {

@@ -55,7 +55,7 @@ func UnavailableFor(err error, wait time.Duration) error {
 func AsUnavailable(err error) (wait time.Duration, ok bool) {
 	defer func() { _ = recover() }() // see inspect
 	unavailable, ok := errors.AsType[*unavailableError](err)
-	if permanent, _, _ := inspect(err); !ok || permanent {
+	if permanent, _, _ := classifyError(err); !ok || permanent {
 		return 0, false
 	}
 	return unavailable.wait, true
@@ -90,8 +90,8 @@ func (r Rate) interval() time.Duration {
 
 // newGate returns the gate of a consumer. alone is true if there can be no other consumer. notes
 // returns its scribe.
-func newGate(config ConsumerConfig, alone bool, notes func() *scribe) *gate.Gate {
-	logger, observer := config.Connection.reporting()
+func newGate(config ConsumerConfig, alone bool, notes func() *journalRecorder) *gate.Gate {
+	logger, observer := config.Connection.loggerAndObserver()
 	notify := func(call func(HoldBackObserver, HoldBackEvent), e HoldBackEvent) {
 		if o, ok := observer.(HoldBackObserver); ok {
 			if err := safe.Call(func() error { call(o, e); return nil }); err != nil {
@@ -103,12 +103,12 @@ func newGate(config ConsumerConfig, alone bool, notes func() *scribe) *gate.Gate
 		Interval: config.RateLimit.interval(), Alone: alone,
 		Began: func(cause error) {
 			logger.Warn("ladder: a dependency is unavailable, consumer holds back", "queue", config.Queue, "error", fmt.Sprint(cause))
-			notes().holdBegan(cause)
+			notes().recordHoldBack(cause)
 			notify(HoldBackObserver.HoldBackBegan, HoldBackEvent{Queue: config.Queue, Err: cause})
 		},
 		Ended: func(cause error, lasted time.Duration, why string) {
 			logger.Info("ladder: consumer no longer holds back", "queue", config.Queue, "lasted", lasted.Round(time.Millisecond).String(), "reason", why)
-			notes().holdEnded(why)
+			notes().recordHoldBackEnd(why)
 			notify(HoldBackObserver.HoldBackEnded, HoldBackEvent{Queue: config.Queue, Err: cause, Duration: lasted})
 		},
 	})

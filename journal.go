@@ -21,7 +21,7 @@ import (
 
 // JournalStream returns the name of the journal's stream, which is also the name of its exchange.
 // It does not depend on Config.Journal.
-func (l *Ladder) JournalStream() string { return l.geometry + ".journal" }
+func (l *Ladder) JournalStream() string { return l.prefix + ".journal" }
 
 // Journal returns the objects that Config.Journal adds to [Ladder.Topology]. The stream keeps its
 // notes for seven days, and up to 300 MiB of them. A policy with max-age or max-length-bytes
@@ -50,29 +50,29 @@ func (l *Ladder) declareJournal(ctx context.Context, on *session.Session) error 
 	return err
 }
 
-// A scribe writes a consumer's notes. Its methods do nothing if it is nil.
-type scribe struct {
-	queue  string
-	writer *journal.Writer
-	leave  func(context.Context) error
+// A journalRecorder writes a consumer's notes. Its methods do nothing if it is nil.
+type journalRecorder struct {
+	queue         string
+	writer        *journal.Writer
+	releaseWriter func(context.Context) error
 
-	mu     sync.Mutex
-	hold   journal.Note
-	repeat *time.Timer // nil unless the consumer holds back
+	mu           sync.Mutex
+	holdBackNote journal.Note
+	repeatTimer  *time.Timer // nil unless the consumer holds back
 }
 
-// newScribe starts to write to the journal. The connection must be valid.
-func (l *Ladder) newScribe(config ConsumerConfig) *scribe {
+// newJournalRecorder starts to write to the journal. The connection must be valid.
+func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 	c, name, program := config.Connection, l.JournalStream(), l.consumerProgram(config)
-	logger, observer := c.reporting()
+	logger, observer := c.loggerAndObserver()
 	connection, _ := c.sessionConfig("journal")
 	connection.Quota = nil
 	sender := &journal.Sender{Stream: journal.Stream{Name: name, Session: connection, Logger: logger}}
 	if !config.Passive {
 		sender.Declare = l.declareJournal
 	}
-	s := &scribe{queue: config.Queue}
-	s.writer, s.leave = c.journals.Join(journal.Key{Stream: name, Passive: config.Passive}, journal.WriterConfig{
+	s := &journalRecorder{queue: config.Queue}
+	s.writer, s.releaseWriter = c.journals.Join(journal.Key{Stream: name, Passive: config.Passive}, journal.WriterConfig{
 		Transport: sender, Program: c.name(), Slack: l.config.Slack, Patience: time.Second, Greet: true,
 		Changed: func(err error) {
 			if err == nil {
@@ -94,28 +94,28 @@ func (l *Ladder) newScribe(config ConsumerConfig) *scribe {
 }
 
 // close sends the last notes, if no other consumer shares the writer.
-func (s *scribe) close(ctx context.Context) {
+func (s *journalRecorder) close(ctx context.Context) {
 	if s != nil {
-		_ = s.leave(ctx) // the writer reports what it drops
+		_ = s.releaseWriter(ctx) // the writer reports what it drops
 	}
 }
 
-// attempt notes the result of an attempt, after the message was stored.
-func (s *scribe) attempt(d *Delivery, v verdict, err error, ended time.Time) {
+// recordAttempt notes the result of an attempt, after the message was stored.
+func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ended time.Time) {
 	if s == nil {
 		return
 	}
-	again := cameAgain(d)
+	again := isRetryOrReplay(d)
 	var n *journal.Note
 	switch {
 	case v.outcome == OutcomeHandled && again:
-		n = noteOf(journal.Succeeded, d, ended)
+		n = newNote(journal.Succeeded, d, ended)
 	case v.outcome == OutcomeFailed:
-		n = noteOf(journal.Failed, d, ended)
+		n = newNote(journal.Failed, d, ended)
 	case v.outcome == OutcomeRetried:
-		n = noteOf(journal.Retried, d, ended)
+		n = newNote(journal.Retried, d, ended)
 		n.Next = ended.Add(v.delay).UnixMilli()
-		if !v.counted {
+		if !v.countsAsAttempt {
 			n.Kind, v.reason = journal.Postponed, fmt.Sprint(err)
 		}
 	default:
@@ -125,55 +125,55 @@ func (s *scribe) attempt(d *Delivery, v verdict, err error, ended time.Time) {
 	s.writer.Add(n)
 }
 
-// cameAgain reports whether a message has come back from a retry or a replay.
-func cameAgain(d *Delivery) bool {
+// isRetryOrReplay reports whether a message has come back from a retry or a replay.
+func isRetryOrReplay(d *Delivery) bool {
 	_, republished := d.Headers[HeaderDestination]
 	_, untried := d.Headers[headerUntried]
 	return republished && !untried
 }
 
-// late notes a first attempt that begins late.
-func (s *scribe) late(d *Delivery) {
+// recordLate notes a first attempt that begins late.
+func (s *journalRecorder) recordLate(d *Delivery) {
 	if s != nil {
-		s.writer.Add(noteOf(journal.Late, d, time.Now()))
+		s.writer.Add(newNote(journal.Late, d, time.Now()))
 	}
 }
 
-func noteOf(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
+func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	return &journal.Note{
 		Kind: kind, Time: at.UnixMilli(), Queue: d.Queue, Destination: d.Destination, ID: d.MessageId, Attempt: d.Attempt,
 		Due: journal.Instant(d.NotBefore.UnixMilli()),
 	}
 }
 
-// holdBegan notes that the consumer holds back, and repeats that until holdEnded.
-func (s *scribe) holdBegan(cause error) {
+// recordHoldBack notes that the consumer holds back, and repeats that until recordHoldBackEnd.
+func (s *journalRecorder) recordHoldBack(cause error) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, ref := time.Now().UnixMilli(), rand.Text()
-	s.hold = journal.Note{Kind: journal.Holding, Time: now, Queue: s.queue, Reason: fmt.Sprint(cause), Ref: ref, Since: now}
-	s.writer.Add(&s.hold)
-	s.repeat = time.AfterFunc(journal.HoldingEvery, func() {
+	s.holdBackNote = journal.Note{Kind: journal.Holding, Time: now, Queue: s.queue, Reason: fmt.Sprint(cause), Ref: ref, Since: now}
+	s.writer.Add(&s.holdBackNote)
+	s.repeatTimer = time.AfterFunc(journal.HoldingEvery, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.hold.Kind == journal.Holding && s.hold.Ref == ref {
-			s.hold.Time = time.Now().UnixMilli()
-			s.writer.Add(&s.hold)
-			s.repeat.Reset(journal.HoldingEvery)
+		if s.holdBackNote.Kind == journal.Holding && s.holdBackNote.Ref == ref {
+			s.holdBackNote.Time = time.Now().UnixMilli()
+			s.writer.Add(&s.holdBackNote)
+			s.repeatTimer.Reset(journal.HoldingEvery)
 		}
 	})
 }
 
-func (s *scribe) holdEnded(why string) {
+func (s *journalRecorder) recordHoldBackEnd(why string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.repeat.Stop()
-	s.hold.Kind, s.hold.Time, s.hold.Reason = journal.Released, time.Now().UnixMilli(), why
-	s.writer.Add(&s.hold)
+	s.repeatTimer.Stop()
+	s.holdBackNote.Kind, s.holdBackNote.Time, s.holdBackNote.Reason = journal.Released, time.Now().UnixMilli(), why
+	s.writer.Add(&s.holdBackNote)
 }

@@ -16,19 +16,19 @@ import (
 )
 
 // provenPacker returns a packer whose first connection had a good echo.
-func provenPacker(t *testing.T, config Config) *packer {
+func provenPacker(t *testing.T, config Config) *builder {
 	t.Helper()
 	l, err := New(config)
 	require.NoError(t, err)
 	p := &holding.Prober{Decision: holding.NewDecision(l.String(), slog.New(slog.DiscardHandler))}
 	p.Note(1, nil)
-	return &packer{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}
+	return &builder{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}
 }
 
 // write returns a message as a connection would write it now.
 func write(t *testing.T, out *outgoing, generation uint64) amqp.Publishing {
 	t.Helper()
-	require.NoError(t, out.refused)
+	require.NoError(t, out.checkErr)
 	require.NoError(t, out.Fit(confirm.Peer{Generation: generation}))
 	var err error
 	out.Exchange, out.Key, err = out.Route()
@@ -41,7 +41,7 @@ func TestHeldMessageOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := provenPacker(t, Config{Levels: 4, Slack: 1})
 		now := time.Now().UnixMilli()
-		out := p.pack(t.Context(), Message{Destination: "123456789", Delay: 1500*time.Millisecond + 1}, nil)
+		out := p.build(t.Context(), Message{Destination: "123456789", Delay: 1500*time.Millisecond + 1}, nil)
 		for _, rest := range []int{1501, 501} {
 			msg := write(t, out, 1)
 			assert.Equal(t, "ladder.4x1s.hold-6", out.Exchange, "the CRC-32 of this destination is 0xCBF43926")
@@ -73,7 +73,7 @@ func TestOtherRoutesHaveNoExpirationAndNoDeliveryTime(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := provenPacker(t, Config{Levels: 29})
 				users := amqp.Publishing{Headers: amqp.Table{"x-opt-delivery-time": time.Now().Add(time.Hour)}}
-				out := p.pack(t.Context(), Message{Destination: "work", Delay: c.delay, Publishing: users}, nil)
+				out := p.build(t.Context(), Message{Destination: "work", Delay: c.delay, Publishing: users}, nil)
 				write(t, out, 1)
 				c.between(out)
 				msg := write(t, out, c.generation)

@@ -33,10 +33,10 @@ type Death struct {
 func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination string) wire.Origin {
 	origin, _ := wire.OriginIn(parsed, destination)
 	exchange, key := raw.Exchange, raw.RoutingKey
-	deaths := l.usersDeaths(raw.Headers)
+	deaths := l.deathsOutsideLadders(raw.Headers)
 	_, republished := parsed[HeaderDestination]
 	if len(deaths) == 0 {
-		if !republished && !l.isLadders(exchange) {
+		if !republished && !l.isLadderObject(exchange) {
 			origin.Route(exchange, key, raw.Headers)
 		}
 		return origin
@@ -55,44 +55,44 @@ func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination str
 			key = origin.RoutingKey
 		}
 	}
-	if !l.isLadders(exchange) {
+	if !l.isLadderObject(exchange) {
 		origin.Route(exchange, key, raw.Headers)
 	}
 	origin.AddDeaths(deaths)
 	return origin
 }
 
-// usersDeaths returns the entries of x-death without the hops in a ladder.
-func (l *Ladder) usersDeaths(headers amqp.Table) []wire.Death {
+// deathsOutsideLadders returns the entries of x-death without the hops in a ladder.
+func (l *Ladder) deathsOutsideLadders(headers amqp.Table) []wire.Death {
 	list, _ := headers["x-death"].([]any)
 	// Most messages have only hops. Parsing those would double the cost of ParseDelivery.
 	if !slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(amqp.Table)
 		queue, _ := t["queue"].(string)
-		return !l.isLadders(queue)
+		return !l.isLadderObject(queue)
 	}) {
 		return nil
 	}
-	return slices.DeleteFunc(wire.Deaths(headers), func(d wire.Death) bool { return l.isLadders(d.Queue) })
+	return slices.DeleteFunc(wire.Deaths(headers), func(d wire.Death) bool { return l.isLadderObject(d.Queue) })
 }
 
-// isLadders reports whether an exchange or a queue leads messages through this ladder or another.
-func (l *Ladder) isLadders(name string) bool {
-	if l.owns(name) {
+// isLadderObject reports whether an exchange or a queue leads messages through this ladder or another.
+func (l *Ladder) isLadderObject(name string) bool {
+	if l.ownsExchange(name) {
 		return true
 	}
-	_, levels := l.other(name)
+	_, levels := l.otherLadder(name)
 	return levels > 0
 }
 
-// A received is a message with what it must keep if it is published again.
-type received struct {
+// A receivedMessage is a message with what it must keep if it is published again.
+type receivedMessage struct {
 	delivery *Delivery
 	origin   wire.Origin
 }
 
 // receive parses a message of the worker's queue, and restores its user.
-func (w *worker) receive(raw amqp.Delivery) *received {
+func (w *worker) receive(raw amqp.Delivery) *receivedMessage {
 	d, origin := w.ladder.parse(raw)
 	d.Queue = w.config.Queue
 	completeAge(d)
@@ -100,7 +100,7 @@ func (w *worker) receive(raw amqp.Delivery) *received {
 		if w.signer.Believes(&signed, &d.Delivery) {
 			d.UserId = signed.User
 		} else {
-			w.unproven.Do(func() {
+			w.userWarning.Do(func() {
 				w.logger.Warn("ladder: a message comes back without its UserId, because nothing proves it: it was forged, corrected, "+
 					"stored under another password or SigningKey, or moved to the failed queue by RabbitMQ; users with the tag impersonator keep it",
 					"queue", d.Queue, "message_id", d.MessageId)
@@ -108,15 +108,15 @@ func (w *worker) receive(raw amqp.Delivery) *received {
 		}
 	}
 	// Another queue has dead-lettered one of its retries. The attempts there don't count here.
-	if d.Failure != nil && d.Failure.Queue != d.Queue && len(w.ladder.usersDeaths(raw.Headers)) > 0 {
+	if d.Failure != nil && d.Failure.Queue != d.Queue && len(w.ladder.deathsOutsideLadders(raw.Headers)) > 0 {
 		d.Attempt = 1
 		delete(d.Headers, headerFailed)
 	}
-	return &received{d, origin}
+	return &receivedMessage{d, origin}
 }
 
 // addOrigin adds the headers with what the message came with.
-func (w *worker) addOrigin(r *received, headers amqp.Table) {
+func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
 	d, origin := r.delivery, r.origin
 	if d.UserId != "" {
 		origin.User = d.UserId

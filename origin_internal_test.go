@@ -29,8 +29,8 @@ func TestKeptKeysMatchNoBinding(t *testing.T) {
 			words[i] = []string{"0", "1", "order", "order", "", "*"}[r.IntN(6)]
 		}
 		key, way := strings.Join(words, "."), append([]string{l.delivery}, l.levels[:r.IntN(len(l.levels)+1)]...)
-		out := &outgoing{ladder: l, firstKeys: []string{key}, Message: confirm.Message{Exchange: way[len(way)-1]}}
-		if len(out.keptKeys()) == 0 {
+		out := &outgoing{ladder: l, originalKeys: []string{key}, Message: confirm.Message{Exchange: way[len(way)-1]}}
+		if len(out.bccKeys()) == 0 {
 			continue
 		}
 		kept++

@@ -39,7 +39,7 @@ func TestSavingHopsKeepsTheRangeOfTheJitter(t *testing.T) {
 		drawn := func(share float64) time.Duration { return min(b.delay(attempt, share), l.Horizon()) }
 		delay := drawn(rapid.Float64Range(-1, 1).Draw(t, "share"))
 
-		moved, _ := l.saveHops(b, attempt, delay)
+		moved, _ := l.reduceHops(b, attempt, delay)
 		require.GreaterOrEqual(t, moved, drawn(-1))
 		require.LessOrEqual(t, moved, drawn(1))
 		require.GreaterOrEqual(t, moved, delay-delay/4)
@@ -59,7 +59,7 @@ func TestSavingHopsKeepsMessagesSpreadOut(t *testing.T) {
 			for i := range due {
 				delay := b.delay(attempt, 2*random.Float64()-1)
 				if save {
-					delay, _ = l.saveHops(b, attempt, delay)
+					delay, _ = l.reduceHops(b, attempt, delay)
 				}
 				units := ceilUnits(delay, time.Second)
 				hops += float64(bits.OnesCount64(units))
@@ -112,7 +112,7 @@ func TestRetriesKeepTheirFewHopsWhileTheyAreSent(t *testing.T) {
 			func(context.Context, *Delivery) error { return errors.New("busy") }, p)
 		require.NoError(t, err)
 		for range 100 {
-			worker.Handle(t.Context(), amqp.Delivery{Acknowledger: new(Delivery).copied().Acknowledger, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
+			worker.Handle(t.Context(), amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Headers: amqp.Table{HeaderAttempt: int64(2)}})
 		}
 		require.Len(t, sender.units, 100)
 		for _, units := range sender.units {
@@ -132,12 +132,12 @@ func TestExactDelaysOfRetriesDoNotMove(t *testing.T) {
 	require.NoError(t, err)
 	const delay = 255 * time.Second // the horizon
 	failure := errors.New("busy")
-	for _, v := range []verdict{
-		l.judge(ExponentialBackoff{Initial: delay, Multiplier: 1, Jitter: -1}, 2, failure, false),
-		l.judge(ExponentialBackoff{Initial: time.Hour}, 2, failure, false),
-		l.judge(FixedSteps{delay, delay}, 2, failure, false),
-		l.judge(embeddedBackoff{}, 9, failure, false),
-		l.judge(ExponentialBackoff{}, 9, RetryAfter(delay), false),
+	for _, v := range []decision{
+		l.applyRetryPolicy(ExponentialBackoff{Initial: delay, Multiplier: 1, Jitter: -1}, 2, failure, false),
+		l.applyRetryPolicy(ExponentialBackoff{Initial: time.Hour}, 2, failure, false),
+		l.applyRetryPolicy(FixedSteps{delay, delay}, 2, failure, false),
+		l.applyRetryPolicy(embeddedBackoff{}, 9, failure, false),
+		l.applyRetryPolicy(ExponentialBackoff{}, 9, RetryAfter(delay), false),
 	} {
 		assert.Equal(t, delay, v.delay)
 		assert.Zero(t, v.slack)

@@ -18,34 +18,34 @@ import (
 
 // retry sends a message into the ladder for another attempt. The delay counts from ended, the end
 // of the last one.
-func (w *worker) retry(ctx context.Context, r *received, v verdict, ended time.Time) error {
+func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
 	d := r.delivery
-	headers, attempt := keptHeaders(d), d.Attempt
-	if v.counted {
+	headers, attempt := unchangedHeaders(d), d.Attempt
+	if v.countsAsAttempt {
 		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
 	}
-	if v.outcome == "" && w.notes != nil && !cameAgain(d) { // see putBack
+	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // see moveToBack
 		headers[headerUntried] = true
 	}
 	w.addOrigin(r, headers)
-	if v.probed && (w.classic.Load() || d.Priority > quorumPriority) {
+	if v.failedProbe && (w.isClassic.Load() || d.Priority > defaultQuorumPriority) {
 		d.Priority = 0 // or it would be the next probe too; the origin keeps it for the handler
 	}
-	return w.sendBack(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
+	return w.sendToLadder(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
 }
 
-// quorumPriority is the priority that a quorum queue gives to a message without one.
-const quorumPriority = 4
+// defaultQuorumPriority is the priority that a quorum queue gives to a message without one.
+const defaultQuorumPriority = 4
 
-// putBack sends a message that got no turn to the end of its queue. It keeps its due time.
-func (w *worker) putBack(during consume.Lifetimes, r *received) {
+// moveToBack sends a message that got no turn to the end of its queue. It keeps its due time.
+func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 	d, outcome := r.delivery, OutcomeRetried
 	due := d.NotBefore
 	if due.IsZero() || time.Until(due) > 0 {
 		due = time.Now()
 	}
-	err := w.insist(during.Sending, d, func() error {
-		err := w.retry(during.Sending, r, verdict{}, due)
+	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
+		err := w.retry(lifetimes.Sending, r, decision{}, due)
 		if cannotBeSent(err) {
 			outcome = OutcomeRequeued
 			return nil
@@ -61,8 +61,8 @@ func (w *worker) putBack(during consume.Lifetimes, r *received) {
 // fail sends a message to the failed queue. If the queue refuses it, for example because it is
 // full, the message waits in the ladder for another try. In the consumer it would take the place of
 // others.
-func (w *worker) fail(during consume.Lifetimes, r *received, headers amqp.Table) error {
-	ctx, d := during.Sending, r.delivery
+func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers amqp.Table) error {
+	ctx, d := lifetimes.Sending, r.delivery
 	headers[HeaderAttempt] = int64(d.Attempt)
 	w.addOrigin(r, headers)
 	due, waited := d.Headers[headerFailed]
@@ -79,60 +79,60 @@ func (w *worker) fail(during consume.Lifetimes, r *received, headers amqp.Table)
 		err = w.sendToFailedQueue(ctx, d, nil)
 	}
 	if err == nil {
-		w.refusal.end()
+		w.failedQueueErr.reset()
 		return nil
 	}
-	if ctx.Err() != nil || during.Running.Err() != nil || errors.Is(err, ErrClosed) {
+	if ctx.Err() != nil || lifetimes.Running.Err() != nil || errors.Is(err, ErrClosed) {
 		return err // the message goes back into its queue
 	}
-	if w.refusal.note(err) {
+	if w.failedQueueErr.set(err) {
 		return err // insist tries again soon
 	}
 	headers[headerFailed] = due
-	delay, _ := w.ladder.clamp(refusalWait)
-	if w.sendBack(ctx, d, d.Attempt, headers, time.Now().Add(delay), 0) == nil {
+	delay, _ := w.ladder.clampDelay(failedQueueRetryDelay)
+	if w.sendToLadder(ctx, d, d.Attempt, headers, time.Now().Add(delay), 0) == nil {
 		return nil
 	}
 	return err
 }
 
-// handleFailed handles a message that the failed queue did not accept before.
-func (w *worker) handleFailed(during consume.Lifetimes, r *received) {
+// resendFailed handles a message that the failed queue did not accept before.
+func (w *worker) resendFailed(lifetimes consume.Lifetimes, r *receivedMessage) {
 	d := r.delivery
 	outcome := OutcomeFailed
-	if w.insist(during.Sending, d, func() error { return w.fail(during, r, keptHeaders(d)) }) != nil {
+	if w.sendWithRetry(lifetimes.Sending, d, func() error { return w.fail(lifetimes, r, unchangedHeaders(d)) }) != nil {
 		outcome = OutcomeRequeued
 	}
 	_ = w.settle(d, outcome) // it logs an error
 }
 
-func (w *worker) sendBack(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
+func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
 	headers[HeaderAttempt] = int64(attempt)
-	send := func(destination string, entered bool) error {
-		out := w.publisher.packer.repack(ctx, &d.Delivery, destination, due, headers)
+	send := func(destination string, viaEntry bool) error {
+		out := w.publisher.builder.rebuild(ctx, &d.Delivery, destination, due, headers)
 		out.slack = max(out.slack, slack)
-		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, entered}, true
+		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry}, true
 		err := w.publisher.send(ctx, out)
-		if err == nil && len(out.keptKeys()) < len(out.firstKeys) {
-			w.warnOfKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.firstKeys))
+		if err == nil && len(out.bccKeys()) < len(out.originalKeys) {
+			w.warnDeadLetterKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.originalKeys))
 		}
 		return err
 	}
-	w.intake.NeedEntry(ctx, w.publisher.session)
-	if !w.intake.TakesRetries() {
+	w.binder.NeedEntry(ctx, w.publisher.session)
+	if !w.binder.TakesRetries() {
 		return send(w.ladder.RetryDestination(d.Queue), false)
 	}
-	err := send(w.intake.Address(), true)
+	err := send(w.binder.Address(), true)
 	// A topic permission may allow only the queue's RetryDestination.
 	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
-		w.intake.Avoid(err)
+		w.binder.Avoid(err)
 		return nil
 	}
 	return err
 }
 
 func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amqp.Table) error {
-	out := w.publisher.packer.repackForQueue(ctx, &d.Delivery, w.config.FailedQueue, headers)
+	out := w.publisher.builder.rebuildForQueue(ctx, &d.Delivery, w.config.FailedQueue, headers)
 	out.Setup, out.NackIsFinal = w.failedQueue, true
 	return w.publisher.send(ctx, out)
 }
@@ -143,17 +143,17 @@ func cannotBeSent(err error) bool {
 	return errors.Is(err, ErrInvalidMessage) || errors.Is(err, ErrMessageTooLarge) || errors.Is(err, ErrDelayTooLong)
 }
 
-// insist calls send until it succeeds or ctx ends. Requeuing the message instead would have it
+// sendWithRetry calls send until it succeeds or ctx ends. Requeuing the message instead would have it
 // handled again at once, and a quorum queue drops a message that was requeued too often.
-func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) error {
-	identify(d)
-	defer w.unsent.Delete(d)
+func (w *worker) sendWithRetry(ctx context.Context, d *Delivery, send func() error) error {
+	ensureMessageID(d)
+	defer w.republishErrs.Delete(d)
 	for backoff := time.Second; ; backoff = min(2*backoff, time.Minute) {
 		err := send()
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
 			return err
 		}
-		w.unsent.Store(d, err)
+		w.republishErrs.Store(d, err)
 		w.logger.Error("ladder: republishing a message failed, retrying",
 			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", backoff.String())...)
 		select {
@@ -164,51 +164,51 @@ func (w *worker) insist(ctx context.Context, d *Delivery, send func() error) err
 	}
 }
 
-// obstacle returns why messages cannot be republished at the moment, or nil.
-func (w *worker) obstacle() error {
-	err := w.publisher.sender.HealthErr(w.publisher.packer.setup)
+// healthErr returns why messages cannot be republished at the moment, or nil.
+func (w *worker) healthErr() error {
+	err := w.publisher.sender.HealthErr(w.publisher.builder.setup)
 	if err != nil {
 		return err
 	}
-	w.unsent.Range(func(_, reason any) bool {
+	w.republishErrs.Range(func(_, reason any) bool {
 		err, _ = reason.(error)
 		return false
 	})
-	return cmp.Or(err, w.refusal.recent())
+	return cmp.Or(err, w.failedQueueErr.get())
 }
 
-// refusalWait is how long a message waits in the ladder before it is sent to the failed queue
+// failedQueueRetryDelay is how long a message waits in the ladder before it is sent to the failed queue
 // again.
-const refusalWait = time.Minute
+const failedQueueRetryDelay = time.Minute
 
-// A refusal is why the failed queue did not accept a message.
-type refusal struct {
-	mu   sync.Mutex
-	err  error
-	last time.Time
+// A recentError is why the failed queue did not accept a message.
+type recentError struct {
+	mu    sync.Mutex
+	err   error
+	setAt time.Time
 }
 
-// note stores the reason. It returns true if there was no recent one.
-func (r *refusal) note(err error) bool {
-	before := r.recent()
+// set stores the reason. It returns true if there was no recent one.
+func (r *recentError) set(err error) bool {
+	before := r.get()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.err, r.last = err, time.Now()
+	r.err, r.setAt = err, time.Now()
 	return before == nil
 }
 
-func (r *refusal) end() {
+func (r *recentError) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.err = nil
 }
 
-// recent returns the reason, or nil. After two waits it no longer counts: the message may have
+// get returns the reason, or nil. After two waits it no longer counts: the message may have
 // come back to another consumer.
-func (r *refusal) recent() error {
+func (r *recentError) get() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.last) > 2*refusalWait {
+	if time.Since(r.setAt) > 2*failedQueueRetryDelay {
 		return nil
 	}
 	return r.err
@@ -222,16 +222,16 @@ func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
 	}
 	return amqp.Table{
 		HeaderDestination:   d.Destination,
-		HeaderFailureReason: wire.Cut(reason, maxReason),
+		HeaderFailureReason: wire.Cut(reason, maxReasonBytes),
 		HeaderFailureQueue:  d.Queue,
 		HeaderFailureFirst:  first.UnixMilli(),
 		HeaderFailureLast:   now.UnixMilli(),
 	}
 }
 
-// keptHeaders returns the ladder's headers of a message that is republished without a failed
+// unchangedHeaders returns the ladder's headers of a message that is republished without a failed
 // attempt.
-func keptHeaders(d *Delivery) amqp.Table {
+func unchangedHeaders(d *Delivery) amqp.Table {
 	headers := amqp.Table{HeaderDestination: d.Destination}
 	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast} {
 		if value, ok := d.Headers[key]; ok {
