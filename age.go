@@ -10,23 +10,20 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// This file finds out how old a message is, keeps that through its retries, and enforces
-// ConsumerConfig.MaxAge.
-
-// parseAge sets FirstDue and Expires from the other fields and the headers. raw is the message
-// before the headers of consumers were checked.
+// parseAge sets d.FirstDue and d.Expires. raw is the same message with all its headers, including
+// the untrusted ones that d lacks.
 func (l *Ladder) parseAge(d *Delivery, raw *amqp.Delivery) {
 	d.FirstDue = d.NotBefore
 	if d.FirstDue.IsZero() && d.Timestamp.Unix() > 0 {
 		d.FirstDue = table.Timestamp(d.Timestamp)
 	}
-	// The retries of earlier versions lack the header.
+	// Retries that older versions of this library have sent lack HeaderFirstDue.
 	if f := d.Failure; f != nil && !f.First.IsZero() && f.First.Before(d.FirstDue) {
 		d.FirstDue = f.First
 	}
 	if first := timeHeader(raw.Headers, HeaderFirstDue); !first.IsZero() {
-		// A forwarded message, or a parked one after its replay, is not a retry. Its header is
-		// trusted if it makes the message younger.
+		// Forwarded messages and replayed parked ones have the header too, but are not trusted like
+		// retries. For them, accept the header only if it makes the message younger.
 		if _, trusted := d.Headers[HeaderFirstDue]; trusted || !d.FirstDue.IsZero() && first.After(d.FirstDue) {
 			d.FirstDue = first
 		}
@@ -37,7 +34,7 @@ func (l *Ladder) parseAge(d *Delivery, raw *amqp.Delivery) {
 	}
 }
 
-// timeHeader returns the instant in a header, or the zero time.
+// timeHeader parses a header with Unix milliseconds. It returns the zero time if there is none.
 func timeHeader(headers amqp.Table, key string) time.Time {
 	if ms, ok := table.Integer(headers[key]); ok {
 		return time.UnixMilli(ms)
@@ -45,7 +42,7 @@ func timeHeader(headers amqp.Table, key string) time.Time {
 	return time.Time{}
 }
 
-// completeAge fills in what only the consumer that receives a message can know.
+// completeAge defaults FirstDue to now, and computes Expires from the message's Expiration.
 func completeAge(d *Delivery) {
 	// A Timestamp in the future is in an unknown unit, or comes from a wrong clock.
 	if d.FirstDue.IsZero() || d.NotBefore.IsZero() && time.Until(d.FirstDue) > 0 {
@@ -59,7 +56,6 @@ func completeAge(d *Delivery) {
 	}
 }
 
-// addAge adds the headers that keep a message's age.
 func addAge(d *Delivery, headers amqp.Table) {
 	headers[HeaderFirstDue] = d.FirstDue.UnixMilli()
 	if !d.Expires.IsZero() {
@@ -79,7 +75,6 @@ func (w *worker) ageDeadline(d *Delivery) time.Time {
 	return deadline
 }
 
-// checkAge returns a permanent error if a message is too old for its handler.
 func (w *worker) checkAge(d *Delivery) error {
 	if w.config.MaxAge == 0 {
 		return nil
@@ -90,7 +85,7 @@ func (w *worker) checkAge(d *Delivery) error {
 	switch {
 	case now >= d.FirstDue.Add(w.config.MaxAge).UnixMilli():
 		err = fmt.Errorf("%w: it was first due at %s, and MaxAge is %v", ErrTooOld, d.FirstDue.UTC().Format(time.RFC3339), w.config.MaxAge)
-	// RabbitMQ knows better whether a message that still has its Expiration has expired.
+	// As long as a message has its Expiration property, RabbitMQ enforces it.
 	case d.Expiration == "" && !d.Expires.IsZero() && now >= d.Expires.UnixMilli():
 		err = fmt.Errorf("%w: its publisher's Expiration ended at %s", ErrTooOld, d.Expires.UTC().Format(time.RFC3339))
 	default:

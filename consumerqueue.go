@@ -15,12 +15,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// This file declares, examines and binds a consumer's queue.
-
-// declare declares the queues that are missing, and binds the consumer's. It returns what is known
-// about that queue.
+// declare declares the missing queues, binds the consumer's queue, and returns its properties.
 func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Facts, error) {
-	// Under a limit on connections, the journal must not come before the consumer.
+	// The journal connects only now, so that the consumer comes first if connections are limited.
 	if c.ladder.config.Journal && c.recorder.Load() == nil {
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
 		c.recorder.Store(c.worker.recorder)
@@ -44,7 +41,8 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Fa
 	return facts, nil
 }
 
-// examine returns what is known about the consumer's queue, and declares that if it may.
+// examine returns the properties of the consumer's queue. It declares a missing queue, unless the
+// consumer is passive or the queue belongs to another program.
 func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.Facts, err error) {
 	if !c.config.Passive {
 		c.binder.ForgetRefusal()
@@ -61,11 +59,12 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts decl
 	return facts, err
 }
 
-// setUpRoutes declares what the consumer's queue needs around it, and binds that queue.
+// setUpRoutes declares the entry queue and the failed queue, and binds the consumer's queue. A
+// temporary queue usually gets those two queues only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.Facts) error {
 	err := c.binder.Defer(ctx, on, facts.Temporary)
 	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
-		err = on.SetUp(ctx, c.worker.failedQueue) // otherwise the first failure does that
+		err = on.SetUp(ctx, c.worker.failedQueue)
 	}
 	if err != nil {
 		return err
@@ -73,7 +72,7 @@ func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts d
 	return c.bind(ctx, on)
 }
 
-// bind binds the consumer's queue, and declares the ladder again if that is missing.
+// bind binds the consumer's queue. If the ladder is missing, bind declares it again.
 func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	began := time.Now()
 	err := c.binder.Bind(ctx, on, c.config.Destinations)
@@ -92,16 +91,16 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	return err
 }
 
-// mayDeadLetterToFailed reports whether the broker may send messages to the failed queue by itself.
-// It would drop them if that queue were missing. AMQP shows no policies, but those usually name a
-// failed queue that many queues share.
+// mayDeadLetterToFailed reports whether the broker may dead-letter messages to the failed queue,
+// which must then exist from the start. AMQP does not show policies, so a failed queue that looks
+// shared between queues is assumed to be the target of one.
 func (c *Consumer) mayDeadLetterToFailed(facts declare.Facts) bool {
 	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
 	return shared || facts.Arguments == nil || facts.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
 
-// checkType returns an error if the queue is a stream: RabbitMQ closes the connection when a message
-// is requeued to a stream. If something else is wrong with the queue, the next call says so.
+// checkType returns an error if the queue is a stream, because RabbitMQ closes the connection when
+// a message is requeued to one. Other problems with the queue surface in later calls.
 func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic bool, err error) {
 	stream, classic := declare.TypeOf(ctx, on, c.config.Queue)
 	if stream {
@@ -115,13 +114,13 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsIsolation reports whether the consumer leaves an isolated queue's destinations to its entry.
+// respectsIsolation reports whether the consumer would bind the destinations of an isolated queue
+// only to its entry queue. Binding the queue itself too would deliver each message twice.
 func (c *Consumer) respectsIsolation() bool {
 	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }
 
-// maxArgumentsBytes limits the size of a queue's arguments in bytes. They must fit into a frame, and the
-// smallest frame_max that a broker can have is 4 KiB.
+// maxArgumentsBytes keeps a queue's arguments within the smallest possible frame_max, 4 KiB.
 const maxArgumentsBytes = 3 << 10
 
 // queueArguments returns a copy of a queue's arguments with the defaults.

@@ -3,7 +3,15 @@
 //
 // # First steps
 //
-// A [Publisher] sends messages, and a [Consumer] calls a handler for each message of a queue:
+// Most services need only these ten names:
+//
+//   - [New] returns the ladder, and a [Connection] says where the broker is.
+//   - [NewPublisher] returns a publisher, and [Publisher.PublishDelayed] sends a message.
+//   - [NewConsumer] returns a consumer, which calls a [Handler] for each [Delivery] of a queue.
+//   - A handler returns [Permanent] if a retry cannot help, and [Unavailable] during an outage.
+//   - [Run] starts and stops the publishers, consumers and web servers of a service together.
+//
+// This code sends a message with a delay of five seconds, and handles it:
 //
 //	l, err := ladder.New(ladder.Config{}) // delays up to 388 days, in steps of a second
 //	rabbit := &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}}
@@ -15,8 +23,7 @@
 //	consumer, err := ladder.NewConsumer(l, config)
 //	err = consumer.Run(ctx, handler)
 //
-// The package example is a whole program. It adds retries to an existing queue. [Run] starts and
-// stops a service with several consumers, publishers, tasks and web servers.
+// The package example is a whole program. It adds retries to an existing queue.
 //
 // When [Publisher.PublishDelayed] returns nil, the broker has confirmed the message. It is then
 // delivered at least once and never early. After an error, [SafeToRetry] reports whether the
@@ -24,9 +31,8 @@
 //
 // When a [Handler] returns nil, the message is acknowledged. After an error it comes back to this
 // queue as the [RetryPolicy] says, and after the last attempt it goes to a failed queue.
-// [Permanent] and [RetryAfter] change that for one message. [Unavailable] makes the consumer wait
-// until a dependency is up again, and [ConsumerConfig] has a rate limit and a maximum age. With
-// Config.Journal, operators can list the retries that wait.
+// [RetryAfter] chooses the delay for one message, and [ConsumerConfig] has a rate limit and a
+// maximum age. With Config.Journal, operators can list the retries that wait.
 //
 // A message that no queue is bound for when it is due goes to a parking queue. So bind
 // destinations, or start their consumers, before the first message is due.

@@ -59,10 +59,10 @@ func (l *Ladder) UnitsWithin(d, slack time.Duration) (uint64, error) {
 // fewestBits returns the value from least to most with the fewest 1 bits, and the smallest if there
 // are several. It takes least <= most < 1<<63.
 func fewestBits(least, most uint64) uint64 {
-	// All values in the range share the leading bits of least and most. rest is what follows them
-	// in least. If rest has at most one 1 bit, least is the answer. Otherwise the next power of two
-	// above rest has only one. It is not above most, whose own rest has a higher 1 bit than
-	// least's.
+	// All values in the range share the leading bits of least and most, so only the rest of the
+	// bits can change. If the rest of least has at most one 1 bit, least is the answer. Otherwise,
+	// round the rest up to a power of two. That stays in range, because the rest of most has a
+	// higher bit.
 	rest := least & (1<<bits.Len64(least^most) - 1)
 	if rest&(rest-1) == 0 {
 		return least
@@ -195,7 +195,6 @@ func (l *Ladder) Waits(units uint64) iter.Seq2[int, time.Duration] {
 	}
 }
 
-// levelTTL returns the time a message spends in the queue of a level.
 func (l *Ladder) levelTTL(level int) time.Duration { return l.config.Unit << level }
 
 func (l *Ladder) checkDestination(destination string) error {
@@ -220,8 +219,8 @@ func (l *Ladder) checkDestination(destination string) error {
 // of nearly all. It is a fast path.
 func isPlain(destination string) bool {
 	for i := range len(destination) {
-		// '*' and '#' differ in two bits, so one comparison finds both. It also finds '"' and '+',
-		// which costs only the fast path.
+		// '*' and '#' differ in two bits, so one comparison finds both. It also matches '"' and
+		// '+', which only sends such a destination to the slow path.
 		if c := destination[i]; c >= utf8.RuneSelf || c|('*'^'#') == '*'|'#' {
 			return false
 		}
@@ -239,9 +238,9 @@ func wildcardWord(destination string) string {
 	return ""
 }
 
-// parkingRoute returns a route that ends in the parking queue, whose exchange takes no publishes.
-// The key has no bits, so it matches neither binding of the lowest level. A parked message with
-// such a key has the whole key as its destination.
+// parkingRoute returns a route to the parking queue. Its exchange is internal, so the message goes
+// to the lowest level with a key that has no bits. No binding matches, and the level's alternate
+// exchange parks the message.
 func (l *Ladder) parkingRoute(destination string) (exchange, key string, err error) {
 	words, last := strings.Split(destination, "."), l.config.Levels-1
 	if last < len(words) && (words[last] == "0" || words[last] == "1") {

@@ -9,13 +9,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/safe"
 )
 
-// A gate stands in front of a consumer's handlers. It closes while a dependency is down, and lets
-// messages through at the queue's rate. This file has the two ways to control it.
-
-// An unavailableError says that the handler's dependency is down.
 type unavailableError struct {
 	err  error
-	wait time.Duration // 0 if it has not said for how long
+	wait time.Duration // 0 if the dependency gave no time to wait
 }
 
 func (e *unavailableError) Error() string { return e.err.Error() }
@@ -27,21 +23,21 @@ func (e *unavailableError) Unwrap() error { return e.err }
 //
 // After five such results in a row, the consumer holds back: it starts no more handlers, and the
 // messages stay in their queue. It then probes with one message at a time, after 1 second and then
-// twice as long each time, up to 30 seconds. Any other result of a probe ends that.
+// twice as long each time, up to 30 seconds. It resumes when a probe has any other result.
 //
-// While the consumer holds back, such a result counts no attempt, and its message goes to the end of
-// the queue. Otherwise it counts like any error, so a message that is always unavailable still ends
-// in the failed queue. If only one to four messages have failed during an hour of holding back, the
-// consumer suspects those, and their probes count too.
+// While the consumer holds back, Unavailable does not count as an attempt, and the message goes to
+// the end of the queue. Otherwise it counts like any error, so a message that is always unavailable
+// still ends in the failed queue. If only the same one to four messages have failed during an hour
+// of holding back, they are probably bad, so their attempts count again.
 //
 // Set ConsumerConfig.HandlerTimeout, because the consumer waits for a probe that hangs.
 // docs/reference/outages.md says where the messages wait, and what happens to queues that expire.
 func Unavailable(err error) error { return UnavailableFor(err, 0) }
 
 // UnavailableFor is like [Unavailable], for a dependency that says how long to wait, as in the HTTP
-// header Retry-After. The consumer holds back at once, and the result that begins this counts as an
-// attempt. The message waits for the given time, up to a day. The next probe comes after that time
-// or after an hour, whichever is sooner. If wait is zero or negative, UnavailableFor is the same as
+// header Retry-After. The consumer holds back at the first such error, which counts as an attempt.
+// The message waits for the given time, up to a day. The next probe comes after that time or after
+// an hour, whichever is sooner. If wait is zero or negative, UnavailableFor is the same as
 // Unavailable.
 func UnavailableFor(err error, wait time.Duration) error {
 	if err == nil {
@@ -53,7 +49,7 @@ func UnavailableFor(err error, wait time.Duration) error {
 // AsUnavailable reports whether a handler's error is [Unavailable], wrapped or not, and returns the
 // wait of [UnavailableFor], or 0. It returns false if the error is also [Permanent].
 func AsUnavailable(err error) (wait time.Duration, ok bool) {
-	defer func() { _ = recover() }() // see inspect
+	defer func() { _ = recover() }() // the methods of err can panic
 	unavailable, ok := errors.AsType[*unavailableError](err)
 	if permanent, _, _ := classifyError(err); !ok || permanent {
 		return 0, false
@@ -88,8 +84,8 @@ func (r Rate) interval() time.Duration {
 	return (r.Per-1)/time.Duration(r.Messages) + 1
 }
 
-// newGate returns the gate of a consumer. alone is true if there can be no other consumer. notes
-// returns its scribe.
+// newGate returns a consumer's rate limiter and circuit breaker. alone is true if the queue can
+// have no other consumer. recorder is a function because the recorder is created later.
 func newGate(config ConsumerConfig, alone bool, notes func() *journalRecorder) *gate.Gate {
 	logger, observer := config.Connection.loggerAndObserver()
 	notify := func(call func(HoldBackObserver, HoldBackEvent), e HoldBackEvent) {

@@ -81,10 +81,9 @@ func NServiceBusMessage(enclosedTypes, contentType string, body []byte) amqp.Pub
 	}
 }
 
-// stampNServiceBus sets the headers that other programs expect in a message that waits in the
-// ladder until due. It keeps TimeSent, and replaces the DelayInSeconds of an earlier wait. The sum
-// of both is not before due: NServiceBus's tools and this library read it as the due time. The time
-// of an earlier retry is deleted, because [dueOfNServiceBus] would add the delay to that.
+// stampNServiceBus sets DelayInSeconds so that TimeSent plus the delay is not before due.
+// NServiceBus's tools and this library read that sum as the due time. An existing TimeSent is kept.
+// The time of an earlier retry is deleted, or [dueOfNServiceBus] would count from there.
 func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 	delete(headers, nsbRetriedAt)
 	// TimeSent has microseconds. With nanoseconds in due, 42 s would become 43.
@@ -92,7 +91,7 @@ func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 	text, _ := headers[nsbTimeSent].(string)
 	sent, ok := parseNServiceBusTime(text)
 	delay := ceilUnits(max(due.Sub(sent), 0), time.Second)
-	if !ok || delay >= 1<<foreignLevels { // or it was sent years ago
+	if !ok || delay >= 1<<foreignLevels { // TimeSent is missing, or so old that the delay overflows
 		headers[nsbTimeSent] = formatNServiceBusTime(now)
 		delay = ceilUnits(max(due.Sub(now), 0), time.Second)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// This file has the journal's objects, and what a consumer notes in it.
+// The journal is a RabbitMQ stream of records, called notes, about retries, failures and outages.
 
 // JournalStream returns the name of the journal's stream, which is also the name of its exchange.
 // It does not depend on Config.Journal.
@@ -61,7 +61,7 @@ type journalRecorder struct {
 	repeatTimer  *time.Timer // nil unless the consumer holds back
 }
 
-// newJournalRecorder starts to write to the journal. The connection must be valid.
+// newJournalRecorder starts a recorder. config.Connection must have been validated.
 func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 	c, name, program := config.Connection, l.JournalStream(), l.consumerProgram(config)
 	logger, observer := c.loggerAndObserver()
@@ -100,7 +100,7 @@ func (s *journalRecorder) close(ctx context.Context) {
 	}
 }
 
-// recordAttempt notes the result of an attempt, after the message was stored.
+// recordAttempt records the result of an attempt, unless it is a success at the first try.
 func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ended time.Time) {
 	if s == nil {
 		return
@@ -125,14 +125,12 @@ func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ende
 	s.writer.Add(n)
 }
 
-// isRetryOrReplay reports whether a message has come back from a retry or a replay.
 func isRetryOrReplay(d *Delivery) bool {
 	_, republished := d.Headers[HeaderDestination]
 	_, untried := d.Headers[headerUntried]
 	return republished && !untried
 }
 
-// recordLate notes a first attempt that begins late.
 func (s *journalRecorder) recordLate(d *Delivery) {
 	if s != nil {
 		s.writer.Add(newNote(journal.Late, d, time.Now()))
@@ -146,7 +144,8 @@ func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	}
 }
 
-// recordHoldBack notes that the consumer holds back, and repeats that until recordHoldBackEnd.
+// recordHoldBack records that the consumer has stopped for an outage. It repeats the note until
+// recordHoldBackEnd, because a consumer that is killed cannot record the end.
 func (s *journalRecorder) recordHoldBack(cause error) {
 	if s == nil {
 		return

@@ -48,26 +48,26 @@ type Observer interface {
 type HoldBackObserver interface {
 	// HoldBackBegan is called when a consumer begins to hold back.
 	HoldBackBegan(HoldBackEvent)
-	// HoldBackEnded is called once for each HoldBackBegan: after a probe with another result, after
-	// five minutes without a message to probe with, or at the end of Run.
+	// HoldBackEnded is called once for each HoldBackBegan: when a probe's result is not
+	// [Unavailable], after five minutes without a message to probe with, or at the end of Run.
 	HoldBackEnded(HoldBackEvent)
 }
 
 // A HoldBackEvent says that a consumer has begun or ceased to hold back.
 type HoldBackEvent struct {
-	// Queue is the consumer's.
+	// Queue is the consumer's queue.
 	Queue string
 	// Err is the handler's error that made the consumer hold back.
 	Err error
-	// Duration is how long it has held back, and 0 at the beginning.
+	// Duration is how long the consumer has held back. It is 0 in HoldBackBegan.
 	Duration time.Duration
 }
 
 // A JournalObserver is an [Observer] that also learns when notes for the journal are lost; see
 // Config.Journal.
 type JournalObserver interface {
-	// NotesDropped is called when consumers have given up notes: the oldest ones when 8 MiB wait for
-	// the stream, and all that it has not taken at the end of Run.
+	// NotesDropped is called when consumers drop notes that the stream has not accepted. They drop
+	// the oldest when their buffer of 8 MiB is full, and all at the end of Run.
 	NotesDropped(JournalEvent)
 }
 
@@ -75,9 +75,9 @@ type JournalObserver interface {
 type JournalEvent struct {
 	// Stream is the [Ladder.JournalStream].
 	Stream string
-	// Notes is their number.
+	// Notes is the number of dropped notes.
 	Notes int
-	// Err is why the stream has not taken them.
+	// Err is why the stream has not accepted the notes.
 	Err error
 }
 
@@ -132,7 +132,7 @@ type PublishEvent struct {
 	// Level is the level at which the message entered the ladder in its last attempt, from 0, or -1
 	// if it went to the delivery exchange or a holding queue, or there was no attempt.
 	Level int
-	// Hops is the number of queues that the message was to wait in.
+	// Hops is the number of queues that the message waits in on its route.
 	Hops int
 	// Held is true if the last attempt went to a holding queue; see [Ladder.HoldingQueues].
 	Held bool
@@ -147,7 +147,7 @@ type PublishEvent struct {
 // A HandleEvent is the outcome of a message that a consumer received. If the consumer republishes
 // the message, for another attempt or to the failed queue, there is no separate PublishEvent.
 type HandleEvent struct {
-	// Queue is the consumer's.
+	// Queue is the consumer's queue.
 	Queue string
 	// Destination and MessageID are the message's, as in a PublishEvent.
 	Destination, MessageID string

@@ -10,9 +10,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// A retry is a new publish, so the broker gives it another exchange, routing key, user and history.
-// This file keeps what the message came with in a header, and restores it for handlers.
-
 // A Death says that a queue has dead-lettered a message. It is an entry of RabbitMQ's header
 // x-death.
 type Death struct {
@@ -29,7 +26,8 @@ type Death struct {
 	Time time.Time
 }
 
-// originOf returns what a received message first came with. parsed are its believed headers.
+// originOf returns the exchange, keys, user and deaths that a message would have without retries. A
+// retry is a new publish, so it keeps them in a header. parsed has the message's trusted headers.
 func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination string) wire.Origin {
 	origin, _ := wire.OriginIn(parsed, destination)
 	exchange, key := raw.Exchange, raw.RoutingKey
@@ -62,10 +60,10 @@ func (l *Ladder) originOf(raw *amqp.Delivery, parsed amqp.Table, destination str
 	return origin
 }
 
-// deathsOutsideLadders returns the entries of x-death without the hops in a ladder.
+// deathsOutsideLadders returns the entries of x-death, except those of any ladder's queues.
 func (l *Ladder) deathsOutsideLadders(headers amqp.Table) []wire.Death {
 	list, _ := headers["x-death"].([]any)
-	// Most messages have only hops. Parsing those would double the cost of ParseDelivery.
+	// Most messages have no such entry, and parsing x-death would double the cost of ParseDelivery.
 	if !slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(amqp.Table)
 		queue, _ := t["queue"].(string)
@@ -76,7 +74,7 @@ func (l *Ladder) deathsOutsideLadders(headers amqp.Table) []wire.Death {
 	return slices.DeleteFunc(wire.Deaths(headers), func(d wire.Death) bool { return l.isLadderObject(d.Queue) })
 }
 
-// isLadderObject reports whether an exchange or a queue leads messages through this ladder or another.
+// isLadderObject reports whether an exchange or a queue belongs to this ladder or another one.
 func (l *Ladder) isLadderObject(name string) bool {
 	if l.ownsExchange(name) {
 		return true
@@ -85,13 +83,13 @@ func (l *Ladder) isLadderObject(name string) bool {
 	return levels > 0
 }
 
-// A receivedMessage is a message with what it must keep if it is published again.
+// A receivedMessage is a delivery with its original exchange, keys and user, which a retry keeps.
 type receivedMessage struct {
 	delivery *Delivery
 	origin   wire.Origin
 }
 
-// receive parses a message of the worker's queue, and restores its user.
+// receive parses a message. For a retry, it restores the UserId if its signature is valid.
 func (w *worker) receive(raw amqp.Delivery) *receivedMessage {
 	d, origin := w.ladder.parse(raw)
 	d.Queue = w.config.Queue
@@ -107,7 +105,7 @@ func (w *worker) receive(raw amqp.Delivery) *receivedMessage {
 			})
 		}
 	}
-	// Another queue has dead-lettered one of its retries. The attempts there don't count here.
+	// The message failed in another queue and was dead-lettered to this one, so it starts afresh.
 	if d.Failure != nil && d.Failure.Queue != d.Queue && len(w.ladder.deathsOutsideLadders(raw.Headers)) > 0 {
 		d.Attempt = 1
 		delete(d.Headers, headerFailed)
@@ -115,7 +113,7 @@ func (w *worker) receive(raw amqp.Delivery) *receivedMessage {
 	return &receivedMessage{d, origin}
 }
 
-// addOrigin adds the headers with what the message came with.
+// addOrigin adds headers that keep the message's original exchange, keys, user and age.
 func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
 	d, origin := r.delivery, r.origin
 	if d.UserId != "" {
@@ -126,14 +124,14 @@ func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
 	addAge(d, headers)
 }
 
-// signer returns what proves the user of a retry. c can be nil.
+// signer returns a signer for the UserId of retries, with the password as its key. c can be nil.
 func (c *Connection) signer() wire.Signer {
 	if c == nil || c.SASL != nil || len(c.URLs) == 0 {
 		return wire.NewSigner("", "")
 	}
 	uri, err := amqp.ParseURI(c.URLs[0])
 	if err != nil || slices.ContainsFunc(uri.AuthMechanism, func(name string) bool { return strings.EqualFold(name, "EXTERNAL") }) {
-		return wire.NewSigner("", "") // the URL's password is not checked, and defaults to "guest"
+		return wire.NewSigner("", "") // the broker ignores the password, so it is no secret
 	}
 	return wire.NewSigner(uri.Username, uri.Password)
 }

@@ -15,19 +15,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// The broker and other programs don't read the header of origin.go. This file keeps the routing key
-// and the user of a republished message where they see them, as far as the broker allows it.
-
-// bccKeys returns the routing keys that the message gets as its BCC header. The user's queue
-// dead-letters a message with all its keys, so the dead-letter exchange finds these too.
+// bccKeys returns the original routing keys that a retry carries in its BCC header. RabbitMQ
+// dead-letters a message with all its keys, so the user's dead-letter exchange can still route it.
 //
-// RabbitMQ also matches all keys at each hop, so they must match no binding on the way. Ladders of
-// other formats bind destinations with "#", and a key that ends in one would match.
+// The ladder's exchanges also route by these keys, so keys that could match one of their bindings
+// are left out. In other formats that is every key, because their bindings begin with "#".
 func (out *outgoing) bccKeys() []string {
 	l := out.ladder
 	switch {
 	case out.replayExchange != "":
-		return out.originalKeys[1:] // it is published with the first
+		return out.originalKeys[1:] // the first one is the routing key
 	case len(out.originalKeys) == 0 || out.toParking || !l.format.exactBindings:
 		return nil
 	}
@@ -35,9 +32,9 @@ func (out *outgoing) bccKeys() []string {
 	return slices.DeleteFunc(slices.Clone(out.originalKeys), func(key string) bool { return !pattern.Passes(key, l.config.Levels, level) })
 }
 
-// checkDeadLetterKeys learns whether the worker's queue dead-letters messages with their routing keys, and
-// warns if retries are likely to lack theirs. AMQP shows only the queue's arguments. The inspector
-// also sees policies, and the bindings of the dead-letter exchange.
+// checkDeadLetterKeys warns if the queue dead-letters messages with their own routing keys, and
+// retries are likely to lose those keys. It sees only the queue's arguments. `ladder inspect` also
+// sees policies, and the bindings of the dead-letter exchange.
 func (w *worker) checkDeadLetterKeys(facts declare.Facts) {
 	keyed := facts.Arguments["x-dead-letter-exchange"] != nil && facts.Arguments["x-dead-letter-routing-key"] == nil
 	w.deadLettersByKey.Store(keyed)
@@ -51,7 +48,6 @@ func (w *worker) checkDeadLetterKeys(facts declare.Facts) {
 	}
 }
 
-// warnDeadLetterKeys logs once that a retry can miss the queue's dead-letter queue.
 func (w *worker) warnDeadLetterKeys(reason string) {
 	if !w.deadLettersByKey.Load() {
 		return
@@ -63,25 +59,26 @@ func (w *worker) warnDeadLetterKeys(reason string) {
 	})
 }
 
-// A permission is what a publisher has learned about one right of its user. AMQP reveals that only by
-// refusing a message.
+// A permission records whether the broker has accepted or refused a message that needs it. AMQP has
+// no other way to ask for a user's permissions.
 type permission struct{ accepted, refused atomic.Bool }
 
-// optionalPermissions are the rights that republished messages can do without.
+// optionalPermissions let a republished message keep its original routing keys and UserId.
 type optionalPermissions struct {
-	bcc   permission // for the keys in a BCC header
-	users sync.Map   // *grant, for a UserId that may be another user's
+	bcc   permission // the topic permission for the keys in a BCC header
+	users sync.Map   // user name to *permission, for publishing with that UserId
 }
 
-// applyPermissions removes another user's UserId if the broker has refused it. A message that tries a right
-// for the first time goes alone: a refusal closes the channel, and others on it would be sent twice.
+// applyPermissions removes another user's UserId if the broker has refused it before. A message
+// that needs an untested permission gets its own channel, because a refusal closes the channel, and
+// other messages on it would be sent twice.
 func (out *outgoing) applyPermissions(ownUser string) {
 	msg := &out.Publishing
 	out.userPermission = nil
 	if msg.UserId != "" && msg.UserId != ownUser {
-		user := "" // the tag impersonator is for all users
+		user := "" // one entry for all users, because the impersonator tag allows any UserId
 		if ownUser == "" {
-			user = msg.UserId // it may be our own
+			user = msg.UserId // our own user is unknown, and may be this one
 		}
 		known, _ := out.permissions.users.LoadOrStore(user, new(permission))
 		if out.userPermission, _ = known.(*permission); out.userPermission.refused.Load() {
@@ -92,8 +89,8 @@ func (out *outgoing) applyPermissions(ownUser string) {
 	out.Alone = out.Alone || triesKeys || out.userPermission != nil && !out.userPermission.accepted.Load()
 }
 
-// recordResult notes the outcome of sending a message. It returns true if the broker may have refused
-// something that the message can do without: send it again.
+// recordResult updates the permissions after a publish. It returns true if the broker may have
+// refused the UserId or the BCC keys, so that the message should be sent again without them.
 func (g *optionalPermissions) recordResult(out *outgoing, err error, logger *slog.Logger) (again bool) {
 	if err == nil {
 		if out.userPermission != nil {

@@ -14,22 +14,25 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// This file stores the messages that a worker has not handled: in the ladder or in the failed queue.
+// This file republishes the messages that a handler has not finished: into the ladder for another
+// attempt, or to the failed queue.
 
-// retry sends a message into the ladder for another attempt. The delay counts from ended, the end
-// of the last one.
+// retry sends a message into the ladder for another attempt. The delay counts from ended, the time
+// at which the handler returned.
 func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
 	d := r.delivery
 	headers, attempt := unchangedHeaders(d), d.Attempt
 	if v.countsAsAttempt {
 		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
 	}
-	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // see moveToBack
+	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // only moveToBack passes no outcome
 		headers[headerUntried] = true
 	}
 	w.addOrigin(r, headers)
 	if v.failedProbe && (w.isClassic.Load() || d.Priority > defaultQuorumPriority) {
-		d.Priority = 0 // or it would be the next probe too; the origin keeps it for the handler
+		// With its priority, the message would overtake all others and be the next probe too. The
+		// handler still sees the priority, which the origin header keeps.
+		d.Priority = 0
 	}
 	return w.sendToLadder(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
 }
@@ -37,7 +40,8 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 // defaultQuorumPriority is the priority that a quorum queue gives to a message without one.
 const defaultQuorumPriority = 4
 
-// moveToBack sends a message that got no turn to the end of its queue. It keeps its due time.
+// moveToBack sends a message whose handler may not start now to the end of its queue. The message
+// keeps its due time.
 func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 	d, outcome := r.delivery, OutcomeRetried
 	due := d.NotBefore
@@ -55,12 +59,11 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 	if err != nil {
 		outcome = OutcomeRequeued
 	}
-	_ = w.settle(d, outcome) // it logs an error
+	_ = w.settle(d, outcome) // settle logs its error
 }
 
-// fail sends a message to the failed queue. If the queue refuses it, for example because it is
-// full, the message waits in the ladder for another try. In the consumer it would take the place of
-// others.
+// fail sends a message to the failed queue. If that queue keeps refusing, for example because it is
+// full, the message waits in the ladder for another try, so that it does not use up the prefetch.
 func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers amqp.Table) error {
 	ctx, d := lifetimes.Sending, r.delivery
 	headers[HeaderAttempt] = int64(d.Attempt)
@@ -74,8 +77,8 @@ func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers a
 	}
 	err := w.sendToFailedQueue(ctx, d, headers)
 	if cannotBeSent(err) {
-		// The message's headers leave no room for the ladder's. Send it without them, or it would
-		// come back forever. The log has the reason.
+		// The ladder's headers don't fit beside the message's own. Store the message without them,
+		// or it would be redelivered forever. The reason for its failure is then only in the log.
 		err = w.sendToFailedQueue(ctx, d, nil)
 	}
 	if err == nil {
@@ -86,7 +89,7 @@ func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers a
 		return err // the message goes back into its queue
 	}
 	if w.failedQueueErr.set(err) {
-		return err // insist tries again soon
+		return err // a first refusal: sendWithRetry tries again soon
 	}
 	headers[headerFailed] = due
 	delay, _ := w.ladder.clampDelay(failedQueueRetryDelay)
@@ -103,7 +106,7 @@ func (w *worker) resendFailed(lifetimes consume.Lifetimes, r *receivedMessage) {
 	if w.sendWithRetry(lifetimes.Sending, d, func() error { return w.fail(lifetimes, r, unchangedHeaders(d)) }) != nil {
 		outcome = OutcomeRequeued
 	}
-	_ = w.settle(d, outcome) // it logs an error
+	_ = w.settle(d, outcome) // settle logs its error
 }
 
 func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
@@ -143,8 +146,8 @@ func cannotBeSent(err error) bool {
 	return errors.Is(err, ErrInvalidMessage) || errors.Is(err, ErrMessageTooLarge) || errors.Is(err, ErrDelayTooLong)
 }
 
-// sendWithRetry calls send until it succeeds or ctx ends. Requeuing the message instead would have it
-// handled again at once, and a quorum queue drops a message that was requeued too often.
+// sendWithRetry calls send until it succeeds or ctx ends. Requeuing the message instead would run
+// its handler again at once, and a quorum queue drops a message that was requeued too often.
 func (w *worker) sendWithRetry(ctx context.Context, d *Delivery, send func() error) error {
 	ensureMessageID(d)
 	defer w.republishErrs.Delete(d)
@@ -177,18 +180,16 @@ func (w *worker) healthErr() error {
 	return cmp.Or(err, w.failedQueueErr.get())
 }
 
-// failedQueueRetryDelay is how long a message waits in the ladder before it is sent to the failed queue
-// again.
 const failedQueueRetryDelay = time.Minute
 
-// A recentError is why the failed queue did not accept a message.
+// A recentError remembers for a while why the failed queue did not accept a message.
 type recentError struct {
 	mu    sync.Mutex
 	err   error
 	setAt time.Time
 }
 
-// set stores the reason. It returns true if there was no recent one.
+// set stores err. It returns true if there was no recent error.
 func (r *recentError) set(err error) bool {
 	before := r.get()
 	r.mu.Lock()
@@ -203,8 +204,8 @@ func (r *recentError) reset() {
 	r.err = nil
 }
 
-// get returns the reason, or nil. After two waits it no longer counts: the message may have
-// come back to another consumer.
+// get returns the error, or nil. The error expires, because another consumer may have received the
+// refused message and stored it.
 func (r *recentError) get() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -229,8 +230,7 @@ func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
 	}
 }
 
-// unchangedHeaders returns the ladder's headers of a message that is republished without a failed
-// attempt.
+// unchangedHeaders is like failureHeaders, for a message that has not failed again.
 func unchangedHeaders(d *Delivery) amqp.Table {
 	headers := amqp.Table{HeaderDestination: d.Destination}
 	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast} {

@@ -9,8 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// checkReadable returns a permanent error for a stand-in, which a session delivers in place of a
-// message that amqp091-go cannot read. It lacks headers, so the handler must not get it.
+// checkReadable returns a permanent error if the session has removed headers that amqp091-go cannot
+// parse. The message is then incomplete, so the handler must not get it.
 func (w *worker) checkReadable(headers amqp.Table) error {
 	what, cut := session.Cut(headers)
 	if !cut {
