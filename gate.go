@@ -86,7 +86,7 @@ func (r Rate) interval() time.Duration {
 
 // newGate returns a consumer's rate limiter and circuit breaker. alone is true if the queue can
 // have no other consumer. recorder is a function because the recorder is created later.
-func newGate(config ConsumerConfig, alone bool, notes func() *journalRecorder) *gate.Gate {
+func newGate(config ConsumerConfig, alone bool, recorder func() *journalRecorder) *gate.Gate {
 	logger, observer := config.Connection.loggerAndObserver()
 	notify := func(call func(HoldBackObserver, HoldBackEvent), e HoldBackEvent) {
 		if o, ok := observer.(HoldBackObserver); ok {
@@ -99,12 +99,12 @@ func newGate(config ConsumerConfig, alone bool, notes func() *journalRecorder) *
 		Interval: config.RateLimit.interval(), Alone: alone,
 		Began: func(cause error) {
 			logger.Warn("ladder: a dependency is unavailable, consumer holds back", "queue", config.Queue, "error", fmt.Sprint(cause))
-			notes().recordHoldBack(cause)
+			recorder().recordHoldBack(cause)
 			notify(HoldBackObserver.HoldBackBegan, HoldBackEvent{Queue: config.Queue, Err: cause})
 		},
 		Ended: func(cause error, lasted time.Duration, why string) {
 			logger.Info("ladder: consumer no longer holds back", "queue", config.Queue, "lasted", lasted.Round(time.Millisecond).String(), "reason", why)
-			notes().recordHoldBackEnd(why)
+			recorder().recordHoldBackEnd(why)
 			notify(HoldBackObserver.HoldBackEnded, HoldBackEvent{Queue: config.Queue, Err: cause, Duration: lasted})
 		},
 	})
