@@ -1,35 +1,265 @@
 package ladder
 
 import (
+	"cmp"
+	"context"
 	"errors"
-	"log/slog"
-	"slices"
-	"strings"
+	"fmt"
 	"sync"
-	"sync/atomic"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/pattern"
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// bccKeys returns the original routing keys that a retry carries in its BCC header. RabbitMQ
-// dead-letters a message with all its keys, so the user's dead-letter exchange can still route it.
-//
-// The ladder's exchanges also route by these keys, so keys that could match one of their bindings
-// are left out. In other formats that is every key, because their bindings begin with "#".
-func (out *outgoing) bccKeys() []string {
-	l := out.ladder
-	switch {
-	case out.replayExchange != "":
-		return out.originalKeys[1:] // the first one is the routing key
-	case len(out.originalKeys) == 0 || out.toParking || !l.format.exactBindings:
+// This file republishes the messages that a handler has not finished: into the ladder for another
+// attempt, or to the failed queue.
+
+// retry sends a message into the ladder for another attempt. The delay counts from ended, the time
+// at which the handler returned.
+func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
+	d := r.delivery
+	headers, attempt := unchangedHeaders(d), d.Attempt
+	if v.countsAsAttempt {
+		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
+	}
+	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // only moveToBack passes no outcome
+		headers[headerUntried] = true
+	}
+	w.addOrigin(r, headers)
+	if v.failedProbe && (w.isClassic.Load() || d.Priority > defaultQuorumPriority) {
+		// With its priority, the message would overtake all others and be the next probe too. The
+		// handler still sees the priority, which the origin header keeps.
+		d.Priority = 0
+	}
+	return w.sendToLadder(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
+}
+
+// defaultQuorumPriority is the priority that a quorum queue gives to a message without one.
+const defaultQuorumPriority = 4
+
+// moveToBack sends a message whose handler may not start now to the end of its queue. The message
+// keeps its due time.
+func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
+	d, outcome := r.delivery, OutcomeRetried
+	due := d.NotBefore
+	if due.IsZero() || time.Until(due) > 0 {
+		due = time.Now()
+	}
+	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
+		err := w.retry(lifetimes.Sending, r, decision{}, due)
+		if cannotBeSent(err) {
+			outcome = OutcomeRequeued
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		outcome = OutcomeRequeued
+	}
+	_ = w.settle(d, outcome) // settle logs its error
+}
+
+// fail sends a message to the failed queue. If that queue keeps refusing, for example because it is
+// full, the message waits in the ladder for another try, so that it does not use up the prefetch.
+func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers amqp.Table) error {
+	ctx, d := lifetimes.Sending, r.delivery
+	headers[HeaderAttempt] = int64(d.Attempt)
+	w.addOrigin(r, headers)
+	due, waited := d.Headers[headerFailed]
+	if !waited {
+		due = d.Headers[HeaderNotBefore]
+	}
+	if due != nil {
+		headers[HeaderNotBefore] = due
+	}
+	err := w.sendToFailedQueue(ctx, d, headers)
+	if cannotBeSent(err) {
+		// The ladder's headers don't fit beside the message's own. Store the message without them,
+		// or it would be redelivered forever. The reason for its failure is then only in the log.
+		err = w.sendToFailedQueue(ctx, d, nil)
+	}
+	if err == nil {
+		w.failedQueueErr.reset()
 		return nil
 	}
-	level := slices.Index(l.levels, out.Exchange)
-	return slices.DeleteFunc(slices.Clone(out.originalKeys), func(key string) bool { return !pattern.Passes(key, l.config.Levels, level) })
+	if ctx.Err() != nil || lifetimes.Running.Err() != nil || errors.Is(err, ErrClosed) {
+		return err // the message goes back into its queue
+	}
+	if w.failedQueueErr.set(err) {
+		return err // a first refusal: sendWithRetry tries again soon
+	}
+	headers[headerFailed] = due
+	delay, _ := w.ladder.clampDelay(failedQueueRetryDelay)
+	if w.sendToLadder(ctx, d, d.Attempt, headers, time.Now().Add(delay), 0) == nil {
+		return nil
+	}
+	return err
+}
+
+// resendFailed handles a message that the failed queue did not accept before.
+func (w *worker) resendFailed(lifetimes consume.Lifetimes, r *receivedMessage) {
+	d := r.delivery
+	outcome := OutcomeFailed
+	if w.sendWithRetry(lifetimes.Sending, d, func() error { return w.fail(lifetimes, r, unchangedHeaders(d)) }) != nil {
+		outcome = OutcomeRequeued
+	}
+	_ = w.settle(d, outcome) // settle logs its error
+}
+
+func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, headers amqp.Table, due time.Time, slack time.Duration) error {
+	headers[HeaderAttempt] = int64(attempt)
+	send := func(destination string, viaEntry bool) error {
+		out := w.publisher.builder.rebuild(ctx, &d.Delivery, destination, due, headers)
+		out.slack = max(out.slack, slack)
+		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry}, true
+		err := w.publisher.send(ctx, out)
+		if err == nil && len(out.bccKeys()) < len(out.originalKeys) {
+			w.warnDeadLetterKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.originalKeys))
+		}
+		return err
+	}
+	w.binder.NeedEntry(ctx, w.publisher.session)
+	if !w.binder.TakesRetries() {
+		return send(w.ladder.RetryDestination(d.Queue), false)
+	}
+	err := send(w.binder.Address(), true)
+	// A topic permission may allow only the queue's RetryDestination.
+	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
+		w.binder.Avoid(err)
+		return nil
+	}
+	return err
+}
+
+func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amqp.Table) error {
+	out := w.publisher.builder.rebuildForQueue(ctx, &d.Delivery, w.config.FailedQueue, headers)
+	out.Setup, out.NackIsFinal = w.failedQueue, true
+	return w.publisher.send(ctx, out)
+}
+
+// cannotBeSent reports whether an error is due to the message itself, so that a retry would fail
+// too.
+func cannotBeSent(err error) bool {
+	return errors.Is(err, ErrInvalidMessage) || errors.Is(err, ErrMessageTooLarge) || errors.Is(err, ErrDelayTooLong)
+}
+
+// sendWithRetry calls send until it succeeds or ctx ends. Requeuing the message instead would run
+// its handler again at once, and a quorum queue drops a message that was requeued too often.
+func (w *worker) sendWithRetry(ctx context.Context, d *Delivery, send func() error) error {
+	ensureMessageID(d)
+	defer w.republishErrs.Delete(d)
+	for backoff := time.Second; ; backoff = min(2*backoff, time.Minute) {
+		err := send()
+		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
+			return err
+		}
+		w.republishErrs.Store(d, err)
+		w.logger.Error("ladder: republishing a message failed, retrying",
+			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", backoff.String())...)
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// healthErr returns why messages cannot be republished at the moment, or nil.
+func (w *worker) healthErr() error {
+	err := w.publisher.sender.HealthErr(w.publisher.builder.setup)
+	if err != nil {
+		return err
+	}
+	w.republishErrs.Range(func(_, reason any) bool {
+		err, _ = reason.(error)
+		return false
+	})
+	return cmp.Or(err, w.failedQueueErr.get())
+}
+
+const failedQueueRetryDelay = time.Minute
+
+// A recentError remembers for a while why the failed queue did not accept a message.
+type recentError struct {
+	mu    sync.Mutex
+	err   error
+	setAt time.Time
+}
+
+// set stores err. It returns true if there was no recent error.
+func (r *recentError) set(err error) bool {
+	before := r.get()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err, r.setAt = err, time.Now()
+	return before == nil
+}
+
+func (r *recentError) reset() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err = nil
+}
+
+// get returns the error, or nil. The error expires, because another consumer may have received the
+// refused message and stored it.
+func (r *recentError) get() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.setAt) > 2*failedQueueRetryDelay {
+		return nil
+	}
+	return r.err
+}
+
+// failureHeaders returns the ladder's headers of a message after another failed attempt.
+func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
+	first := now
+	if d.Failure != nil && !d.Failure.First.IsZero() {
+		first = d.Failure.First
+	}
+	return amqp.Table{
+		HeaderDestination:   d.Destination,
+		HeaderFailureReason: wire.Cut(reason, maxReasonBytes),
+		HeaderFailureQueue:  d.Queue,
+		HeaderFailureFirst:  first.UnixMilli(),
+		HeaderFailureLast:   now.UnixMilli(),
+	}
+}
+
+// unchangedHeaders is like failureHeaders, for a message that has not failed again.
+func unchangedHeaders(d *Delivery) amqp.Table {
+	headers := amqp.Table{HeaderDestination: d.Destination}
+	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast} {
+		if value, ok := d.Headers[key]; ok {
+			headers[key] = value
+		}
+	}
+	return headers
+}
+
+// addOrigin adds headers that keep the message's original exchange, keys, user and age.
+func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
+	d, origin := r.delivery, r.origin
+	if d.UserId != "" {
+		origin.User = d.UserId
+		origin.Proof = w.signer.Proof(&origin, &d.Delivery)
+	}
+	origin.AddTo(headers)
+	addAge(d, headers)
+}
+
+func addAge(d *Delivery, headers amqp.Table) {
+	headers[HeaderFirstDue] = d.FirstDue.UnixMilli()
+	if !d.Expires.IsZero() {
+		headers[HeaderExpires] = d.Expires.UnixMilli()
+	}
 }
 
 // checkDeadLetterKeys warns if the queue dead-letters messages with their own routing keys, and
@@ -57,61 +287,4 @@ func (w *worker) warnDeadLetterKeys(reason string) {
 			"dead-letter exchange routes every key; give the queue a policy with dead-letter-routing-key",
 			"queue", w.config.Queue, "reason", reason, suggest.Key, w.program.Command("verify"))
 	})
-}
-
-// A permission records whether the broker has accepted or refused a message that needs it. AMQP has
-// no other way to ask for a user's permissions.
-type permission struct{ accepted, refused atomic.Bool }
-
-// optionalPermissions let a republished message keep its original routing keys and UserId.
-type optionalPermissions struct {
-	bcc   permission // the topic permission for the keys in a BCC header
-	users sync.Map   // user name to *permission, for publishing with that UserId
-}
-
-// applyPermissions removes another user's UserId if the broker has refused it before. A message
-// that needs an untested permission gets its own channel, because a refusal closes the channel, and
-// other messages on it would be sent twice.
-func (out *outgoing) applyPermissions(ownUser string) {
-	msg := &out.Publishing
-	out.userPermission = nil
-	if msg.UserId != "" && msg.UserId != ownUser {
-		user := "" // one entry for all users, because the impersonator tag allows any UserId
-		if ownUser == "" {
-			user = msg.UserId // our own user is unknown, and may be this one
-		}
-		known, _ := out.permissions.users.LoadOrStore(user, new(permission))
-		if out.userPermission, _ = known.(*permission); out.userPermission.refused.Load() {
-			msg.UserId, out.userPermission = "", nil
-		}
-	}
-	triesKeys := len(out.originalKeys) > 0 && out.queue == "" && out.ladder.format.exactBindings && !out.permissions.bcc.accepted.Load()
-	out.Alone = out.Alone || triesKeys || out.userPermission != nil && !out.userPermission.accepted.Load()
-}
-
-// recordResult updates the permissions after a publish. It returns true if the broker may have
-// refused the UserId or the BCC keys, so that the message should be sent again without them.
-func (g *optionalPermissions) recordResult(out *outgoing, err error, logger *slog.Logger) (again bool) {
-	if err == nil {
-		if out.userPermission != nil {
-			out.userPermission.accepted.Store(true)
-		}
-		if len(out.originalKeys) > 0 && out.queue == "" {
-			g.bcc.accepted.Store(true)
-		}
-		if out.bccErr != nil && !g.bcc.refused.Swap(true) {
-			logger.Warn("ladder: a topic permission keeps retries from carrying their first routing key, so the dead-letter exchange "+
-				"of their queue may drop them; allow these keys, or give the queue a dead-letter routing key", "error", out.bccErr)
-		}
-		return false
-	}
-	if refused, ok := errors.AsType[*amqp.Error](err); ok && out.userPermission != nil && strings.Contains(refused.Reason, "user_id") {
-		out.userPermission.refused.Store(true)
-		return true
-	}
-	if out.queue == "" && len(out.bccKeys()) > 0 && errors.Is(err, ErrAccessRefused) {
-		out.originalKeys, out.bccErr = nil, err
-		return true
-	}
-	return false
 }
