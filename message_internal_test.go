@@ -2,7 +2,10 @@ package ladder
 
 import (
 	"log/slog"
+	"math/rand/v2"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +16,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/holding"
+	"github.com/rabbitladder/ladder/internal/pattern"
 )
 
 // provenPacker returns a packer whose first connection had a good echo.
@@ -83,4 +87,32 @@ func TestOtherRoutesHaveNoExpirationAndNoDeliveryTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestBCCKeysMatchNoBinding compares with the topology. A match would make a retry early, or
+// double it.
+func TestBCCKeysMatchNoBinding(t *testing.T) {
+	t.Parallel()
+	r := rand.New(rand.NewPCG(1, 2))
+	kept := 0
+	for range 3000 {
+		l, err := New(Config{Levels: 1 + r.IntN(6)})
+		require.NoError(t, err)
+		words := make([]string, r.IntN(8))
+		for i := range words {
+			words[i] = []string{"0", "1", "order", "order", "", "*"}[r.IntN(6)]
+		}
+		key, way := strings.Join(words, "."), append([]string{l.delivery}, l.levels[:r.IntN(len(l.levels)+1)]...)
+		out := &outgoing{ladder: l, originalKeys: []string{key}, Message: confirm.Message{Exchange: way[len(way)-1]}}
+		if len(out.bccKeys()) == 0 {
+			continue
+		}
+		kept++
+		bound, err := l.BindingKey("order")
+		require.NoError(t, err)
+		for _, b := range append(l.Topology().Bindings, Binding{Source: l.delivery, Key: bound}) {
+			require.False(t, slices.Contains(way, b.Source) && pattern.Matches(b.Key, key), "%q from %s matches %+v", key, out.Exchange, b)
+		}
+	}
+	assert.Greater(t, kept, 500)
 }

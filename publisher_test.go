@@ -17,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestPublisherConfigRefuses(t *testing.T) {
@@ -179,4 +180,25 @@ func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:parallel
 		require.NoError(t, p.PublishBatch(t.Context(), batch))
 		assert.Equal(t, len(batch), sent)
 	})
+}
+
+// A routing is a sender that encodes the route and sends nothing.
+type routing struct{ confirm.Sender }
+
+func (routing) Send(_ context.Context, m *confirm.Message) (err error) {
+	m.Exchange, m.Key, err = m.Path.Route()
+	return err
+}
+
+// TestPublishAllocations shows that support for an Observer costs nothing without one. Not
+// parallel: AllocsPerRun counts the allocations of the whole process.
+func TestPublishAllocations(t *testing.T) { //nolint:paralleltest // see above
+	p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{}, routing{})
+	require.NoError(t, err)
+	ctx := testwait.Context(t)
+	msg := amqp.Publishing{MessageId: "m", Timestamp: time.Now(), Headers: amqp.Table{"own": "header"}, Body: []byte("body")}
+	// The number without support for an Observer.
+	assert.LessOrEqual(t, testing.AllocsPerRun(1000, func() {
+		_ = p.PublishDelayed(ctx, "work", 42*time.Second, msg)
+	}), 7.0)
 }
