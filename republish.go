@@ -20,6 +20,30 @@ import (
 // This file republishes the messages that a handler has not finished: into the ladder for another
 // attempt, or to the failed queue.
 
+// store republishes a message as the decision says, and returns what was really done. A message
+// that cannot pass the ladder again goes to the failed queue, and after an error it must be requeued.
+func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, ended time.Time) (_ decision, err error) {
+	ctx, d := lifetimes.Sending, r.delivery
+	if v.outcome == OutcomeRetried {
+		err = w.sendWithRetry(ctx, d, func() error {
+			err := w.retry(ctx, r, v, ended)
+			if cannotBeSent(err) {
+				v.outcome = OutcomeFailed
+				v.reason = fmt.Sprintf("the message cannot be sent through the ladder again: %v; the handler's error: %v", err, handlerErr)
+				return nil
+			}
+			return err
+		})
+	}
+	if v.outcome == OutcomeFailed {
+		err = w.sendWithRetry(ctx, d, func() error { return w.fail(lifetimes, r, failureHeaders(d, v.reason, ended)) })
+	}
+	if err != nil {
+		v.outcome = OutcomeRequeued
+	}
+	return v, err
+}
+
 // retry sends a message into the ladder for another attempt. The delay counts from ended, the time
 // at which the handler returned.
 func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
