@@ -16,6 +16,11 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
+const routesHeader = `# Routes of ladders named "ladder", written by TestGoldenRoutes. Columns are divided by tabs; "-" is empty.
+# A row whose delay is "-" says what New returns. Levels, unit, delay and destination go in; the others come out.
+# levels	unit	delay	destination	exchange	key	units	hops	error
+`
+
 func TestGoldenRoutes(t *testing.T) {
 	t.Parallel()
 	var got bytes.Buffer
