@@ -34,7 +34,7 @@ func (actionsCommand) Help() string {
 An unfinished action is still running, or its program was killed. Operators choose the names under which they appear,
 and nothing verifies them.
 
-` + needsJournal + `
+` + needsJournalHelp + `
 
 Examples:
   ladder actions mailer --since 1d
@@ -42,22 +42,22 @@ Examples:
 }
 
 // Run runs the command.
-func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filterFlags(c.actionFilterFlags), queue: c.Queue}
 	r, err := request.read(ctx, flags, parsed)
 	if err != nil {
 		return err
 	}
-	actions, earlier := newest(slices.Values(r.Actions(r.query)), r.most)
-	_, err = listForm[ops.Action]{
-		sheet: sheet.Actions, none: request.none("The journal has no actions.", "No action matches."),
+	actions, earlier := lastN(slices.Values(r.Actions(r.query)), r.limit)
+	_, err = listFormat[ops.Action]{
+		newCSVWriter: sheet.Actions, emptyText: request.emptyText("The journal has no actions.", "No action matches."),
 		heading: []any{"time", "by", "action", "queue", "count", "details"}, row: actionRow,
-	}.print(with.out, flags, actions)
+	}.print(stdio.out, flags, actions)
 	if err != nil {
 		return err
 	}
-	reportCut(with.err, earlier, "earlier action")
-	r.reportGaps(with.err, 0)
+	reportOmittedRows(stdio.err, earlier, "earlier action")
+	r.reportGaps(stdio.err, 0)
 	return nil
 }
 
@@ -73,5 +73,5 @@ func actionRow(a ops.Action) []any {
 			details = append(details, part.label+excerpt(part.text))
 		}
 	}
-	return []any{clock(a.Time), a.By, a.Kind, a.Queue, count, strings.Join(details, "; ")}
+	return []any{formatLocalTime(a.Time), a.By, a.Kind, a.Queue, count, strings.Join(details, "; ")}
 }

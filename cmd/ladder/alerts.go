@@ -42,7 +42,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *alertsCommand) Run(flags *ladderFlags, with streams) error {
+func (c *alertsCommand) Run(flags *ladderFlags, stdio streams) error {
 	q, err := c.queries(flags)
 	if err != nil {
 		return err
@@ -50,16 +50,16 @@ func (c *alertsCommand) Run(flags *ladderFlags, with streams) error {
 	if c.Allowance < 0 {
 		return fmt.Errorf("%w: --allowance %s: must be positive", errUsage, c.Allowance)
 	}
-	if c.Late <= 0 || time.Duration(c.Late) >= lastBucket {
-		return fmt.Errorf("%w: --late %s: must be positive and less than %s", errUsage, c.Late, inWords(lastBucket))
+	if c.Late <= 0 || time.Duration(c.Late) >= maxLatenessBucket {
+		return fmt.Errorf("%w: --late %s: must be positive and less than %s", errUsage, c.Late, formatDuration(maxLatenessBucket))
 	}
-	rules := alertRules{queries: q, allowance: time.Duration(c.Allowance), late: time.Duration(c.Late), labels: c.Label}
-	if flags.json() {
-		return writeJSON(with.out, rules.file())
+	rules := alertRules{queries: q, allowance: time.Duration(c.Allowance), maxLateness: time.Duration(c.Late), labels: c.Label}
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, rules.buildFile())
 	}
-	e := yaml.NewEncoder(with.out)
+	e := yaml.NewEncoder(stdio.out)
 	e.SetIndent(2)
-	if err := e.Encode(rules.file()); err != nil {
+	if err := e.Encode(rules.buildFile()); err != nil {
 		return err
 	}
 	return e.Close()
@@ -86,35 +86,35 @@ type alertRule struct {
 // alertRules makes the alerting rules of a ladder.
 type alertRules struct {
 	*queries
-	allowance, late time.Duration
-	labels          map[string]string
+	allowance, maxLateness time.Duration
+	labels                 map[string]string
 }
 
-func (r *alertRules) file() ruleFile {
+func (r *alertRules) buildFile() ruleFile {
 	var rules []alertRule
 	for k := range r.ladder.Config().Levels {
-		rules = append(rules, r.notFalling(k))
+		rules = append(rules, r.levelStalledRule(k))
 	}
-	rules = append(rules, r.queueMissing(), r.parked(), r.failed())
+	rules = append(rules, r.queueMissingRule(), r.parkingNotEmptyRule(), r.failedNotEmptyRule())
 	if r.ladder.Config().QueueType == ladder.Quorum {
-		rules = append(rules, r.blocked(), r.stuck(), r.atMostOnce())
+		rules = append(rules, r.levelBlockedRule(), r.deadLettersStuckRule(), r.atMostOnceRule())
 	}
-	if r.hasEntries() {
-		rules = append(rules, r.entryStuck())
+	if r.supportsEntryQueues() {
+		rules = append(rules, r.entryStuckRule())
 	}
-	if r.canHold() {
-		rules = append(rules, r.holdingBlocked(), r.holdingStuck(), r.holdingMissing())
+	if r.supportsHoldingQueues() {
+		rules = append(rules, r.holdingBlockedRule(), r.holdingStuckRule(), r.holdingMissingRule())
 	}
-	rules = append(rules, r.publishFails(), r.messagesFail(), r.holdsBack(), r.isLate(), r.finding(), r.inspectionFails(),
-		r.timersOverdue(), r.timersUnsendable(), r.schedulesPaused(), r.runsSkipped(), r.notesDropped())
+	rules = append(rules, r.publishFailsRule(), r.messagesFailRule(), r.holdsBackRule(), r.lateRule(), r.findingRule(), r.inspectionFailsRule(),
+		r.timersOverdueRule(), r.timersUnsendableRule(), r.schedulesPausedRule(), r.runsSkippedRule(), r.notesDroppedRule())
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
 }
 
-func (r *alertRules) rule(name, severity, wait, expr, summary, description string) alertRule {
-	labels := map[string]string{"severity": severity, "ladder": literal(r.ladder.String()), "vhost": literal(r.vhost)}
+func (r *alertRules) newRule(name, severity, wait, expr, summary, description string) alertRule {
+	labels := map[string]string{"severity": severity, "ladder": escapeTemplate(r.ladder.String()), "vhost": escapeTemplate(r.vhost)}
 	maps.Copy(labels, r.labels)
 	const command = "`ladder "
-	description = strings.ReplaceAll(description, command, literal(commandline.Complete(command, r.ladder)))
+	description = strings.ReplaceAll(description, command, escapeTemplate(commandline.Complete(command, r.ladder)))
 	return alertRule{Alert: name, Expr: expr, For: wait, Labels: labels, Annotations: map[string]string{"summary": summary, "description": description}}
 }
 
@@ -123,236 +123,236 @@ func labelArgument(label string) string {
 	return fmt.Sprintf(`{{ if match "^\\w[\\w./:-]*$" %[1]s }}{{ %[1]s }}{{ else }}-- '{{ reReplaceAll "'" "'\\''" %[1]s }}'{{ end }}`, "$labels."+label)
 }
 
-// literal escapes a name for Prometheus, which expands templates in labels and annotations.
-func literal(name string) string { return strings.ReplaceAll(name, "{{", `{{"{{"}}`) }
+// escapeTemplate escapes a name for Prometheus, which expands templates in labels and annotations.
+func escapeTemplate(name string) string { return strings.ReplaceAll(name, "{{", `{{"{{"}}`) }
 
-// window is how far back the rules look for a change. With one scrape a minute, it has five
+// lookbackWindow is how far back the rules look for a change. With one scrape a minute, it has five
 // samples. For longer times the rules use "for", which starts when Prometheus first sees a
 // condition. It continues when a queue's leader moves to another node, which makes another series,
 // and across restarts of Prometheus.
-const window = 5 * time.Minute
+const lookbackWindow = 5 * time.Minute
 
-// last is the last value of each series in the window. Without it, each failed scrape would restart
+// lastInWindow is the last value of each series in the window. Without it, each failed scrape would restart
 // "for".
-func last(series string) string { return lastKnown(series, promDuration(window)) }
+func lastInWindow(series string) string { return lastOverTime(series, promDuration(lookbackWindow)) }
 
-// notFalling finds a level whose messages wait too long. Metrics show that only while no new
+// levelStalledRule finds a level whose messages wait too long. Metrics show that only while no new
 // messages arrive: no program publishes to this level or a higher one, and no higher level passes
 // messages on.
-func (r *alertRules) notFalling(k int) alertRule {
-	above := r.levels(k)
+func (r *alertRules) levelStalledRule(k int) alertRule {
+	above := r.levelsPattern(k)
 	conditions := []string{
-		fmt.Sprintf("max by (queue) (%s) > 0", last(r.ready(anyOf(r.ladder.Level(k))))),
-		fmt.Sprintf("count(changes(%s[%s]) > 0)", r.ready(above), promDuration(window)),
+		fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(anyOf(r.ladder.Level(k))))),
+		fmt.Sprintf("count(changes(%s[%s]) > 0)", r.readyMessages(above), promDuration(lookbackWindow)),
 	}
 	for _, published := range []string{
-		r.metric("queue_exchange_messages_published_total", "vhost", above), // from RabbitMQ 4 on
-		r.metric("queue_messages_published_total", "queue_vhost", above),    // of channels that are open
+		r.queueMetric("queue_exchange_messages_published_total", "vhost", above), // from RabbitMQ 4 on
+		r.queueMetric("queue_messages_published_total", "queue_vhost", above),    // of channels that are open
 	} {
 		// A new counter has counted something, which increase would miss.
-		now, within := last(published), promDuration(window)
+		now, within := lastInWindow(published), promDuration(lookbackWindow)
 		conditions = append(conditions, fmt.Sprintf("count(%s unless %s == last_over_time(%s[%s] offset %s))", now, now, published, within, within))
 	}
-	wait, level := r.ladder.Config().Unit<<k, literal(r.ladder.Level(k))
-	rule := r.rule("LadderLevelNotFalling", "critical", promDuration(wait+max(r.allowance, window)), strings.Join(conditions, "\nunless on () "),
+	wait, level := r.ladder.Config().Unit<<k, escapeTemplate(r.ladder.Level(k))
+	rule := r.newRule("LadderLevelNotFalling", "critical", promDuration(wait+max(r.allowance, lookbackWindow)), strings.Join(conditions, "\nunless on () "),
 		"Messages do not leave "+level,
-		fmt.Sprintf("%s has had {{ $value }} messages for longer than its wait of %s, and none has arrived or left. Run `ladder inspect`.", level, inWords(wait)))
+		fmt.Sprintf("%s has had {{ $value }} messages for longer than its wait of %s, and none has arrived or left. Run `ladder inspect`.", level, formatDuration(wait)))
 	rule.Labels["queue"] = level // otherwise promtool reports the rules of the levels as duplicates
 	return rule
 }
 
-// queueMissing finds queues that RabbitMQ does not report, because they are deleted or have no
+// queueMissingRule finds queues that RabbitMQ does not report, because they are deleted or have no
 // leader.
-func (r *alertRules) queueMissing() alertRule {
+func (r *alertRules) queueMissingRule() alertRule {
 	var queues []string
 	for _, q := range r.ladder.Topology().Queues {
 		queues = append(queues, q.Name)
 	}
 	want := len(queues)
-	expr := fmt.Sprintf("(count(count by (queue) (%s)) or vector(0)) < %d", r.ready(anyOf(queues...)), want)
-	return r.rule("LadderQueueMissing", "critical", "5m", expr, literal(r.ladder.String())+" is incomplete",
+	expr := fmt.Sprintf("(count(count by (queue) (%s)) or vector(0)) < %d", r.readyMessages(anyOf(queues...)), want)
+	return r.newRule("LadderQueueMissing", "critical", "5m", expr, escapeTemplate(r.ladder.String())+" is incomplete",
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d queues. The others are deleted or have no majority, or Prometheus does not scrape them. Run `ladder inspect`.", want))
 }
 
-func (r *alertRules) parked() alertRule {
-	expr := fmt.Sprintf("max by (queue) (%s) > 0", last(r.ready(anyOf(r.ladder.ParkingQueue()))))
-	return r.rule("LadderParkingNotEmpty", "warning", "1m", expr, literal(r.ladder.String())+" has parked messages",
+func (r *alertRules) parkingNotEmptyRule() alertRule {
+	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(anyOf(r.ladder.ParkingQueue()))))
+	return r.newRule("LadderParkingNotEmpty", "warning", "1m", expr, escapeTemplate(r.ladder.String())+" has parked messages",
 		"No queue is bound to the destinations of {{ $value }} messages. Run `ladder parking list` to see them.")
 }
 
-// failed finds messages in all failed queues of the virtual host that have default names.
-func (r *alertRules) failed() alertRule {
-	expr := fmt.Sprintf("max by (queue) (%s) > 0", last(r.ready(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
-	return r.rule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
+// failedNotEmptyRule finds messages in all failed queues of the virtual host that have default names.
+func (r *alertRules) failedNotEmptyRule() alertRule {
+	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
+	return r.newRule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
 		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
 }
 
-// blocked finds a level whose dead-letter worker is full and passes nothing on. The worker of a
+// levelBlockedRule finds a level whose dead-letter worker is full and passes nothing on. The worker of a
 // busy level can be full at every scrape, too, but such a level becomes shorter now and then.
-func (r *alertRules) blocked() alertRule {
-	expr := fmt.Sprintf("%s >= %d\nunless on (queue) max by (queue) (resets(%s[%s])) > 0", r.held(last), workerPrefetch, r.messages(r.levels(0)), promDuration(window))
-	return r.rule("LadderLevelBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
+func (r *alertRules) levelBlockedRule() alertRule {
+	expr := fmt.Sprintf("%s >= %d\nunless on (queue) max by (queue) (resets(%s[%s])) > 0", r.pendingDeadLetters(lastInWindow), deadLetterPrefetch, r.totalMessages(r.levelsPattern(0)), promDuration(lookbackWindow))
+	return r.newRule("LadderLevelBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue confirms none. No message leaves this level, whatever its destination. Run `ladder inspect`: dead-letters-stuck names the suspected queues and the way out.")
 }
 
-// workerPrefetch is the most messages that a dead-letter worker holds: RabbitMQ's
+// deadLetterPrefetch is the most messages that a dead-letter worker holds: RabbitMQ's
 // dead_letter_worker_consumer_prefetch.
-const workerPrefetch = 32
+const deadLetterPrefetch = 32
 
-// stuck finds single messages that the next queue does not confirm. A busy level always has some on
+// deadLettersStuckRule finds single messages that the next queue does not confirm. A busy level always has some on
 // their way. The rule compares them with the number that all levels pass on in a second. If there
 // are always more, either each message takes over a second, or some never leave.
-func (r *alertRules) stuck() alertRule {
-	expr := r.overOneSecond(r.held(last))
-	return r.rule("LadderDeadLettersStuck", "warning", "10m", expr, "Messages of {{ $labels.queue }} are due and do not leave",
+func (r *alertRules) deadLettersStuckRule() alertRule {
+	expr := r.backlogOverOneSecond(r.pendingDeadLetters(lastInWindow))
+	return r.newRule("LadderDeadLettersStuck", "warning", "10m", expr, "Messages of {{ $labels.queue }} are due and do not leave",
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
 }
 
-// overOneSecond selects the queues with more dead letters than the broker passes on in a second.
-func (r *alertRules) overOneSecond(held string) string {
-	confirmed := r.series("rabbitmq_global_messages_dead_lettered_confirmed_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_least_once"`)
-	return fmt.Sprintf("%s > scalar(sum(rate(%s[%s])) or vector(0))", held, confirmed, promDuration(window))
+// backlogOverOneSecond selects the queues with more dead letters than the broker passes on in a second.
+func (r *alertRules) backlogOverOneSecond(backlog string) string {
+	confirmed := r.brokerMetric("rabbitmq_global_messages_dead_lettered_confirmed_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_least_once"`)
+	return fmt.Sprintf("%s > scalar(sum(rate(%s[%s])) or vector(0))", backlog, confirmed, promDuration(lookbackWindow))
 }
 
-// entryStuck finds a queue that takes no messages from its entry, or only a few at each retry.
-func (r *alertRules) entryStuck() alertRule {
-	held := r.inEntries(last)
-	return r.rule("LadderEntryStuck", "critical", "5m", neverFalls(held)+"\nor "+r.overOneSecond(held), "{{ $labels.queue }} does not take its messages",
+// entryStuckRule finds a queue that takes no messages from its entry, or only a few at each retry.
+func (r *alertRules) entryStuckRule() alertRule {
+	backlog := r.entryBacklog(lastInWindow)
+	return r.newRule("LadderEntryStuck", "critical", "5m", neverFalls(backlog)+"\nor "+r.backlogOverOneSecond(backlog), "{{ $labels.queue }} does not take its messages",
 		"{{ $value }} due messages wait in front of {{ $labels.queue }}. This began at least 5 minutes before the alert. Raise its length limit until all fit, or start its nodes. "+
 			"RabbitMQ retries after three to six minutes. `ladder inspect` prints a command that retries at once.")
 }
 
 // neverFalls selects the queues for which an expression is positive and did not fall in the window.
 func neverFalls(expr string) string {
-	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(window))
+	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(lookbackWindow))
 }
 
-// holdingBlocked finds ready messages that stay in a holding queue. A busy queue always has some,
+// holdingBlockedRule finds ready messages that stay in a holding queue. A busy queue always has some,
 // but their number falls now and then.
-func (r *alertRules) holdingBlocked() alertRule {
-	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", last(r.ready(r.holding()))))
-	return r.rule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
+func (r *alertRules) holdingBlockedRule() alertRule {
+	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", lastInWindow(r.readyMessages(r.holdingPattern()))))
+	return r.newRule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
 		"{{ $value }} messages of {{ $labels.queue }} wait for the first one to expire. A clock is wrong, or a publish stalled. Run `ladder realign`.")
 }
 
-// holdingStuck finds due messages of a holding queue that their destination does not confirm.
-func (r *alertRules) holdingStuck() alertRule {
-	return r.rule("LadderHoldingStuck", "critical", "5m", neverFalls(r.dueBytes(last)), "Messages of {{ $labels.queue }} are due and do not leave",
+// holdingStuckRule finds due messages of a holding queue that their destination does not confirm.
+func (r *alertRules) holdingStuckRule() alertRule {
+	return r.newRule("LadderHoldingStuck", "critical", "5m", neverFalls(r.dueBytes(lastInWindow)), "Messages of {{ $labels.queue }} are due and do not leave",
 		"{{ $value }} bytes of messages are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
 }
 
-// holdingMissing is queueMissing for the holding queues. A healthy ladder has all of them, or none.
-func (r *alertRules) holdingMissing() alertRule {
+// holdingMissingRule is queueMissingRule for the holding queues. A healthy ladder has all of them, or none.
+func (r *alertRules) holdingMissingRule() alertRule {
 	want := len(r.ladder.HoldingQueues())
-	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d", last(r.ready(r.holding())), want)
-	return r.rule("LadderHoldingMissing", "critical", "5m", expr, literal(r.ladder.String())+" lacks holding queues",
+	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d", lastInWindow(r.readyMessages(r.holdingPattern())), want)
+	return r.newRule("LadderHoldingMissing", "critical", "5m", expr, escapeTemplate(r.ladder.String())+" lacks holding queues",
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d holding queues. The others have no majority, or were deleted with their messages. Run `ladder inspect`.", want))
 }
 
-// atMostOnce covers all quorum queues of the broker, because RabbitMQ does not count dead letters
+// atMostOnceRule covers all quorum queues of the broker, because RabbitMQ does not count dead letters
 // by queue.
-func (r *alertRules) atMostOnce() alertRule {
-	expired := r.series("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
+func (r *alertRules) atMostOnceRule() alertRule {
+	expired := r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
 	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
-	return r.rule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
+	return r.newRule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy or a missing exchange has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 
-// publishFails finds programs that cannot publish.
-func (r *alertRules) publishFails() alertRule {
-	expr := fmt.Sprintf("sum by (error_type) (\n%s) > 0", r.counted(r.ours("messaging_client_sent_messages_total", `error_type!=""`), promDuration(window)))
-	return r.rule("LadderPublishFails", "warning", "1m", expr, "Publishes to "+literal(r.ladder.String())+" fail: {{ $labels.error_type }}",
+// publishFailsRule finds programs that cannot publish.
+func (r *alertRules) publishFailsRule() alertRule {
+	expr := fmt.Sprintf("sum by (error_type) (\n%s) > 0", r.increase(r.programMetric("messaging_client_sent_messages_total", `error_type!=""`), promDuration(lookbackWindow)))
+	return r.newRule("LadderPublishFails", "warning", "1m", expr, "Publishes to "+escapeTemplate(r.ladder.String())+" fail: {{ $labels.error_type }}",
 		"The programs got an error for each message. With the error `unknown`, the message may be in the ladder; with all others it is not. See the programs' logs.")
 }
 
-// messagesFail finds consumers that move messages to their failed queue.
-func (r *alertRules) messagesFail() alertRule {
-	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.counted(r.consumed(ladder.OutcomeFailed), promDuration(window)))
-	return r.rule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
+// messagesFailRule finds consumers that move messages to their failed queue.
+func (r *alertRules) messagesFailRule() alertRule {
+	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.increase(r.consumedMessages(ladder.OutcomeFailed), promDuration(lookbackWindow)))
+	return r.newRule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
 		"They ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("messaging_destination_name")+"` to see why. When the cause is repaired, run `ladder failed replay "+labelArgument("messaging_destination_name")+"`.")
 }
 
-// holdingBack selects the queues with consumers that hold back. Its value is their number.
-func (r *alertRules) holdingBack() string {
-	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", last(r.ours("ladder_holding_back")))
+// consumersHoldingBack selects the queues with consumers that hold back. Its value is their number.
+func (r *alertRules) consumersHoldingBack() string {
+	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", lastInWindow(r.programMetric("ladder_holding_back")))
 }
 
-// holdsBack finds an outage of a dependency that lasts. It waits for longer than a consumer with an
+// holdsBackRule finds an outage of a dependency that lasts. It waits for longer than a consumer with an
 // empty queue holds back, which is five minutes.
-func (r *alertRules) holdsBack() alertRule {
-	return r.rule("LadderConsumerHoldsBack", "warning", "15m", r.holdingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
+func (r *alertRules) holdsBackRule() alertRule {
+	return r.newRule("LadderConsumerHoldsBack", "warning", "15m", r.consumersHoldingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
 		"A handler has said for 15 minutes that its dependency is unavailable. Messages wait in {{ $labels.messaging_destination_name }} meanwhile. "+
 			"Find the error in the program's log, in the line `consumer holds back`, and repair the dependency. The consumers then continue by themselves.")
 }
 
-// isLate finds messages whose first attempt is later than --late. Histograms only count by bucket,
+// lateRule finds messages whose first attempt is later than --late. Histograms only count by bucket,
 // so other values than the bounds of buckets are estimates.
 //
-// It leaves a queue to holdsBack, but only while its consumers hold back. If it also excused the
+// It leaves a queue to holdsBackRule, but only while its consumers hold back. If it also excused the
 // time after that, a queue with many short holds could fall behind without any alert.
-func (r *alertRules) isLate() alertRule {
+func (r *alertRules) lateRule() alertRule {
 	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
-		r.counted(r.ours("ladder_lateness_seconds_bucket"), promDuration(window)), r.late.Seconds(), r.holdingBack())
-	return r.rule("LadderLate", "warning", "1m", expr, "{{ $labels.messaging_destination_name }} gets messages late",
-		fmt.Sprintf("More than one in a hundred messages was handled over %s late. The consumer is too slow, was down, has held back or waits for its RateLimit. Otherwise the broker is late: run `ladder canary` to test it.", inWords(r.late)))
+		r.increase(r.programMetric("ladder_lateness_seconds_bucket"), promDuration(lookbackWindow)), r.maxLateness.Seconds(), r.consumersHoldingBack())
+	return r.newRule("LadderLate", "warning", "1m", expr, "{{ $labels.messaging_destination_name }} gets messages late",
+		fmt.Sprintf("More than one in a hundred messages was handled over %s late. The consumer is too slow, was down, has held back or waits for its RateLimit. Otherwise the broker is late: run `ladder canary` to test it.", formatDuration(r.maxLateness)))
 }
 
-// finding reports problems that only an inspection can find, such as a policy or a queue without a
+// findingRule reports problems that only an inspection can find, such as a policy or a queue without a
 // majority. A finding is solved when a later inspection does not report it.
-func (r *alertRules) finding() alertRule {
-	findings := r.ours("ladder_findings", `ladder_severity="error"`)
-	expr := fmt.Sprintf("max by (ladder_code) (\n  %s\n  or %s unless on () %s == 1\n) > 0", findings, last(findings), r.ours("ladder_inspection_up"))
-	return r.rule("LadderFinding", "critical", "1m", expr, literal(r.ladder.String())+": {{ $labels.ladder_code }}",
+func (r *alertRules) findingRule() alertRule {
+	findings := r.programMetric("ladder_findings", `ladder_severity="error"`)
+	expr := fmt.Sprintf("max by (ladder_code) (\n  %s\n  or %s unless on () %s == 1\n) > 0", findings, lastInWindow(findings), r.programMetric("ladder_inspection_up"))
+	return r.newRule("LadderFinding", "critical", "1m", expr, escapeTemplate(r.ladder.String())+": {{ $labels.ladder_code }}",
 		"An inspection found this error in {{ $value }} places. Run `ladder inspect` to see where, and what to do.")
 }
 
-func (r *alertRules) inspectionFails() alertRule {
-	expr := fmt.Sprintf("max(%s) == 0", last(r.ours("ladder_inspection_up")))
-	return r.rule("LadderInspectionFails", "warning", "5m", expr, literal(r.ladder.String())+" cannot be inspected",
+func (r *alertRules) inspectionFailsRule() alertRule {
+	expr := fmt.Sprintf("max(%s) == 0", lastInWindow(r.programMetric("ladder_inspection_up")))
+	return r.newRule("LadderInspectionFails", "warning", "5m", expr, escapeTemplate(r.ladder.String())+" cannot be inspected",
 		"The program that inspects it cannot reach the broker or lacks permissions. See its log, or run `ladder inspect`.")
 }
 
-func byJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
+func maxByJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
 
-// ofRelays is a gauge of each program's relays, which all report the same value. Old values count
+// relayGauge is a gauge of each program's relays, which all report the same value. Old values count
 // only while no relay reports, because the last value of a relay that was replaced is out of date.
-func ofRelays(gauge string) string {
-	return fmt.Sprintf("(%s or %s)", byJob(gauge), byJob(last(gauge)))
+func relayGauge(gauge string) string {
+	return fmt.Sprintf("(%s or %s)", maxByJob(gauge), maxByJob(lastInWindow(gauge)))
 }
 
-// timersOverdue finds timers and runs of schedules that no relay sends. If all relays of a program
+// timersOverdueRule finds timers and runs of schedules that no relay sends. If all relays of a program
 // are gone, nothing reports at all. The last line finds programs that reported within the last day
 // but not within the window.
-func (r *alertRules) timersOverdue() alertRule {
-	now := r.ours("ladder_timers_overdue_seconds")
-	expr := fmt.Sprintf("%s > 60\nor %s unless %s", ofRelays(now), byJob(lastKnown(now, "1d")), byJob(last(now)))
-	return r.rule("LadderTimersOverdue", "critical", "5m", expr, "Timers of {{ $labels.job }} are not sent",
+func (r *alertRules) timersOverdueRule() alertRule {
+	now := r.programMetric("ladder_timers_overdue_seconds")
+	expr := fmt.Sprintf("%s > 60\nor %s unless %s", relayGauge(now), maxByJob(lastOverTime(now, "1d")), maxByJob(lastInWindow(now)))
+	return r.newRule("LadderTimersOverdue", "critical", "5m", expr, "Timers of {{ $labels.job }} are not sent",
 		"A timer or a run of a schedule has been due for over a minute, or no relay is running. See the log of {{ $labels.job }}. "+
 			"`ladder timers list` with a destination shows the errors of its timers. `ladder timers schedules --stopped` shows overdue schedules.")
 }
 
-func (r *alertRules) timersUnsendable() alertRule {
-	return r.rule("LadderTimersUnsendable", "critical", "1m", ofRelays(r.ours("ladder_timers_unsendable"))+" > 0", "Timers of {{ $labels.job }} cannot be sent",
+func (r *alertRules) timersUnsendableRule() alertRule {
+	return r.newRule("LadderTimersUnsendable", "critical", "1m", relayGauge(r.programMetric("ladder_timers_unsendable"))+" > 0", "Timers of {{ $labels.job }} cannot be sent",
 		"Relays have given up on {{ $value }} timers. They stay until you resend, correct or cancel them. Run `ladder timers list --unsendable` to see why.")
 }
 
-// schedulesPaused finds pauses that may have been forgotten.
-func (r *alertRules) schedulesPaused() alertRule {
-	return r.rule("LadderSchedulesPaused", "warning", "60m", ofRelays(r.ours("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
+// schedulesPausedRule finds pauses that may have been forgotten.
+func (r *alertRules) schedulesPausedRule() alertRule {
+	return r.newRule("LadderSchedulesPaused", "warning", "60m", relayGauge(r.programMetric("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
 		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules --stopped` to see them, and `ladder timers resume` to end a pause.")
 }
 
-// runsSkipped finds runs that SkipLate has dropped.
-func (r *alertRules) runsSkipped() alertRule {
-	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.counted(r.ours("ladder_timers_skipped_total"), promDuration(window)))
-	return r.rule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
+// runsSkippedRule finds runs that SkipLate has dropped.
+func (r *alertRules) runsSkippedRule() alertRule {
+	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_timers_skipped_total"), promDuration(lookbackWindow)))
+	return r.newRule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
 		"The runs were later than SkipLate allows, and will not be sent. See the log of {{ $labels.job }}. `ladder timers run` adds a run.")
 }
 
-// notesDropped finds programs whose notes the journal does not take.
-func (r *alertRules) notesDropped() alertRule {
-	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.counted(r.ours("ladder_journal_dropped_total"), promDuration(window)))
-	return r.rule("LadderNotesDropped", "info", "1m", expr, "The journal lacks notes of {{ $labels.job }}",
+// notesDroppedRule finds programs whose notes the journal does not take.
+func (r *alertRules) notesDroppedRule() alertRule {
+	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_journal_dropped_total"), promDuration(lookbackWindow)))
+	return r.newRule("LadderNotesDropped", "info", "1m", expr, "The journal lacks notes of {{ $labels.job }}",
 		"Messages are not affected, but the list of retries and the histories of messages are incomplete. See the log of {{ $labels.job }}, or run `ladder inspect`.")
 }
 

@@ -21,7 +21,7 @@ func TestAlertsAndDashboardIgnoreTheJournal(t *testing.T) {
 		require.NoError(t, err)
 		q := &queries{ladder: l, vhost: "/", prefix: "rabbitmq_"}
 		expressions := queriesOf(q.dashboard())
-		for _, rule := range (&alertRules{queries: q}).file().Groups[0].Rules {
+		for _, rule := range (&alertRules{queries: q}).buildFile().Groups[0].Rules {
 			expressions = append(expressions, rule.Expr)
 		}
 		selectors := map[string]bool{}

@@ -548,7 +548,7 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 		return s
 	}
 	// most is the largest number that any node reports for a queue, or -1.
-	most := func(s scraped, metric, queue string) int {
+	limit := func(s scraped, metric, queue string) int {
 		number := -1
 		for name, values := range s {
 			if strings.HasPrefix(name, metric+"{") && strings.Contains(name, fmt.Sprintf("queue=%q", queue)) {
@@ -578,17 +578,17 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 		s := scenario{interval: "15s", at: "29m"}
 		eventually(t, func() bool {
 			s.series = scrape(endpoint)
-			of := func(metric, queue string) int { return most(s.series, prefix+metric, "ladder.3x1s."+queue) }
+			of := func(metric, queue string) int { return limit(s.series, prefix+metric, "ladder.3x1s."+queue) }
 			// Queues report their numbers every five seconds.
 			return of("queue_messages", "level-00") == 40 && of("queue_messages_ready", "level-00") == 0 && of("queue_messages_ready", "parking") == 2 &&
 				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1 &&
 				of("queue_messages_ready", "hold-0") == 1 && of("queue_messages_bytes", "hold-1") > 0 && of("queue_messages_ready_bytes", "hold-1") == 0 &&
-				!slices.ContainsFunc(holding, func(queue string) bool { return most(s.series, prefix+"queue_messages", queue) < 0 })
+				!slices.ContainsFunc(holding, func(queue string) bool { return limit(s.series, prefix+"queue_messages", queue) < 0 })
 		})
 		s.arguments = []string{"--levels", "3", "--unit", "1s", "--endpoint", endpoint}
 		s.alerts = []firing{{"LadderDeadLettersStuck", "level-00", "40"}, {"LadderLevelBlocked", "level-00", "40"}, {"LadderParkingNotEmpty", "parking", "2"}}
 		s.alerts = append(s.alerts, firing{"LadderHoldingBlocked", "hold-0", "1"},
-			firing{"LadderHoldingStuck", "hold-1", strconv.Itoa(most(s.series, prefix+"queue_messages_bytes", holding[1]))})
+			firing{"LadderHoldingStuck", "hold-1", strconv.Itoa(limit(s.series, prefix+"queue_messages_bytes", holding[1]))})
 		for _, expression := range expressionsOf(t, s.arguments...) {
 			for _, selector := range regexp.MustCompile(`rabbitmq_\w+\{[^}]*\}`).FindAllString(expression, -1) {
 				if strings.HasPrefix(nodes[0].Version(), "3.") && strings.Contains(selector, "queue_exchange_messages") {
@@ -612,7 +612,7 @@ func TestAlertsOfOtherLadders(t *testing.T) {
 		t.Run(l.String(), func(t *testing.T) {
 			t.Parallel()
 			q := &queries{ladder: l, vhost: "/", prefix: "rabbitmq_"}
-			rules := (&alertRules{queries: q, allowance: window, late: time.Minute}).file()
+			rules := (&alertRules{queries: q, allowance: lookbackWindow, maxLateness: time.Minute}).buildFile()
 			text, err := yaml.Marshal(rules)
 			require.NoError(t, err)
 			directory := t.TempDir()

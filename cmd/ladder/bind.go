@@ -25,8 +25,8 @@ Examples:
 }
 
 // Run runs the command.
-func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	o, _, err := flags.operator(logTo(with.err))
+func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
@@ -34,13 +34,13 @@ func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, with streams)
 	if err := o.Bind(ctx, c.Queue, c.Destinations...); err != nil {
 		return err
 	}
-	return c.done(flags, with, "bound to")
+	return c.printResult(flags, stdio, "bound to")
 }
 
 type unbindCommand struct{ bindArguments }
 
 // Run runs the command.
-func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
@@ -49,15 +49,15 @@ func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if err := o.Unbind(ctx, c.Queue, c.Destinations...); err != nil {
 		return err
 	}
-	return c.done(flags, with, "no longer bound to")
+	return c.printResult(flags, stdio, "no longer bound to")
 }
 
-func (a *bindArguments) done(flags *ladderFlags, with streams, how string) error {
-	if flags.json() {
-		return writeJSON(with.out, map[string]any{"queue": a.Queue, "destinations": a.Destinations})
+func (a *bindArguments) printResult(flags *ladderFlags, stdio streams, how string) error {
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, map[string]any{"queue": a.Queue, "destinations": a.Destinations})
 	}
 	for _, destination := range a.Destinations {
-		if _, err := fmt.Fprintf(with.out, "%s is %s %s\n", a.Queue, how, destination); err != nil {
+		if _, err := fmt.Fprintf(stdio.out, "%s is %s %s\n", a.Queue, how, destination); err != nil {
 			return err
 		}
 	}

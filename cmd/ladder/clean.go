@@ -22,11 +22,11 @@ It needs the management API and takes 15 seconds. Failed queues that you name in
 }
 
 // Run runs the command.
-func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if flags.ManagementURL == "" {
 		return fmt.Errorf("%w: --management-url is missing: AMQP does not list queues", errUsage)
 	}
-	o, _, err := flags.operator(logTo(with.err))
+	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
@@ -36,16 +36,16 @@ func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, with streams) e
 	switch {
 	case nothing && err != nil:
 		return err
-	case flags.json():
-		return errors.Join(err, writeJSON(with.out, cleaned))
+	case flags.wantsJSON():
+		return errors.Join(err, writeJSON(stdio.out, cleaned))
 	case nothing:
-		fmt.Fprintln(with.out, "nothing was deleted")
+		fmt.Fprintln(stdio.out, "nothing was deleted")
 	}
 	for _, name := range cleaned.Queues {
-		fmt.Fprintf(with.out, "queue %s is deleted\n", name)
+		fmt.Fprintf(stdio.out, "queue %s is deleted\n", name)
 	}
 	for _, name := range cleaned.Exchanges {
-		fmt.Fprintf(with.out, "exchange %s is deleted\n", name)
+		fmt.Fprintf(stdio.out, "exchange %s is deleted\n", name)
 	}
 	return err
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// complete prints the export of --complete with the exchanges that RabbitMQ has left out.
-func (c *definitionsCommand) complete(with streams) error {
+// completeExport prints the export of --complete with the exchanges that RabbitMQ has left out.
+func (c *definitionsCommand) completeExport(stdio streams) error {
 	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || c.VHost != "/" {
 		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
 	}
 	// By default, garbage could grow as large as the file and the result together.
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
-	file, err := readInput(*c.Complete, with.in, maxExport)
+	file, err := readInput(*c.Complete, stdio.in, maxExportBytes)
 	if err != nil {
 		return fmt.Errorf("%w: --complete: %w", errUsage, err)
 	}
@@ -23,20 +23,20 @@ func (c *definitionsCommand) complete(with streams) error {
 	if err != nil {
 		return err
 	}
-	if _, err := with.out.Write(completed.Definitions); err != nil {
+	if _, err := stdio.out.Write(completed.Definitions); err != nil {
 		return err
 	}
-	fmt.Fprintf(with.err, "Added %s.\n", countOf(len(completed.Added), "internal exchange"))
+	fmt.Fprintf(stdio.err, "Added %s.\n", pluralize(len(completed.Added), "internal exchange"))
 	if len(completed.Dropped) > 0 {
-		fmt.Fprintln(with.err, "Dropped the bindings of these transient objects, which the export lacks:")
-		printLines(with.err, completed.Dropped)
+		fmt.Fprintln(stdio.err, "Dropped the bindings of these transient objects, which the export lacks:")
+		printFirstLines(stdio.err, completed.Dropped)
 	}
 	if len(completed.Missing) == 0 {
 		return nil
 	}
-	fmt.Fprintln(with.err, "These have bindings but are still missing. Add them or remove their bindings, or the import fails:")
+	fmt.Fprintln(stdio.err, "These have bindings but are still missing. Add them or remove their bindings, or the import fails:")
 	for _, missing := range completed.Missing {
-		fmt.Fprintln(with.err, " ", missing)
+		fmt.Fprintln(stdio.err, " ", missing)
 	}
 	return errors.Join(errFindings, errReported)
 }

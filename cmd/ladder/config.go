@@ -22,14 +22,14 @@ const defaultConfig = "ladder.json"
 // A configFlag is the path of a file with general flags.
 type configFlag string
 
-// configReader reads a file for [configFlag]. It keeps the text, because the flag is resolved more
+// configCache reads a file for [configFlag]. It keeps the text, because the flag is resolved more
 // than once and a pipe can be read only once.
-type configReader map[string][]byte
+type configCache map[string][]byte
 
-func (r configReader) read(path string) (text []byte, err error) {
+func (r configCache) read(path string) (text []byte, err error) {
 	text, known := r[path]
 	if !known {
-		if text, err = readFile(path, maxConfig); err == nil {
+		if text, err = readFile(path, maxConfigBytes); err == nil {
 			r[path] = text
 		}
 	}
@@ -37,7 +37,7 @@ func (r configReader) read(path string) (text []byte, err error) {
 }
 
 // BeforeResolve reads the file, before kong sets flags that are not on the command line.
-func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files configReader) error {
+func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files configCache) error {
 	path := fmt.Sprint(ctx.FlagValue(trace.Flag))
 	text, err := files.read(path)
 	if path == defaultConfig && errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +91,7 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 	}
 	s := f.settings[flag.Name]
 	if number, ok := s.value.(float64); ok {
-		s.value = s.written // a float would change the name 1.10
+		s.value = s.raw // a float would change the name 1.10
 		if flag.Target.Type() == reflect.TypeFor[*int]() {
 			s.value = strconv.FormatFloat(number, 'f', -1, 64) // 20.0 is whole, but kong would round 20.5
 		}
@@ -109,8 +109,8 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 // would quote the value.
 func checkSetting(flag *kong.Flag, value any) error {
 	text, isText := value.(string)
-	if len(text) > maxSetting {
-		return fmt.Errorf("%q must have at most %d KiB", flag.Name, maxSetting>>10)
+	if len(text) > maxSettingBytes {
+		return fmt.Errorf("%q must have at most %d KiB", flag.Name, maxSettingBytes>>10)
 	}
 	trial := *flag.Value
 	err := trial.Parse(kong.Scan().PushTyped(value, kong.FlagValueToken), reflect.New(flag.Target.Type()).Elem())
@@ -120,7 +120,7 @@ func checkSetting(flag *kong.Flag, value any) error {
 	case err == nil:
 		return nil
 	case isFile && strings.ContainsFunc(text, unicode.IsControl): // as in "C:\temp"
-		return errors.New(backslashes)
+		return errors.New(backslashHint)
 	case isFile && isText:
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // A setting is a value of the configuration file.
 type setting struct {
 	value    any
-	written  string // the value as the file has it
+	raw      string // the value as the file has it
 	line     int    // of its key
 	repeated bool   // an earlier line has the same key
 }
@@ -24,7 +24,7 @@ type setting struct {
 const (
 	jsonSpace     = " \t\r\n"
 	configExample = `{"levels": 20}`
-	backslashes   = `write a backslash as \\, or use / in a path`
+	backslashHint = `write a backslash as \\, or use / in a path`
 )
 
 // parseConfig returns the settings of a file by key. An error names the line and the cause. It
@@ -36,7 +36,7 @@ func parseConfig(file []byte) (map[string]setting, error) {
 	}
 	text = bytes.TrimRight(text, jsonSpace)
 	if !json.Valid(text) {
-		offset, cause := findMistake(string(text))
+		offset, cause := findSyntaxError(string(text))
 		return nil, fmt.Errorf("line %d: %s", textfile.Line(text, offset), cause)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -59,7 +59,7 @@ func parseConfig(file []byte) (map[string]setting, error) {
 		if d.Decode(&written) != nil || json.Unmarshal(written, &s.value) != nil {
 			return nil, fmt.Errorf("line %d: the number is too large", line)
 		}
-		s.written = string(written)
+		s.raw = string(written)
 		_, s.repeated = settings[key]
 		settings[key] = s // the last one wins, so that files of earlier versions stay valid
 	}
@@ -67,14 +67,14 @@ func parseConfig(file []byte) (map[string]setting, error) {
 }
 
 var (
-	// closedStrings matches the start of JSON that does not end inside a string.
-	closedStrings = regexp.MustCompile(`^(?:[^"]|"(?:[^"\\]|\\.)*")*$`)
+	// endsOutsideString matches the start of JSON that does not end inside a string.
+	endsOutsideString = regexp.MustCompile(`^(?:[^"]|"(?:[^"\\]|\\.)*")*$`)
 	// endsWithKey matches the start of JSON whose last token is a key.
 	endsWithKey = regexp.MustCompile(`[{,]\s*"[\w-]*"$`)
 )
 
-// findMistake returns where a text stops being JSON, and why.
-func findMistake(text string) (offset int, cause string) {
+// findSyntaxError returns where a text stops being JSON, and why.
+func findSyntaxError(text string) (offset int, cause string) {
 	const otherQuotes = "'`‘’‚“”„«»"
 	// The zero makes an incomplete text fail behind its end.
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))); ok {
@@ -82,7 +82,7 @@ func findMistake(text string) (offset int, cause string) {
 	}
 	before := strings.TrimRight(text[:offset], jsonSpace)
 	r, _ := utf8.DecodeRuneInString(text[offset:])
-	inString := !closedStrings.MatchString(text[:offset])
+	inString := !endsOutsideString.MatchString(text[:offset])
 	switch {
 	case text == "":
 		return 0, "the file is empty: delete it, or write an object such as " + configExample
@@ -94,7 +94,7 @@ func findMistake(text string) (offset int, cause string) {
 	case inString && unicode.IsControl(r):
 		return offset, "a closing quote is missing, or the text has a tab or a line break"
 	case inString:
-		return offset, backslashes
+		return offset, backslashHint
 	case r == '/' || r == '#':
 		return offset, "JSON has no comments: remove it"
 	case !strings.ContainsRune(jsonSpace, r) && !unicode.IsPrint(r):

@@ -23,28 +23,28 @@ Examples:
 }
 
 // Run runs the command.
-func (c *dashboardCommand) Run(flags *ladderFlags, with streams) error {
+func (c *dashboardCommand) Run(flags *ladderFlags, stdio streams) error {
 	q, err := c.queries(flags)
 	if err != nil {
 		return err
 	}
-	return writeJSON(with.out, q.dashboard())
+	return writeJSON(stdio.out, q.dashboard())
 }
 
 // A dashboard has the fields of a Grafana dashboard that this one needs.
 type dashboard struct {
-	UID           string              `json:"uid"`
-	Title         string              `json:"title"`
-	Description   string              `json:"description"`
-	Tags          []string            `json:"tags"`
-	Editable      bool                `json:"editable"`
-	GraphTooltip  int                 `json:"graphTooltip"` // 1: all panels show the same instant
-	SchemaVersion int                 `json:"schemaVersion"`
-	Refresh       string              `json:"refresh"`
-	Time          timeRange           `json:"time"`
-	Templating    map[string][]choice `json:"templating"`
-	Annotations   map[string][]choice `json:"annotations"`
-	Panels        []panel             `json:"panels"`
+	UID           string                        `json:"uid"`
+	Title         string                        `json:"title"`
+	Description   string                        `json:"description"`
+	Tags          []string                      `json:"tags"`
+	Editable      bool                          `json:"editable"`
+	GraphTooltip  int                           `json:"graphTooltip"` // 1: all panels show the same instant
+	SchemaVersion int                           `json:"schemaVersion"`
+	Refresh       string                        `json:"refresh"`
+	Time          timeRange                     `json:"time"`
+	Templating    map[string][]templateVariable `json:"templating"`
+	Annotations   map[string][]templateVariable `json:"annotations"`
+	Panels        []panel                       `json:"panels"`
 }
 
 type timeRange struct {
@@ -52,8 +52,8 @@ type timeRange struct {
 	To   string `json:"to"`
 }
 
-// A choice is a selection at the top of the dashboard.
-type choice struct {
+// A templateVariable is a selection at the top of the dashboard.
+type templateVariable struct {
 	Name  string `json:"name"`
 	Label string `json:"label"`
 	Type  string `json:"type"`
@@ -132,29 +132,29 @@ type property struct {
 	Match string `json:"options,omitempty"`
 }
 
-var prometheusChoice = datasource{Type: "prometheus", UID: "${datasource}"}
+var prometheusDatasource = datasource{Type: "prometheus", UID: "${datasource}"}
 
-// ask returns a query. The legend can have labels, such as {{level}}.
-func ask(legend, expr string, arguments ...any) target {
-	return target{Datasource: prometheusChoice, LegendFormat: legend, Expr: fmt.Sprintf(expr, arguments...)}
+// newTarget returns a query. The legend can have labels, such as {{level}}.
+func newTarget(legend, expr string, arguments ...any) target {
+	return target{Datasource: prometheusDatasource, LegendFormat: legend, Expr: fmt.Sprintf(expr, arguments...)}
 }
 
-// inRange asks by how much a counter has risen in the time range of the dashboard.
-func (q *queries) inRange(counter string) target {
-	t := ask("", "sum(%s) or vector(0)", q.counted(counter, "$__range"))
+// increaseInRange asks by how much a counter has risen in the time range of the dashboard.
+func (q *queries) increaseInRange(counter string) target {
+	t := newTarget("", "sum(%s) or vector(0)", q.increase(counter, "$__range"))
 	t.Instant = true
 	return t
 }
 
-// latest reduces a series to its last value.
-var latest = map[string]any{"calcs": []string{"lastNotNull"}}
+// reduceToLast reduces a series to its last value.
+var reduceToLast = map[string]any{"calcs": []string{"lastNotNull"}}
 
-func legend(show bool) map[string]any {
+func legendOptions(show bool) map[string]any {
 	return map[string]any{"displayMode": "list", "placement": "bottom", "showLegend": show, "calcs": []string{}}
 }
 
-// number is a panel with one number. It is red from the value red on, unless that is 0.
-func number(title, unit string, red float64, description string, t target) panel {
+// statPanel is a panel with one number. It is red from the value red on, unless that is 0.
+func statPanel(title, unit string, red float64, description string, t target) panel {
 	steps := []threshold{{Color: "green"}}
 	if red > 0 {
 		steps = append(steps, threshold{"red", &red})
@@ -166,17 +166,17 @@ func number(title, unit string, red float64, description string, t target) panel
 	}
 	p.Options = map[string]any{
 		"colorMode": "value", "graphMode": "area", "justifyMode": "auto", "textMode": "value", "wideLayout": true, "orientation": "auto",
-		"showPercentChange": false, "percentChangeColorMode": "standard", "reduceOptions": latest,
+		"showPercentChange": false, "percentChangeColorMode": "standard", "reduceOptions": reduceToLast,
 	}
 	return p
 }
 
-// lines is a panel with a line for each series.
-func lines(title, unit, description string, targets ...target) panel {
+// linePanel is a panel with a line for each series.
+func linePanel(title, unit, description string, targets ...target) panel {
 	p := panel{Type: "timeseries", Title: title, Description: description, Targets: targets}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Custom: map[string]any{"fillOpacity": 10, "showPoints": "never"}}
 	p.Options = map[string]any{
-		"legend":  legend(true),
+		"legend":  legendOptions(true),
 		"tooltip": map[string]any{"mode": "multi", "sort": "desc"},
 	}
 	return p
@@ -188,23 +188,23 @@ func stacked(p panel) panel {
 	return p
 }
 
-// bars is a panel with a bar for the current value of each series.
-func bars(title, unit, description string, t target) panel {
+// barPanel is a panel with a bar for the current value of each series.
+func barPanel(title, unit, description string, t target) panel {
 	p := panel{Type: "bargauge", Title: title, Description: description, Targets: []target{t}}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"continuous-blues"}}
 	p.Options = map[string]any{
 		"displayMode": "gradient", "valueMode": "color", "namePlacement": "left", "showUnfilled": true, "orientation": "horizontal", "sizing": "auto",
-		"minVizWidth": 8, "minVizHeight": 8, "maxVizHeight": 300, "legend": legend(false), "reduceOptions": latest,
+		"minVizWidth": 8, "minVizHeight": 8, "maxVizHeight": 300, "legend": legendOptions(false), "reduceOptions": reduceToLast,
 	}
 	return p
 }
 
-// levelNames makes a panel show the wait of a level instead of its number.
-func (q *queries) levelNames(p panel) panel {
+// withLevelNames makes a panel show the wait of a level instead of its number.
+func (q *queries) withLevelNames(p panel) panel {
 	for k := range q.ladder.Config().Levels {
 		p.FieldConfig.Overrides = append(p.FieldConfig.Overrides, override{
 			Matcher:    property{ID: "byName", Match: fmt.Sprintf("%02d", k)},
-			Properties: []property{{ID: "displayName", Value: inWords(q.ladder.Config().Unit << k)}},
+			Properties: []property{{ID: "displayName", Value: formatDuration(q.ladder.Config().Unit << k)}},
 		})
 	}
 	return p
@@ -213,27 +213,27 @@ func (q *queries) levelNames(p panel) panel {
 // byLevel aggregates by level: the number at the end of a label's value. It pads the number to two
 // digits, so that levels sort correctly.
 func byLevel(aggregate, label, expr string) target {
-	return ask("{{level}}", `%s by (level) (label_replace(label_replace(%s, "level", "$1", "%s", ".*?([0-9]+)"), "level", "0$1", "level", "([0-9])"))`, aggregate, expr, label)
+	return newTarget("{{level}}", `%s by (level) (label_replace(label_replace(%s, "level", "$1", "%s", ".*?([0-9]+)"), "level", "0$1", "level", "([0-9])"))`, aggregate, expr, label)
 }
 
 // quantiles asks for the median, the 95th and the 99th percentile of a histogram.
 func (q *queries) quantiles(histogram string, labels ...string) []target {
 	var targets []target
 	for _, percent := range []float64{50, 95, 99} {
-		targets = append(targets, ask(fmt.Sprintf("%g %%", percent),
-			"histogram_quantile(%g, sum by (le) (rate(%s[$__rate_interval])))", percent/100, q.ours(histogram+"_bucket", labels...)))
+		targets = append(targets, newTarget(fmt.Sprintf("%g %%", percent),
+			"histogram_quantile(%g, sum by (le) (rate(%s[$__rate_interval])))", percent/100, q.programMetric(histogram+"_bucket", labels...)))
 	}
 	return targets
 }
 
 func (q *queries) holdingPanels() []panel {
 	return []panel{
-		stacked(lines("Holding queues", "short", "Messages that wait in one queue for their whole delay. This row is empty before RabbitMQ 4.4.",
-			ask("{{queue}}", "max by (queue) (%s)", q.messages(q.holding())))),
-		lines("Ready in holding queues", "short", "A busy queue always has some. If their number never falls, run `ladder realign`.",
-			ask("{{queue}}", "max by (queue) (%s)", q.ready(q.holding()))),
-		lines("Due in holding queues", "bytes", "Messages that the next queue has not confirmed. If their size never falls, run `ladder inspect`.",
-			ask("{{queue}}", "%s", q.dueBytes(func(series string) string { return series }))),
+		stacked(linePanel("Holding queues", "short", "Messages that wait in one queue for their whole delay. This row is empty before RabbitMQ 4.4.",
+			newTarget("{{queue}}", "max by (queue) (%s)", q.totalMessages(q.holdingPattern())))),
+		linePanel("Ready in holding queues", "short", "A busy queue always has some. If their number never falls, run `ladder realign`.",
+			newTarget("{{queue}}", "max by (queue) (%s)", q.readyMessages(q.holdingPattern()))),
+		linePanel("Due in holding queues", "bytes", "Messages that the next queue has not confirmed. If their size never falls, run `ladder inspect`.",
+			newTarget("{{queue}}", "%s", q.dueBytes(func(series string) string { return series }))),
 	}
 }
 
@@ -242,13 +242,13 @@ func (q *queries) dashboard() dashboard {
 	const sent, failed = "messaging_client_sent_messages_total", `error_type!=""`
 	const consumed, counts, postponed = "messaging_client_consumed_messages_total", `ladder_postponed=""`, `ladder_postponed="true"`
 	byQueue := func(legend string, labels ...string) target {
-		return ask("{{messaging_destination_name}}: "+legend, "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.ours(consumed, labels...))
+		return newTarget("{{messaging_destination_name}}: "+legend, "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.programMetric(consumed, labels...))
 	}
 	d := dashboard{
 		Title: q.ladder.String(), Description: "Delayed messages in RabbitMQ. Written by the command ladder dashboard.", Tags: []string{"ladder", "rabbitmq"},
 		Editable: true, GraphTooltip: 1, SchemaVersion: 39, Refresh: "30s", Time: timeRange{"now-1h", "now"},
-		Templating:  map[string][]choice{"list": {{Name: "datasource", Label: "Prometheus", Type: "datasource", Query: "prometheus"}}},
-		Annotations: map[string][]choice{"list": {}},
+		Templating:  map[string][]templateVariable{"list": {{Name: "datasource", Label: "Prometheus", Type: "datasource", Query: "prometheus"}}},
+		Annotations: map[string][]templateVariable{"list": {}},
 	}
 	if q.vhost != "/" {
 		d.Title += " in " + q.vhost
@@ -258,7 +258,7 @@ func (q *queries) dashboard() dashboard {
 	row := func(height int, panels ...panel) {
 		for i, p := range panels {
 			id++
-			p.ID, p.Datasource = id, prometheusChoice
+			p.ID, p.Datasource = id, prometheusDatasource
 			left, right := 24*i/len(panels), 24*(i+1)/len(panels)
 			p.GridPos = gridPos{H: height, W: right - left, X: left, Y: y}
 			for n := range p.Targets {
@@ -273,88 +273,88 @@ func (q *queries) dashboard() dashboard {
 	}
 
 	row(4,
-		number("Waiting", count, 0, "Messages in all levels, holding queues and entry queues.",
-			ask("", "sum(max by (queue) (%s))", q.messages(q.waiting()))),
-		number("Parked", count, 1, "Messages that no binding matched. `ladder parking list` shows them.",
-			ask("", "max(%s)", q.ready(anyOf(q.ladder.ParkingQueue())))),
-		number("Failed publishes", count, 1, "In the selected time range. The programs got an error for each.",
-			q.inRange(q.ours(sent, failed))),
-		number("Failed messages", count, 1, "In the selected time range. They are in the failed queues.",
-			q.inRange(q.consumed(ladder.OutcomeFailed))),
-		number("Lateness", seconds, 60, "99% of messages are handled within this time after they are due.", q.quantiles("ladder_lateness_seconds")[2]),
-		number("Findings", count, 1, "Problems that the last inspection found. `ladder inspect` says what to do.",
-			ask("", "sum(%s) or 0 * max(%s)", q.ours("ladder_findings"), q.ours("ladder_inspection_up"))),
+		statPanel("Waiting", count, 0, "Messages in all levels, holding queues and entry queues.",
+			newTarget("", "sum(max by (queue) (%s))", q.totalMessages(q.waitingPattern()))),
+		statPanel("Parked", count, 1, "Messages that no binding matched. `ladder parking list` shows them.",
+			newTarget("", "max(%s)", q.readyMessages(anyOf(q.ladder.ParkingQueue())))),
+		statPanel("Failed publishes", count, 1, "In the selected time range. The programs got an error for each.",
+			q.increaseInRange(q.programMetric(sent, failed))),
+		statPanel("Failed messages", count, 1, "In the selected time range. They are in the failed queues.",
+			q.increaseInRange(q.consumedMessages(ladder.OutcomeFailed))),
+		statPanel("Lateness", seconds, 60, "99% of messages are handled within this time after they are due.", q.quantiles("ladder_lateness_seconds")[2]),
+		statPanel("Findings", count, 1, "Problems that the last inspection found. `ladder inspect` says what to do.",
+			newTarget("", "sum(%s) or 0 * max(%s)", q.programMetric("ladder_findings"), q.programMetric("ladder_inspection_up"))),
 	)
-	waiting := byLevel("max", "queue", q.messages(q.levels(0)))
+	waiting := byLevel("max", "queue", q.totalMessages(q.levelsPattern(0)))
 	row(12,
-		q.levelNames(bars("The ladder now", count, "Messages in each level, by the wait of the level. A message goes through some of the levels, from the bottom to the top.", waiting)),
-		q.levelNames(stacked(lines("The ladder over time", count, "The same, stacked. If a band does not change while nothing is published, its level stands still.", waiting))),
+		q.withLevelNames(barPanel("The ladder now", count, "Messages in each level, by the wait of the level. A message goes through some of the levels, from the bottom to the top.", waiting)),
+		q.withLevelNames(stacked(linePanel("The ladder over time", count, "The same, stacked. If a band does not change while nothing is published, its level stands still.", waiting))),
 	)
 	row(8,
-		lines("Publishes", perSecond, "Published messages by result: confirmed by the broker, or the kind of error.",
-			ask("confirmed", "sum(rate(%s[$__rate_interval]))", q.ours(sent, `error_type=""`)),
-			ask("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.ours(sent, failed))),
-		lines("Time to confirm", seconds, "From the call until the broker has confirmed the message, including retries.",
+		linePanel("Publishes", perSecond, "Published messages by result: confirmed by the broker, or the kind of error.",
+			newTarget("confirmed", "sum(rate(%s[$__rate_interval]))", q.programMetric(sent, `error_type=""`)),
+			newTarget("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.programMetric(sent, failed))),
+		linePanel("Time to confirm", seconds, "From the call until the broker has confirmed the message, including retries.",
 			q.quantiles("messaging_client_operation_duration_seconds", `error_type=""`)...),
-		q.levelNames(stacked(lines("Delays", perSecond, "Confirmed messages by delay. Each band is for delays from its value to twice that value. Holding queues have one band for all delays.",
-			byLevel("sum", "ladder_level", fmt.Sprintf("rate(%s[$__rate_interval])", q.ours(sent, `error_type=""`, `ladder_level!="-1"`))),
-			ask("held", "sum(rate(%s[$__rate_interval]))", q.ours(sent, `error_type=""`, `ladder_held="true"`))))),
+		q.withLevelNames(stacked(linePanel("Delays", perSecond, "Confirmed messages by delay. Each band is for delays from its value to twice that value. Holding queues have one band for all delays.",
+			byLevel("sum", "ladder_level", fmt.Sprintf("rate(%s[$__rate_interval])", q.programMetric(sent, `error_type=""`, `ladder_level!="-1"`))),
+			newTarget("held", "sum(rate(%s[$__rate_interval]))", q.programMetric(sent, `error_type=""`, `ladder_held="true"`))))),
 	)
 	row(8,
-		lines("Lateness", seconds, "From when a message is due until its first attempt. This includes the time that it waits for a consumer.",
+		linePanel("Lateness", seconds, "From when a message is due until its first attempt. This includes the time that it waits for a consumer.",
 			q.quantiles("ladder_lateness_seconds")...),
-		lines("Attempts", perSecond, "Handled messages by outcome. Postponed attempts don't count against a message: a RetryAfter, or a probe of a consumer that holds back.",
-			ask("{{ladder_outcome}}", "sum by (ladder_outcome) (rate(%s[$__rate_interval]))", q.ours(consumed, counts)),
-			ask("postponed", "sum(rate(%s[$__rate_interval]))", q.ours(consumed, postponed))),
-		lines("Handler duration", seconds, "Successful and failed attempts.", q.quantiles("messaging_process_duration_seconds")...),
+		linePanel("Attempts", perSecond, "Handled messages by outcome. Postponed attempts don't count against a message: a RetryAfter, or a probe of a consumer that holds back.",
+			newTarget("{{ladder_outcome}}", "sum by (ladder_outcome) (rate(%s[$__rate_interval]))", q.programMetric(consumed, counts)),
+			newTarget("postponed", "sum(rate(%s[$__rate_interval]))", q.programMetric(consumed, postponed))),
+		linePanel("Handler duration", seconds, "Successful and failed attempts.", q.quantiles("messaging_process_duration_seconds")...),
 	)
 	row(8,
-		lines("Retries and failures", perSecond, "By queue: messages that are retried after an error or postponed, and those that go to the failed queue because they failed or were too old.",
+		linePanel("Retries and failures", perSecond, "By queue: messages that are retried after an error or postponed, and those that go to the failed queue because they failed or were too old.",
 			byQueue("retried", `ladder_outcome="retried"`, counts),
 			byQueue("postponed", postponed),
 			byQueue("failed", `ladder_outcome="failed"`, `error_type!="too_old"`),
 			byQueue("too old", `ladder_outcome="failed"`, `error_type="too_old"`)),
-		lines("Consumers that hold back", count, "By queue: consumers whose handler says that its dependency is unavailable. Their log has the error. Empty until one has held back.",
-			ask("{{messaging_destination_name}}", "sum by (messaging_destination_name) (%s)", q.ours("ladder_holding_back"))),
-		lines("Connections", count, "Connections of publishers and consumers. The broker blocks publishing ones while it is short of memory or disk.",
-			ask("up", "sum(%s)", q.ours("ladder_connections")),
-			ask("blocked", "sum(%s)", q.ours("ladder_blocked")),
-			ask("lost", "sum(increase(%s[$__rate_interval]))", q.ours("ladder_connection_losses_total"))),
-		lines("Findings", count, "By code. `ladder inspect` explains each finding and says what to do.",
-			ask("{{ladder_code}}", "max by (ladder_code) (%s)", q.ours("ladder_findings"))),
+		linePanel("Consumers that hold back", count, "By queue: consumers whose handler says that its dependency is unavailable. Their log has the error. Empty until one has held back.",
+			newTarget("{{messaging_destination_name}}", "sum by (messaging_destination_name) (%s)", q.programMetric("ladder_holding_back"))),
+		linePanel("Connections", count, "Connections of publishers and consumers. The broker blocks publishing ones while it is short of memory or disk.",
+			newTarget("up", "sum(%s)", q.programMetric("ladder_connections")),
+			newTarget("blocked", "sum(%s)", q.programMetric("ladder_blocked")),
+			newTarget("lost", "sum(increase(%s[$__rate_interval]))", q.programMetric("ladder_connection_losses_total"))),
+		linePanel("Findings", count, "By code. `ladder inspect` explains each finding and says what to do.",
+			newTarget("{{ladder_code}}", "max by (ladder_code) (%s)", q.programMetric("ladder_findings"))),
 	)
 	if q.ladder.Config().QueueType == ladder.Quorum {
 		letters := func(what, strategy string) string {
-			return q.series("rabbitmq_global_messages_dead_lettered_"+what+"_total", `queue_type="rabbit_quorum_queue"`, "dead_letter_strategy"+strategy)
+			return q.brokerMetric("rabbitmq_global_messages_dead_lettered_"+what+"_total", `queue_type="rabbit_quorum_queue"`, "dead_letter_strategy"+strategy)
 		}
-		held := q.levelNames(lines("Due, but not yet in the next queue", count,
-			"By level. A busy level always has some. A level that has 32 or more for minutes stands still: run `ladder inspect` to see why.", byLevel("max", "queue", q.held(func(series string) string { return series }))))
-		row(8, held,
-			lines("Passed on between queues", perSecond, "Dead letters of all quorum queues of the broker. Unconfirmed ones can be lost when a node stops.",
-				ask("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),
-				ask("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `=~"at_most_once|disabled"`))),
+		deadLetters := q.withLevelNames(linePanel("Due, but not yet in the next queue", count,
+			"By level. A busy level always has some. A level that has 32 or more for minutes stands still: run `ladder inspect` to see why.", byLevel("max", "queue", q.pendingDeadLetters(func(series string) string { return series }))))
+		row(8, deadLetters,
+			linePanel("Passed on between queues", perSecond, "Dead letters of all quorum queues of the broker. Unconfirmed ones can be lost when a node stops.",
+				newTarget("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),
+				newTarget("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `=~"at_most_once|disabled"`))),
 		)
 	}
-	if q.hasEntries() {
-		row(8, lines("Due, in front of a queue", count, "The ten fullest entry queues. If messages stay, their queue is full or down: run `ladder inspect`.",
-			ask("{{queue}}", "topk(10, %s)", q.inEntries(func(series string) string { return series }))))
+	if q.supportsEntryQueues() {
+		row(8, linePanel("Due, in front of a queue", count, "The ten fullest entry queues. If messages stay, their queue is full or down: run `ladder inspect`.",
+			newTarget("{{queue}}", "topk(10, %s)", q.entryBacklog(func(series string) string { return series }))))
 	}
-	if q.canHold() {
+	if q.supportsHoldingQueues() {
 		row(8, q.holdingPanels()...)
 	}
 	row(8,
-		lines("Timers", perSecond, "Timers that relays have sent, failed attempts by kind of error, and how often schedules dropped late runs. This row is empty if no program uses timers.",
-			ask("sent", "sum(rate(%s[$__rate_interval]))", q.ours("ladder_timers_sent_total")),
-			ask("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.ours("ladder_timers_failed_total")),
-			ask("skipped", "sum(rate(%s[$__rate_interval]))", q.ours("ladder_timers_skipped_total"))),
-		lines("Timer lateness", seconds, "From when a timer is due until the broker has its message.", q.quantiles("ladder_timers_lateness_seconds")...),
-		lines("Overdue timers", seconds, "For how long the oldest unsent timer, or run of a schedule, has been due.",
-			ask("{{job}}", "max by (job) (%s)", q.ours("ladder_timers_overdue_seconds"))),
-		lines("Waiting timers", count, "Timers in the database. An estimate.",
-			ask("{{job}}", "max by (job) (%s)", q.ours("ladder_timers_pending"))),
-		lines("Stopped timers", count, "Timers that relays have given up on, and paused schedules that have missed a run. Both wait for an operator.",
-			ask("{{job}} unsendable", "max by (job) (%s)", q.ours("ladder_timers_unsendable")),
-			ask("{{job}} paused", "max by (job) (%s)", q.ours("ladder_timers_paused"))),
+		linePanel("Timers", perSecond, "Timers that relays have sent, failed attempts by kind of error, and how often schedules dropped late runs. This row is empty if no program uses timers.",
+			newTarget("sent", "sum(rate(%s[$__rate_interval]))", q.programMetric("ladder_timers_sent_total")),
+			newTarget("{{error_type}}", "sum by (error_type) (rate(%s[$__rate_interval]))", q.programMetric("ladder_timers_failed_total")),
+			newTarget("skipped", "sum(rate(%s[$__rate_interval]))", q.programMetric("ladder_timers_skipped_total"))),
+		linePanel("Timer lateness", seconds, "From when a timer is due until the broker has its message.", q.quantiles("ladder_timers_lateness_seconds")...),
+		linePanel("Overdue timers", seconds, "For how long the oldest unsent timer, or run of a schedule, has been due.",
+			newTarget("{{job}}", "max by (job) (%s)", q.programMetric("ladder_timers_overdue_seconds"))),
+		linePanel("Waiting timers", count, "Timers in the database. An estimate.",
+			newTarget("{{job}}", "max by (job) (%s)", q.programMetric("ladder_timers_pending"))),
+		linePanel("Stopped timers", count, "Timers that relays have given up on, and paused schedules that have missed a run. Both wait for an operator.",
+			newTarget("{{job}} unsendable", "max by (job) (%s)", q.programMetric("ladder_timers_unsendable")),
+			newTarget("{{job}} paused", "max by (job) (%s)", q.programMetric("ladder_timers_paused"))),
 	)
 	return d
 }

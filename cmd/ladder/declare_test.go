@@ -36,7 +36,7 @@ func TestFormsOfConsumer(t *testing.T) {
 			for _, value := range c.values {
 				arguments = append(arguments, "--consumer", value)
 			}
-			_, err := kong.Must(line, kong.Bind(configReader{})).Parse(arguments)
+			_, err := kong.Must(line, kong.Bind(configCache{})).Parse(arguments)
 			require.NoError(t, err, c.values)
 		}
 		assert.Equal(t, c.want, declare.Declare.Consumer)

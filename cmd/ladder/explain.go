@@ -30,8 +30,8 @@ Examples:
   ladder --levels 24 --unit 500ms explain 30d --svg way.svg`
 }
 
-// A way is a delay's path through a ladder.
-type way struct {
+// A delayPath is a delay's path through a ladder.
+type delayPath struct {
 	Ladder  string        `json:"ladder"`
 	Asked   time.Duration `json:"asked_ns"`
 	Waits   time.Duration `json:"waits_ns"`
@@ -53,16 +53,16 @@ type hop struct {
 	Until time.Duration `json:"until_ns"`
 }
 
-func explain(l *ladder.Ladder, delay, slack time.Duration, destination string) (way, error) {
+func planPath(l *ladder.Ladder, delay, slack time.Duration, destination string) (delayPath, error) {
 	units, err := l.UnitsWithin(delay, slack)
 	if err != nil {
-		return way{}, err
+		return delayPath{}, err
 	}
 	route, err := l.Route(time.Duration(units)*l.Config().Unit, destination)
 	if err != nil {
-		return way{}, err
+		return delayPath{}, err
 	}
-	w := way{
+	w := delayPath{
 		Ladder: l.String(), Asked: delay, Waits: time.Duration(units) * l.Config().Unit, Units: units, Hops: route.Hops(), Horizon: l.Horizon(),
 		Exchange: route.Exchange, Key: route.Key,
 	}
@@ -75,7 +75,7 @@ func explain(l *ladder.Ladder, delay, slack time.Duration, destination string) (
 }
 
 // Run runs the command.
-func (c *explainCommand) Run(flags *ladderFlags, with streams) error {
+func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	l, err := flags.ladder()
 	if err != nil {
 		return err
@@ -87,23 +87,23 @@ func (c *explainCommand) Run(flags *ladderFlags, with streams) error {
 	if err != nil {
 		return err
 	}
-	exact, err := explain(l, time.Duration(c.Delay), 0, c.Destination)
+	exact, err := planPath(l, time.Duration(c.Delay), 0, c.Destination)
 	if err != nil {
 		return err
 	}
-	chosen, err := explain(l, time.Duration(c.Delay), slack, c.Destination)
+	chosen, err := planPath(l, time.Duration(c.Delay), slack, c.Destination)
 	if err != nil {
 		return err
 	}
 	if c.SVG != "" {
-		if err := writeFile(c.SVG, func(w io.Writer) error { return drawWay(w, l, chosen) }); err != nil {
+		if err := writeFile(c.SVG, func(w io.Writer) error { return drawDelayPath(w, l, chosen) }); err != nil {
 			return err
 		}
 	}
-	if flags.json() {
-		return writeJSON(with.out, chosen)
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, chosen)
 	}
-	return printWay(with.out, chosen, exact, slack)
+	return printDelayPath(stdio.out, chosen, exact, slack)
 }
 
 // parseSlack reads "1%" or "5m".
@@ -125,13 +125,13 @@ func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 	return time.Duration(d), nil
 }
 
-func printWay(out io.Writer, w, exact way, slack time.Duration) error {
-	fmt.Fprintf(out, "%s on %s (up to %s): waits %s, %s\n\n", inWords(w.Asked), w.Ladder, inWords(w.Horizon), inWords(w.Waits), countOf(w.Hops, "hop"))
+func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) error {
+	fmt.Fprintf(out, "%s on %s (up to %s): waits %s, %s\n\n", formatDuration(w.Asked), w.Ladder, formatDuration(w.Horizon), formatDuration(w.Waits), pluralize(w.Hops, "hop"))
 	if len(w.Steps) > 0 {
 		t := newTable(out, "  ")
 		t.row("level", "waits", "from", "until", "queue")
 		for _, s := range w.Steps {
-			t.row(fmt.Sprintf("%02d", s.Level), inWords(s.Wait), inWords(s.From), inWords(s.Until), s.Queue)
+			t.row(fmt.Sprintf("%02d", s.Level), formatDuration(s.Wait), formatDuration(s.From), formatDuration(s.Until), s.Queue)
 		}
 		if err := t.Flush(); err != nil {
 			return err
@@ -140,20 +140,20 @@ func printWay(out io.Writer, w, exact way, slack time.Duration) error {
 	}
 	fmt.Fprintf(out, "  entry exchange  %s\n  routing key     %s\n", w.Exchange, w.Key)
 	if slack > 0 {
-		fmt.Fprintf(out, "  slack           up to %s more: %s instead of %s, for %s more\n", inWords(slack), countOf(w.Hops, "hop"), countOf(exact.Hops, "hop"), inWords(w.Waits-exact.Waits))
+		fmt.Fprintf(out, "  slack           up to %s more: %s instead of %s, for %s more\n", formatDuration(slack), pluralize(w.Hops, "hop"), pluralize(exact.Hops, "hop"), formatDuration(w.Waits-exact.Waits))
 	}
 	return nil
 }
 
-func countOf(n int, what string) string {
+func pluralize(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
 	}
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// drawWay draws all levels as boxes, longest wait first, and the way of the message through them.
-func drawWay(out io.Writer, l *ladder.Ladder, w way) error {
+// drawDelayPath draws all levels as boxes, longest wait first, and the way of the message through them.
+func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 	const (
 		boxWidth, boxHeight, gap = 150, 34, 10
 		left, top                = 20, 60
@@ -173,20 +173,20 @@ func drawWay(out io.Writer, l *ladder.Ladder, w way) error {
 	}
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="520" height="%d" font-family="sans-serif" font-size="13" fill="#222">`+"\n", height)
 	fmt.Fprintf(&b, `<rect width="520" height="%d" fill="#fff"/>`+"\n", height)
-	text(left, 26, "start", "bold", fmt.Sprintf("%s on %s: %s", inWords(w.Asked), w.Ladder, countOf(w.Hops, "hop")))
+	text(left, 26, "start", "bold", fmt.Sprintf("%s on %s: %s", formatDuration(w.Asked), w.Ladder, pluralize(w.Hops, "hop")))
 	text(left, 46, "start", "normal", w.Key)
 	var from time.Duration
 	last := -1
 	for row := range levels + 1 {
 		k := levels - 1 - row
-		name, note := "delivery", inWords(w.Waits)
+		name, note := "delivery", formatDuration(w.Waits)
 		fill, stroke := "#1b6ca8", "#1b6ca8"
 		if k >= 0 {
-			name = fmt.Sprintf("level %02d: %s", k, inWords(l.Config().Unit<<k))
+			name = fmt.Sprintf("level %02d: %s", k, formatDuration(l.Config().Unit<<k))
 			note = ""
 			if waits[k] {
 				wait := l.Config().Unit << k
-				note = fmt.Sprintf("%s to %s", inWords(from), inWords(from+wait))
+				note = fmt.Sprintf("%s to %s", formatDuration(from), formatDuration(from+wait))
 				from += wait
 			} else {
 				fill, stroke = "#f2f3f5", "#b4b9bf"

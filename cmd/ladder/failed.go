@@ -26,13 +26,13 @@ type failedCommands struct {
 	Drop   failedDropCommand   `cmd:"" help:"Delete failed messages."`
 }
 
-// failedQueue is the argument of all commands for failed messages.
-type failedQueue struct {
+// failedQueueArgument is the argument of all commands for failed messages.
+type failedQueueArgument struct {
 	Queue string `arg:"" help:"The consumer's queue, such as mailer, or its failed queue."`
 }
 
 type failedListCommand struct {
-	failedQueue
+	failedQueueArgument
 	listFlags
 }
 
@@ -44,42 +44,42 @@ func (failedListCommand) Help() string {
 }
 
 // Run runs the command.
-func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
-	cut := false
+func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	truncated := false
 	err := queueList[*ladder.Delivery]{
-		listFlags: c.listFlags, matches: filter.failed,
+		listFlags: c.listFlags, matches: filter.matchesFailed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
 			return o.ScanFailed(ctx, c.Queue, f)
 		},
 		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) (err error) {
-			cut, err = c.print(out, flags, list)
+			truncated, err = c.print(out, flags, list)
 			return err
 		},
-	}.run(flags, parsed, with)
-	if err == nil && cut {
-		fmt.Fprintln(with.err, "Long reasons are cut: add -o json to see them whole.")
+	}.run(flags, parsed, stdio)
+	if err == nil && truncated {
+		fmt.Fprintln(stdio.err, "Long reasons are cut: add -o json to see them whole.")
 	}
 	return err
 }
 
 // print prints a list, and reports whether it has cut a reason.
-func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (cut bool, err error) {
-	none := "There are no failed messages."
+func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (truncated bool, err error) {
+	emptyText := "There are no failed messages."
 	switch {
-	case flags.json():
-		return false, writeJSONList(out, list, newFailedInJSON)
-	case flags.csv():
-		return false, sheet.WriteAll(sheet.Failed(raw(out), time.Local), list)
+	case flags.wantsJSON():
+		return false, writeJSONList(out, list, newFailedJSON)
+	case flags.wantsCSV():
+		return false, sheet.WriteAll(sheet.Failed(unescaped(out), time.Local), list)
 	case c.isSet():
-		none = "No failed message matches."
+		emptyText = "No failed message matches."
 	}
 	heading := []any{"message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body"}
-	err = writeTable(newTable(out, ""), list, none, heading, func(d *ladder.Delivery) []any {
+	err = writeTable(newTable(out, ""), list, emptyText, heading, func(d *ladder.Delivery) []any {
 		queue, last, reason := "?", "?", "?"
 		if f := d.Failure; f != nil {
 			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
 			if utf8.RuneCountInString(f.Reason) > 80 {
-				reason, cut = reason+"...", true
+				reason, truncated = reason+"...", true
 			}
 		}
 		destination, origin := d.Destination, sheet.OriginOf(d)
@@ -89,12 +89,12 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		if d.Failure == nil && len(origin.Deaths) > 0 {
 			queue, reason = origin.Deaths[0].Queue, origin.Deaths[0].Reason
 		}
-		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, quoted(d.ContentType, d.ContentEncoding, d.Body)}
+		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
 	})
-	return cut, err
+	return truncated, err
 }
 
-type failedInJSON struct {
+type failedJSON struct {
 	MessageID   string     `json:"message_id"`
 	Destination string     `json:"destination"`
 	Queue       string     `json:"queue"`
@@ -104,11 +104,11 @@ type failedInJSON struct {
 	Last        time.Time  `json:"last_failure,omitzero"`
 	Headers     amqp.Table `json:"headers"`
 	sheet.Origin
-	bodyInJSON
+	bodyJSON
 }
 
-func newFailedInJSON(d *ladder.Delivery) failedInJSON {
-	s := failedInJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyInJSON: newBodyInJSON(d.ContentType, d.ContentEncoding, d.Body)}
+func newFailedJSON(d *ladder.Delivery) failedJSON {
+	s := failedJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyJSON: newBodyJSON(d.ContentType, d.ContentEncoding, d.Body)}
 	s.Origin = sheet.OriginOf(d)
 	if f := d.Failure; f != nil {
 		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
@@ -116,14 +116,14 @@ func newFailedInJSON(d *ladder.Delivery) failedInJSON {
 	return s
 }
 
-// chosenFailed are the argument and the flags that choose failed messages.
-type chosenFailed struct {
-	failedQueue
+// failedSelection are the argument and the flags that choose failed messages.
+type failedSelection struct {
+	failedQueueArgument
 	filterFlags
 }
 
 type failedReplayCommand struct {
-	chosenFailed
+	failedSelection
 	replayFlags
 	To   *string `help:"Send them to this queue instead of the one that they failed in, for example after it was renamed." placeholder:"QUEUE"`
 	Body *string `help:"Replace the body of the message of --message-id with this file of up to 16 MiB, or with the standard input for -. The command compresses the new body if the message's content encoding requires that. The old body is lost." placeholder:"FILE"`
@@ -144,7 +144,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
 		return err
@@ -153,57 +153,57 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, with 
 		return err
 	}
 	if c.Body != nil {
-		return c.correct(ctx, flags, with, filter)
+		return c.replayWithNewBody(ctx, flags, stdio, filter)
 	}
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	o, verb := c.replaying(o, flags, with, filter)
+	o, verb := c.configureReplay(o, flags, stdio, filter)
 	tooOld := false
 	result, err := o.ReplayFailed(ctx, c.Queue, func(d *ladder.Delivery) bool {
-		selected := filter.failed(d)
+		selected := filter.matchesFailed(d)
 		tooOld = tooOld || selected && d.Failure != nil && strings.HasPrefix(d.Failure.Reason, ladder.ErrTooOld.Error())
 		return selected
 	})
 	if tooOld {
-		fmt.Fprintln(with.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
+		fmt.Fprintln(stdio.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
 	}
-	return finished(with, flags, verb, filter.explain(result), err)
+	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
 }
 
-// replaying is replayFlags.apply with --to, --incomplete and the intent.
-func (c *failedReplayCommand) replaying(o *ops.Operator, flags *ladderFlags, with streams, by filter) (_ *ops.Operator, verb string) {
-	var how []string
+// configureReplay is replayFlags.apply with --to, --incomplete and the intent.
+func (c *failedReplayCommand) configureReplay(o *ops.Operator, flags *ladderFlags, stdio streams, selection filter) (_ *ops.Operator, verb string) {
+	var details []string
 	if c.To != nil {
-		o, how = o.To(*c.To), append(how, fmt.Sprintf("to queue %q", *c.To))
+		o, details = o.To(*c.To), append(details, fmt.Sprintf("to queue %q", *c.To))
 	}
 	if c.Incomplete {
-		o, how = o.Incomplete(), append(how, "also with unreadable headers")
+		o, details = o.Incomplete(), append(details, "also with unreadable headers")
 	}
-	return c.apply(o.With(flags.intent(by.inJournal("all messages", c.how(how...)...), c.Note)), with)
+	return c.apply(o.With(flags.intent(selection.describeForJournal("all messages", c.appendRate(details...)...), c.Note)), stdio)
 }
 
 type failedDropCommand struct {
-	chosenFailed
+	failedSelection
 	dropFlags
 }
 
 // Run runs the command.
-func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
 		return err
 	}
-	o, _, err := flags.operator(logTo(with.err))
+	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
 	defer o.Close()
 	what := "Delete all failed messages of " + c.Queue + filter.String()
-	o = o.With(flags.intent(filter.inJournal("all messages"), c.Note))
-	return dropping(ctx, flags, with, c.dropFlags, what, "failed", filter, filter.failed, o,
+	o = o.With(flags.intent(filter.describeForJournal("all messages"), c.Note))
+	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "failed", filter, filter.matchesFailed, o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
 			return o.DropFailed(ctx, c.Queue, reason, choose)
 		})

@@ -28,31 +28,31 @@ func (f filterFlags) isSet() bool {
 
 // A filter selects the messages that have one of the identifiers, if there are any, and pass all parts.
 type filter struct {
-	ids   map[string]bool
-	parts []ops.Filter
-	// unsearched has the messages that were not selected because their body could not be searched.
-	unsearched *unsearched
+	ids        map[string]bool
+	conditions []ops.Filter
+	// unsearchable has the messages that were not selected because their body could not be searched.
+	unsearchable *unsearchableMessages
 }
 
-// unsearched counts messages, and keeps the reason of the first.
-type unsearched struct {
-	messages int
-	first    string
+// unsearchableMessages counts messages, and keeps the reason of the first.
+type unsearchableMessages struct {
+	count       int
+	firstReason string
 }
 
 // err returns what the user must know about the messages, or nil if there are none.
-func (u *unsearched) err() error {
-	if u.messages == 0 {
+func (u *unsearchableMessages) err() error {
+	if u.count == 0 {
 		return nil
 	}
 	//nolint:staticcheck // the command prints these sentences as they are
 	return fmt.Errorf("The command skipped %s because the body could not be searched. To select one, use --message-id without --search or --except. The first is %s",
-		countOf(u.messages, "message"), u.first)
+		pluralize(u.count, "message"), u.firstReason)
 }
 
-// explain adds the messages that could not be searched to the errors of a result.
-func (f filter) explain(result ops.Result) ops.Result {
-	if err := f.unsearched.err(); err != nil {
+// withSearchErrors adds the messages that could not be searched to the errors of a result.
+func (f filter) withSearchErrors(result ops.Result) ops.Result {
+	if err := f.unsearchable.err(); err != nil {
 		result.Errors = append(result.Errors, err)
 	}
 	return result
@@ -82,9 +82,9 @@ func (f filterFlags) filter() (filter, error) {
 	if err != nil {
 		return filter{}, fmt.Errorf("%w: --%w", errUsage, err)
 	}
-	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearched)}
+	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearchableMessages)}
 	for _, text := range f.Except {
-		result.parts = append(result.parts, ops.Filter{Except: text})
+		result.conditions = append(result.conditions, ops.Filter{Except: text})
 	}
 	for _, id := range f.MessageID {
 		result.ids[id] = true
@@ -93,7 +93,7 @@ func (f filterFlags) filter() (filter, error) {
 }
 
 // since returns the time of --since, or zero.
-func (f filter) since() time.Time { return f.parts[0].Since }
+func (f filter) since() time.Time { return f.conditions[0].Since }
 
 // checkNotBlank refuses a flag without text. An unset shell variable must not select everything.
 func checkNotBlank(name string, value *string) error {
@@ -103,31 +103,31 @@ func checkNotBlank(name string, value *string) error {
 	return nil
 }
 
-func (f filter) failed(d *ladder.Delivery) bool {
-	return f.selects(d.MessageId, func(part ops.Filter) (bool, error) { return part.CheckFailed(d) })
+func (f filter) matchesFailed(d *ladder.Delivery) bool {
+	return f.matches(d.MessageId, func(condition ops.Filter) (bool, error) { return condition.CheckFailed(d) })
 }
 
-func (f filter) parked(p ops.Parked) bool {
-	return f.selects(p.MessageID, func(part ops.Filter) (bool, error) { return part.CheckParked(p) })
+func (f filter) matchesParked(p ops.Parked) bool {
+	return f.matches(p.MessageID, func(condition ops.Filter) (bool, error) { return condition.CheckParked(p) })
 }
 
-func (f filter) selects(id string, passes func(ops.Filter) (bool, error)) bool {
+func (f filter) matches(id string, passes func(ops.Filter) (bool, error)) bool {
 	if len(f.ids) > 0 && !f.ids[id] {
 		return false
 	}
-	var doubt error
-	for _, part := range f.parts {
-		passed, err := passes(part)
+	var searchErr error
+	for _, condition := range f.conditions {
+		passed, err := passes(condition)
 		if !passed && err == nil {
 			return false
 		}
-		doubt = cmp.Or(doubt, err)
+		searchErr = cmp.Or(searchErr, err)
 	}
-	if doubt != nil {
-		f.unsearched.messages++
-		f.unsearched.first = cmp.Or(f.unsearched.first, fmt.Sprintf("%q%s", id, strings.TrimPrefix(doubt.Error(), ops.ErrUnsearchable.Error())))
+	if searchErr != nil {
+		f.unsearchable.count++
+		f.unsearchable.firstReason = cmp.Or(f.unsearchable.firstReason, fmt.Sprintf("%q%s", id, strings.TrimPrefix(searchErr.Error(), ops.ErrUnsearchable.Error())))
 	}
-	return doubt == nil
+	return searchErr == nil
 }
 
 // String returns the conditions, each after a space.
@@ -140,13 +140,13 @@ func (f filter) String() string {
 			fmt.Fprintf(&b, " with the identifier %q", id)
 		}
 	}
-	for _, part := range f.parts {
-		b.WriteString(partInWords(part))
+	for _, condition := range f.conditions {
+		b.WriteString(describeCondition(condition))
 	}
 	return b.String()
 }
 
-func partInWords(f ops.Filter) (text string) {
+func describeCondition(f ops.Filter) (text string) {
 	if f.Text != "" {
 		text += fmt.Sprintf(" with the text %q", f.Text)
 	}

@@ -56,43 +56,43 @@ type ladderFlags struct {
 
 	Output string `help:"The output format: ${enum}. Only lists of messages, timers and schedules, and those from the journal, have csv." enum:"text,json,csv" default:"text" short:"o" env:"LADDER_OUTPUT" group:"Output"`
 
-	occasion occasion `kong:"-"`
+	invocation invocation `kong:"-"`
 
 	// configured has the flags from the environment and the file. It is set if the command line
 	// names a ladder of another format.
 	configured *ladderFlags `kong:"-"`
 
-	steer func(*ladder.Connection) *ladder.Connection // nil except in tests
+	connectionHook func(*ladder.Connection) *ladder.Connection // nil except in tests
 }
 
-// takeLadder copies the flags that say which ladder it is.
-func (f *ladderFlags) takeLadder(of ladderFlags) {
+// copyLadderFlags copies the flags that say which ladder it is.
+func (f *ladderFlags) copyLadderFlags(of ladderFlags) {
 	f.Format, f.Name, f.Unit, f.Levels, f.QueueType = of.Format, of.Name, of.Unit, of.Levels, of.QueueType
 }
 
-// setApart drops the configured name and shape if the command line names another format. They
+// dropInheritedFlags drops the configured name and shape if the command line names another format. They
 // belong to the configured ladder. What the command line itself sets stays.
-func (f *ladderFlags) setApart(parsed *kong.Context, configured *ladderFlags) {
+func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladderFlags) {
 	if f.Format == configured.Format {
 		return
 	}
-	said := ladderFlags{Format: f.Format}
+	explicit := ladderFlags{Format: f.Format}
 	for _, path := range parsed.Path {
 		if path.Flag == nil || path.Resolved {
 			continue
 		}
 		switch path.Flag.Name {
 		case "name":
-			said.Name = f.Name
+			explicit.Name = f.Name
 		case "unit":
-			said.Unit = f.Unit
+			explicit.Unit = f.Unit
 		case "levels":
-			said.Levels = f.Levels
+			explicit.Levels = f.Levels
 		case "queue-type":
-			said.QueueType = f.QueueType
+			explicit.QueueType = f.QueueType
 		}
 	}
-	f.takeLadder(said)
+	f.copyLadderFlags(explicit)
 	f.configured = configured
 }
 
@@ -108,21 +108,21 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 		return nil, fmt.Errorf("%w: --levels %d: must be positive", errUsage, *f.Levels)
 	}
 	return ladder.New(ladder.Config{
-		Format: ladder.Format(f.Format), Name: given(f.Name), Unit: time.Duration(given(f.Unit)), Levels: given(f.Levels),
-		QueueType: ladder.QueueType(given(f.QueueType)), Journal: f.Journal,
+		Format: ladder.Format(f.Format), Name: valueOrZero(f.Name), Unit: time.Duration(valueOrZero(f.Unit)), Levels: valueOrZero(f.Levels),
+		QueueType: ladder.QueueType(valueOrZero(f.QueueType)), Journal: f.Journal,
 	})
 }
 
-// given returns the value of a flag, or the zero value if it was not set.
-func given[T any](flag *T) (value T) {
+// valueOrZero returns the value of a flag, or the zero value if it was not set.
+func valueOrZero[T any](flag *T) (value T) {
 	if flag != nil {
 		value = *flag
 	}
 	return value
 }
 
-// tls returns nil if no certificates are given.
-func (f *ladderFlags) tls() (*tls.Config, error) {
+// tlsConfig returns nil if no certificates are given.
+func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
 	if f.CA == "" && f.Cert == "" {
 		return nil, nil //nolint:nilnil // nil is the default configuration
 	}
@@ -154,7 +154,7 @@ func (f *ladderFlags) tls() (*tls.Config, error) {
 
 // readPEM reads the file of a flag.
 func readPEM(flag, path string) ([]byte, error) {
-	text, err := readFile(path, maxPEM)
+	text, err := readFile(path, maxPEMBytes)
 	// A --ca that cannot be read has always had exit code 4.
 	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
 		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
@@ -193,8 +193,8 @@ func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
 }
 
-// evidentHost matches a URL with a password, whose host has a port or a dot, or is localhost.
-var evidentHost = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
+// obviousHostPattern matches a URL with a password, whose host has a port or a dot, or is localhost.
+var obviousHostPattern = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
 
 // vhost returns the virtual host of --url, for commands that do not connect.
 func (f *ladderFlags) vhost() (string, error) {
@@ -204,7 +204,7 @@ func (f *ladderFlags) vhost() (string, error) {
 	uri, err := amqp.ParseURI(f.URL[0])
 	// No connection shows here what an ambiguous URL means, so its host must look like one.
 	if err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled) ||
-		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !evidentHost.MatchString(f.URL[0]) {
+		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !obviousHostPattern.MatchString(f.URL[0]) {
 		return "", fmt.Errorf("%w: --url is not an AMQP URL: put commas between URLs, and percent-encode special characters in the password and the virtual host", errUsage)
 	}
 	return uri.Vhost, nil
@@ -214,7 +214,7 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 	if f.Timeout < 0 {
 		return nil, fmt.Errorf("%w: --timeout %s: must not be negative", errUsage, f.Timeout)
 	}
-	secure, err := f.tls()
+	secure, err := f.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -222,14 +222,14 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 		URLs: f.URL, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
 		Logger: slog.New(slog.DiscardHandler), // the command prints the error
 	}
-	if f.steer != nil {
-		c = f.steer(c)
+	if f.connectionHook != nil {
+		c = f.connectionHook(c)
 	}
 	return c, nil
 }
 
-// place says where the ladder is. The URLs must be valid; operator checks them.
-func (f *ladderFlags) place() string {
+// brokerLocation says where the ladder is. The URLs must be valid; operator checks them.
+func (f *ladderFlags) brokerLocation() string {
 	if slices.ContainsFunc(f.URL, redact.Ambiguous) {
 		return "at " + redact.Address
 	}
@@ -242,19 +242,19 @@ func (f *ladderFlags) place() string {
 	return fmt.Sprintf("in virtual host %q of %s", vhost, strings.Join(hosts, ", "))
 }
 
-// errUnseen is the error of commands that delete queues, without the management API.
-func errUnseen(missing string) error {
+// managementRequiredError is the error of commands that delete queues, without the management API.
+func managementRequiredError(missing string) error {
 	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are held, or due but stuck, and they would be deleted", errUsage, missing)
 }
 
-// within limits ctx to --timeout, for operations that should be quick.
-func (f *ladderFlags) within(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeout limits ctx to --timeout, for operations that should be quick.
+func (f *ladderFlags) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return deadline.Within(ctx, f.Timeout)
 }
 
-func (f *ladderFlags) json() bool { return f.Output == "json" }
+func (f *ladderFlags) wantsJSON() bool { return f.Output == "json" }
 
-func (f *ladderFlags) csv() bool { return f.Output == "csv" }
+func (f *ladderFlags) wantsCSV() bool { return f.Output == "csv" }
 
 // checkOutput returns an error if the command does not have the output format.
 func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
@@ -262,15 +262,15 @@ func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
 	case failedListCommand, parkingListCommand, timersListCommand, timersSchedulesCommand:
 	case retriesListCommand, retriesCountCommand, retriesHoldsCommand, historyCommand, actionsCommand:
 	default:
-		if f.csv() {
+		if f.wantsCSV() {
 			return errors.New(`--output csv: only "failed list", "parking list", "timers list", "timers schedules", "retries", "history" and "actions" have this format: use text or json`)
 		}
 	}
 	return nil
 }
 
-// otherFlags describe the other ladder of a command.
-type otherFlags struct {
+// otherLadderFlags describe the other ladder of a command.
+type otherLadderFlags struct {
 	Format        string    `help:"The other ladder's format: ladder, nservicebus-v2 or celery. This and the next flags default to those of this ladder. If the formats differ, they default to the configuration of the other format, or to its defaults." placeholder:"FORMAT"`
 	Name          *string   `help:"The other ladder's name." placeholder:"NAME"`
 	Unit          *duration `help:"The other ladder's unit." placeholder:"DURATION"`
@@ -280,15 +280,15 @@ type otherFlags struct {
 	ManagementURL string    `help:"URL of the management API of the other broker." placeholder:"URL" env:"MANAGEMENT_URL"`
 }
 
-// after returns the flags of the other ladder: those of the first, with the differences applied.
-func (f *otherFlags) after(first *ladderFlags) *ladderFlags {
+// withDefaults returns the flags of the other ladder: those of the first, with the differences applied.
+func (f *otherLadderFlags) withDefaults(first *ladderFlags) *ladderFlags {
 	other := *first
 	switch {
 	case f.Format == "" || f.Format == first.Format:
 	case first.configured != nil && f.Format == first.configured.Format:
-		other.takeLadder(*first.configured)
+		other.copyLadderFlags(*first.configured)
 	default:
-		other.takeLadder(ladderFlags{Format: f.Format})
+		other.copyLadderFlags(ladderFlags{Format: f.Format})
 	}
 	other.Name = cmp.Or(f.Name, other.Name)
 	other.Unit = cmp.Or(f.Unit, other.Unit)
@@ -327,20 +327,20 @@ func (d *duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-func (d duration) String() string { return inWords(time.Duration(d)) }
+func (d duration) String() string { return formatDuration(time.Duration(d)) }
 
-func inWords(d time.Duration) string { return commandline.InWords(d) }
+func formatDuration(d time.Duration) string { return commandline.InWords(d) }
 
-// A moment is a flag that accepts a time as people type it, in this machine's zone.
-type moment time.Time
+// A timeFlag is a flag that accepts a time as people type it, in this machine's zone.
+type timeFlag time.Time
 
 // UnmarshalText parses a time.
-func (m *moment) UnmarshalText(text []byte) error {
+func (m *timeFlag) UnmarshalText(text []byte) error {
 	parsed, err := time.Parse(time.RFC3339, string(text))
 	if err != nil {
 		parsed, err = commandline.ParseTime(string(text), time.Local)
 	}
-	*m = moment(parsed)
+	*m = timeFlag(parsed)
 	return err
 }
 

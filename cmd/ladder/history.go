@@ -27,18 +27,18 @@ func (historyCommand) Help() string {
 The journal has no note about a message that succeeds on time at its first attempt. If there are more notes than --most,
 the command lists the latest.
 
-` + needsJournal + `
+` + needsJournalHelp + `
 
 Examples:
   ladder history order-17
   ladder history --queue webhooks --since 1h --search "503"`
 }
 
-const whyNoHistory = `A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
+const noHistoryHint = `A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
 The journal keeps notes for seven days by default, and for less if it is full. Consumers without Journal: true write none.`
 
 // Run runs the command.
-func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	for _, id := range c.IDs {
 		if strings.TrimSpace(id) == "" {
 			return fmt.Errorf("%w: the identifier %q: must not be empty or only white space", errUsage, id)
@@ -50,36 +50,36 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	if err != nil {
 		return err
 	}
-	notes, earlier := newest(r.History(r.query), r.most)
-	rows, err := listForm[ops.Note]{
-		sheet: sheet.History, none: request.none("The journal has no notes about messages.", "No note matches."),
+	notes, earlier := lastN(r.History(r.query), r.limit)
+	rows, err := listFormat[ops.Note]{
+		newCSVWriter: sheet.History, emptyText: request.emptyText("The journal has no notes about messages.", "No note matches."),
 		heading: []any{"time", "message", "queue", "attempt", "what happened", "reason"},
 		row: func(n ops.Note) []any {
 			attempt := ""
 			if n.Attempt > 0 {
 				attempt = strconv.Itoa(n.Attempt)
 			}
-			return []any{clock(n.Time), n.MessageID, n.Queue, attempt, happened(n), excerpt(n.Reason)}
+			return []any{formatLocalTime(n.Time), n.MessageID, n.Queue, attempt, describeEvent(n), excerpt(n.Reason)}
 		},
-	}.print(with.out, flags, notes)
+	}.print(stdio.out, flags, notes)
 	if err != nil {
 		return err
 	}
 	if rows == 0 {
-		fmt.Fprintln(with.err, whyNoHistory)
+		fmt.Fprintln(stdio.err, noHistoryHint)
 	}
-	reportCut(with.err, earlier, "earlier note")
-	r.reportGaps(with.err, r.overdue())
+	reportOmittedRows(stdio.err, earlier, "earlier note")
+	r.reportGaps(stdio.err, r.countOverdue())
 	return nil
 }
 
-// happened returns the kind of a note with its detail, such as "late by 3m".
-func happened(n ops.Note) string {
+// describeEvent returns the kind of a note with its detail, such as "late by 3m".
+func describeEvent(n ops.Note) string {
 	switch {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
-		return "late by " + between(n.Due, n.Time)
+		return "late by " + formatElapsed(n.Due, n.Time)
 	case !n.Next.IsZero():
-		return fmt.Sprintf("%s, next after %s", n.Kind, between(n.Time, n.Next))
+		return fmt.Sprintf("%s, next after %s", n.Kind, formatElapsed(n.Time, n.Next))
 	case n.Kind == ops.NoteCorrected && n.By != "":
 		return "corrected and replayed by " + n.By
 	case n.By != "":
@@ -88,11 +88,11 @@ func happened(n ops.Note) string {
 	return string(n.Kind)
 }
 
-// between returns the time between two instants, in whole seconds unless it is less than one.
-func between(from, to time.Time) string {
+// formatElapsed returns the time between two instants, in whole seconds unless it is less than one.
+func formatElapsed(from, to time.Time) string {
 	d := max(to.Sub(from), 0) // a note can claim any time
 	if d > time.Second {
 		d = d.Round(time.Second)
 	}
-	return inWords(d)
+	return formatDuration(d)
 }

@@ -10,12 +10,12 @@ import (
 
 // The most bytes of each input.
 const (
-	maxConfig  = 1 << 20
-	maxSetting = 32 << 10 // a text in the configuration; kong splits a list in quadratic time
-	maxPEM     = 16 << 20
-	maxBody    = 16 << 20 // the default limit of a publisher
-	maxExport  = 256 << 20
-	maxAnswer  = 4 << 10 // the longest line of a terminal
+	maxConfigBytes  = 1 << 20
+	maxSettingBytes = 32 << 10 // a text in the configuration; kong splits a list in quadratic time
+	maxPEMBytes     = 16 << 20
+	maxBodyBytes    = 16 << 20 // the default limit of a publisher
+	maxExportBytes  = 256 << 20
+	maxAnswerBytes  = 4 << 10 // the longest line of a terminal
 )
 
 // A tooLargeError has the limit that an input exceeds.
@@ -24,24 +24,24 @@ type tooLargeError int
 func (e tooLargeError) Error() string { return fmt.Sprintf("must have at most %d MiB", e>>20) }
 
 // readAll reads up to most bytes. It refuses a larger file without reading it.
-func readAll(in io.Reader, most int) ([]byte, error) {
+func readAll(in io.Reader, limit int) ([]byte, error) {
 	const partSize = 64 << 10
 	next := partSize
 	if file, ok := in.(*os.File); ok {
 		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
-			if info.Size() > int64(most) {
-				return nil, tooLargeError(most)
+			if info.Size() > int64(limit) {
+				return nil, tooLargeError(limit)
 			}
 			next += int(info.Size()) // one part takes it all, and needs no copy
 		}
 	}
 	var parts [][]byte // io.ReadAll would need twice the memory for an input that is refused
-	for size := 0; size <= most; next = partSize {
+	for size := 0; size <= limit; next = partSize {
 		part := make([]byte, next)
 		n, err := io.ReadFull(in, part)
 		parts, size = append(parts, part[:n]), size+n
 		switch {
-		case err == nil || size > most:
+		case err == nil || size > limit:
 		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 			if len(parts) == 1 && n >= partSize {
 				return parts[0], nil
@@ -51,23 +51,23 @@ func readAll(in io.Reader, most int) ([]byte, error) {
 			return nil, err
 		}
 	}
-	return nil, tooLargeError(most)
+	return nil, tooLargeError(limit)
 }
 
 // readFile reads a file of up to most bytes.
-func readFile(path string, most int) ([]byte, error) {
+func readFile(path string, limit int) ([]byte, error) {
 	file, err := os.Open(path) //nolint:gosec // G304: the user says which
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	return readAll(file, most)
+	return readAll(file, limit)
 }
 
 // readInput is like readFile, but reads in if the path is "-".
-func readInput(path string, in io.Reader, most int) ([]byte, error) {
+func readInput(path string, in io.Reader, limit int) ([]byte, error) {
 	if path == "-" {
-		return readAll(in, most)
+		return readAll(in, limit)
 	}
-	return readFile(path, most)
+	return readFile(path, limit)
 }

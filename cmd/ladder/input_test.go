@@ -51,14 +51,14 @@ func TestInputsHaveLimits(t *testing.T) {
 
 func TestInputsAtTheirLimits(t *testing.T) {
 	t.Parallel()
-	largest := "{" + strings.Repeat(" ", maxConfig-2) + "}"
-	assert.Equal(t, exitFine, withConfig(t, largest).code)
+	largest := "{" + strings.Repeat(" ", maxConfigBytes-2) + "}"
+	assert.Equal(t, exitOK, withConfig(t, largest).code)
 	assert.Equal(t, exitUsage, withConfig(t, largest+" ").code)
-	assert.Contains(t, withConfig(t, `{"failed-queues": "`+strings.Repeat("a", maxSetting+1)+`"}`).err, `line 1: "failed-queues" must have at most 32 KiB`)
-	text, err := readAll(strings.NewReader(largest), maxConfig)
+	assert.Contains(t, withConfig(t, `{"failed-queues": "`+strings.Repeat("a", maxSettingBytes+1)+`"}`).err, `line 1: "failed-queues" must have at most 32 KiB`)
+	text, err := readAll(strings.NewReader(largest), maxConfigBytes)
 	require.NoError(t, err)
 	assert.Equal(t, largest, string(text))
-	_, err = readAll(strings.NewReader(largest+" "), maxConfig)
+	_, err = readAll(strings.NewReader(largest+" "), maxConfigBytes)
 	require.EqualError(t, err, "must have at most 1 MiB")
 }
 

@@ -44,13 +44,13 @@ type inspection struct {
 }
 
 // Run runs the command.
-func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	look := func() (inspection, error) {
+	inspect := func() (inspection, error) {
 		// Finding stuck dead letters can take twelve seconds.
 		ctx, cancel := deadline.Within(ctx, flags.Timeout+30*time.Second)
 		defer cancel()
@@ -65,21 +65,21 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return inspection{report, checked, flags.parkedSchedules(ctx, report, checked)}, nil
 	}
 	if c.Watch {
-		return c.watch(ctx, flags, with, look)
+		return c.watch(ctx, flags, stdio, inspect)
 	}
-	report, err := look()
+	report, err := inspect()
 	if err != nil {
 		return err
 	}
-	err = c.show(with.out, flags, report)
+	err = c.print(stdio.out, flags, report)
 	if err == nil && len(report.Findings) > 0 {
 		return errors.Join(errFindings, errReported)
 	}
 	return err
 }
 
-func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report inspection) error {
-	if flags.json() {
+func (*inspectCommand) print(out io.Writer, flags *ladderFlags, report inspection) error {
+	if flags.wantsJSON() {
 		return writeJSON(out, report)
 	}
 	problems := report.Timers.problems()
@@ -93,34 +93,34 @@ func (*inspectCommand) show(out io.Writer, flags *ladderFlags, report inspection
 	return err
 }
 
-// once returns the text of a report or of an error. Watching continues after an error, because the
+// inspectToText returns the text of a report or of an error. Watching continues after an error, because the
 // broker may come back.
-func (c *inspectCommand) once(flags *ladderFlags, look func() (inspection, error)) string {
+func (c *inspectCommand) inspectToText(flags *ladderFlags, inspect func() (inspection, error)) string {
 	var b strings.Builder
-	report, err := look()
+	report, err := inspect()
 	if err == nil {
-		err = c.show(&b, flags, report)
+		err = c.print(&b, flags, report)
 	}
 	if err != nil {
-		fmt.Fprintln(&b, "ladder:", flags.describe(err))
+		fmt.Fprintln(&b, "ladder:", flags.describeError(err))
 	}
 	return b.String()
 }
 
 // watch prints reports until ctx ends. On a terminal, each replaces the one before.
-func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, with streams, look func() (inspection, error)) error {
+func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio streams, inspect func() (inspection, error)) error {
 	if c.Every < 100*time.Millisecond {
 		return fmt.Errorf("%w: --every %s: must be at least 100ms", errUsage, c.Every)
 	}
 	for ctx.Err() == nil {
-		text := c.once(flags, look)
+		text := c.inspectToText(flags, inspect)
 		if ctx.Err() != nil {
 			break // the text is the error of ctx
 		}
-		if isTerminal(with.out) && !flags.json() {
-			fmt.Fprint(raw(with.out), "\x1b[H\x1b[2J")
+		if isTerminal(stdio.out) && !flags.wantsJSON() {
+			fmt.Fprint(unescaped(stdio.out), "\x1b[H\x1b[2J")
 		}
-		if _, err := fmt.Fprint(with.out, text); err != nil {
+		if _, err := fmt.Fprint(stdio.out, text); err != nil {
 			return err
 		}
 		select {
@@ -137,20 +137,20 @@ func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	t := newTable(out, "  ")
 	t.row("level", "waits", "ready", "dead-lettering", "oldest", "leader")
 	for _, level := range slices.Backward(r.Levels) {
-		ready := withTaken(level.Ready, level.Unacknowledged)
+		ready := formatWithUnacked(level.Ready, level.Unacknowledged)
 		if !level.Exists {
 			ready = "missing"
 		}
 		oldest := "-"
 		if level.Oldest != nil {
-			oldest = inWords(r.Taken.Sub(*level.Oldest).Round(time.Second))
+			oldest = formatDuration(r.Taken.Sub(*level.Oldest).Round(time.Second))
 		}
-		t.row(fmt.Sprintf("%02d", level.K), waits(level), ready, count(level.DeadLettering), oldest, orUnknown(level.Leader))
+		t.row(fmt.Sprintf("%02d", level.K), formatLevelWait(level), ready, formatCount(level.DeadLettering), oldest, orUnknown(level.Leader))
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	if err := errors.Join(printEntries(out, r), printWaiting(out, r), printSamples(out, r), printJournalStream(out, r.Journal)); err != nil {
+	if err := errors.Join(printEntryQueues(out, r), printWaiting(out, r), printSamples(out, r), printJournalStream(out, r.Journal)); err != nil {
 		return err
 	}
 	if len(r.Destinations) > 0 {
@@ -173,21 +173,21 @@ func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 			if d.Isolated {
 				target += " (isolated)"
 			}
-			t.row(name, target, count(d.Ready), count(d.Consumers), failed[ladder.FailedQueue(d.Target)])
+			t.row(name, target, formatCount(d.Ready), formatCount(d.Consumers), failed[ladder.FailedQueue(d.Target)])
 		}
 		if err := t.Flush(); err != nil {
 			return err
 		}
 	}
 	for _, note := range r.Notes {
-		fmt.Fprintf(out, "\nNOTE: %s\n", harmless(note, ""))
+		fmt.Fprintf(out, "\nNOTE: %s\n", escapeControls(note, ""))
 	}
 	printFindings(out, r, timers...)
 	return nil
 }
 
-// printEntries prints the entry queues that have messages.
-func printEntries(out io.Writer, r *ops.Report) error {
+// printEntryQueues prints the entry queues that have messages.
+func printEntryQueues(out io.Writer, r *ops.Report) error {
 	if len(r.Entries) == 0 {
 		return nil
 	}
@@ -197,7 +197,7 @@ func printEntries(out io.Writer, r *ops.Report) error {
 	for _, e := range r.Entries {
 		stuck := "-"
 		if e.Since != nil {
-			stuck = "at least " + inWords(r.Taken.Sub(*e.Since))
+			stuck = "at least " + formatDuration(r.Taken.Sub(*e.Since))
 		} else if e.Stuck {
 			stuck = "yes"
 		}
@@ -213,20 +213,20 @@ func printWaiting(out io.Writer, r *ops.Report) error {
 		t := newTable(out, "  ")
 		t.row("holding queue", "messages", "delayed", "ready", "dead-lettering", "leader")
 		for _, q := range r.Holding {
-			t.row(strings.TrimPrefix(q.Queue, r.Ladder+"."), count(q.Messages), count(q.Delayed), count(q.Ready), count(q.DeadLettering), orUnknown(q.Leader))
+			t.row(strings.TrimPrefix(q.Queue, r.Ladder+"."), formatCount(q.Messages), formatCount(q.Delayed), formatCount(q.Ready), formatCount(q.DeadLettering), orUnknown(q.Leader))
 		}
 		if err := t.Flush(); err != nil {
 			return err
 		}
 	}
-	waiting := count(&r.Waiting)
+	waiting := formatCount(&r.Waiting)
 	if _, known := r.Held(); !known || len(r.Uncounted) > 0 {
 		waiting = "at least " + waiting
 	}
 	if r.Stuck > 0 {
 		waiting += fmt.Sprintf(" (%d stuck)", r.Stuck)
 	}
-	_, err := fmt.Fprintf(out, "\n  waiting %s, parked %s\n", waiting, withTaken(r.Parking.Ready, r.Parking.Unacknowledged))
+	_, err := fmt.Fprintf(out, "\n  waiting %s, parked %s\n", waiting, formatWithUnacked(r.Parking.Ready, r.Parking.Unacknowledged))
 	return err
 }
 
@@ -237,7 +237,7 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 		err = printParked(out, r.Parking.Sample, "  ")
 	}
 	for _, sibling := range r.Siblings {
-		fmt.Fprintf(out, "\n  in %s: waiting %s, parked %s\n", sibling.Name, count(sibling.Waiting), count(sibling.Parking.Ready))
+		fmt.Fprintf(out, "\n  in %s: waiting %s, parked %s\n", sibling.Name, formatCount(sibling.Waiting), formatCount(sibling.Parking.Ready))
 		if len(sibling.Parking.Sample) > 0 {
 			err = errors.Join(err, printParked(out, sibling.Parking.Sample, "  "))
 		}
@@ -245,12 +245,12 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 	return err
 }
 
-// waits says how long messages wait in a level, and how long they should if that differs.
-func waits(level ops.Level) string {
+// formatLevelWait says how long messages wait in a level, and how long they should if that differs.
+func formatLevelWait(level ops.Level) string {
 	if level.TTL != nil && *level.TTL != level.Wait {
-		return inWords(*level.TTL) + ", not " + inWords(level.Wait)
+		return formatDuration(*level.TTL) + ", not " + formatDuration(level.Wait)
 	}
-	return inWords(level.Wait)
+	return formatDuration(level.Wait)
 }
 
 func printFindings(out io.Writer, r *ops.Report, timers ...string) {
@@ -271,31 +271,31 @@ func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
 		} else {
 			last = f.Remedy
 		}
-		fmt.Fprintf(out, "\n%s %s: %s\n  %s\n  %s\n", strings.ToUpper(string(f.Severity)), f.Code, harmless(f.Object, ""), harmless(f.Problem, ""), harmless(f.Remedy, ""))
+		fmt.Fprintf(out, "\n%s %s: %s\n  %s\n  %s\n", strings.ToUpper(string(f.Severity)), f.Code, escapeControls(f.Object, ""), escapeControls(f.Problem, ""), escapeControls(f.Remedy, ""))
 	}
 	for _, u := range unseen {
-		fmt.Fprintf(out, "\nNOT SEEN: %s\n", harmless(u, ""))
+		fmt.Fprintf(out, "\nNOT SEEN: %s\n", escapeControls(u, ""))
 	}
 }
 
-// has tells whether there is a finding with a code.
-func has(findings []ops.Finding, code ops.Code) bool {
+// hasFinding tells whether there is a finding with a code.
+func hasFinding(findings []ops.Finding, code ops.Code) bool {
 	return slices.ContainsFunc(findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
-func count(n *int64) string {
+func formatCount(n *int64) string {
 	if n == nil {
 		return "?"
 	}
 	return strconv.FormatInt(*n, 10)
 }
 
-// withTaken adds the messages that readers hold to a count.
-func withTaken(ready *int64, taken int64) string {
-	if taken == 0 {
-		return count(ready)
+// formatWithUnacked adds the messages that readers hold to a count.
+func formatWithUnacked(ready *int64, unacked int64) string {
+	if unacked == 0 {
+		return formatCount(ready)
 	}
-	return fmt.Sprintf("%s + %d being read", count(ready), taken)
+	return fmt.Sprintf("%s + %d being read", formatCount(ready), unacked)
 }
 
 func orUnknown(s string) string {
@@ -321,7 +321,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
 	if err != nil {
 		return err
@@ -336,12 +336,12 @@ func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 		atLeast = ops.Warning
 	}
 	bad := report.Has(atLeast)
-	if flags.json() {
-		if err := writeJSON(with.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen}); err != nil {
+	if flags.wantsJSON() {
+		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen}); err != nil {
 			return err
 		}
 	} else if bad || len(report.Unseen) > 0 {
-		printFindings(with.out, report)
+		printFindings(stdio.out, report)
 	}
 	if bad {
 		return errors.Join(errFindings, errReported)
@@ -356,7 +356,7 @@ type canaryCommand struct {
 }
 
 // Run runs the command.
-func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {
 		return err
@@ -370,10 +370,10 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if err != nil {
 		return err
 	}
-	if flags.json() {
-		err = writeJSON(with.out, report)
+	if flags.wantsJSON() {
+		err = writeJSON(stdio.out, report)
 	} else {
-		err = errors.Join(printCanary(with.out, report), printUntried(with.out, l, report), printPaths(with.out, report))
+		err = errors.Join(printCanary(stdio.out, report), printUntestedLevels(stdio.out, l, report), printCanaryPaths(stdio.out, report))
 	}
 	if err == nil && !report.OK() {
 		return errors.Join(errFindings, errReported)
@@ -381,20 +381,20 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	return err
 }
 
-// printUntried says which levels a canary did not test.
-func printUntried(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) error {
+// printUntestedLevels says which levels a canary did not test.
+func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) error {
 	longest := report.Probes[len(report.Probes)-1].Delay
 	for k := range l.Config().Levels {
 		if wait := l.Config().Unit << k; wait > longest {
-			_, err := fmt.Fprintf(out, "Not tested: level %02d (%s) and above, which wait longer than --max-delay.\n", k, inWords(wait))
+			_, err := fmt.Fprintf(out, "Not tested: level %02d (%s) and above, which wait longer than --max-delay.\n", k, formatDuration(wait))
 			return err
 		}
 	}
 	return nil
 }
 
-// printPaths prints the result of each path. A failure stands out in capitals.
-func printPaths(out io.Writer, report *ops.CanaryReport) error {
+// printCanaryPaths prints the result of each path. A failure stands out in capitals.
+func printCanaryPaths(out io.Writer, report *ops.CanaryReport) error {
 	var text strings.Builder
 	for _, p := range report.Paths {
 		result := string(p.Result)
@@ -413,7 +413,7 @@ func printCanary(out io.Writer, report *ops.CanaryReport) error {
 	t.row("delay", "level", "hops", "arrived", "lateness")
 	probes := slices.Concat(report.Probes, report.Holding)
 	for _, p := range probes {
-		level, lateness := "random", inWords(p.Lateness.Round(100*time.Microsecond))
+		level, lateness := "random", formatDuration(p.Lateness.Round(100*time.Microsecond))
 		if p.Level >= 0 {
 			level = fmt.Sprintf("%02d", p.Level)
 		}
@@ -423,11 +423,11 @@ func printCanary(out io.Writer, report *ops.CanaryReport) error {
 		if p.Arrived == 0 {
 			lateness = "LOST"
 		}
-		t.row(inWords(p.Delay), level, p.Hops, p.Arrived, lateness)
+		t.row(formatDuration(p.Delay), level, p.Hops, p.Arrived, lateness)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(out, "\n%s: %d lost, %d early, %d late, %d doubled\n", countOf(len(probes), "message"), report.Lost, report.Early, report.Late, report.Doubled)
+	_, err := fmt.Fprintf(out, "\n%s: %d lost, %d early, %d late, %d doubled\n", pluralize(len(probes), "message"), report.Lost, report.Early, report.Late, report.Doubled)
 	return err
 }

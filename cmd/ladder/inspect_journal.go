@@ -13,9 +13,9 @@ func printJournalStream(out io.Writer, j *ops.JournalStream) error {
 	if j == nil {
 		return nil
 	}
-	facts := []string{"batches of notes " + count(j.Batches)}
+	facts := []string{"batches of notes " + formatCount(j.Batches)}
 	if j.MaxAge > 0 {
-		facts = append(facts, "kept for "+inWords(j.MaxAge))
+		facts = append(facts, "kept for "+formatDuration(j.MaxAge))
 	}
 	if j.MaxBytes > 0 {
 		facts = append(facts, fmt.Sprintf("up to %.6g MiB", float64(j.MaxBytes)/(1<<20)))

@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// mostParkedSchedules limits how many schedules a report names.
-const mostParkedSchedules = 10
+// maxParkedSchedules limits how many schedules a report names.
+const maxParkedSchedules = 10
 
 // A parkedSchedule is a schedule whose runs find no queue. Usually it has outlived its code.
 type parkedSchedule struct {
@@ -23,8 +23,8 @@ type parkedSchedule struct {
 }
 
 func (s parkedSchedule) problem() string {
-	return "TIMERS: " + harmless(fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination), "") +
-		"\n  Start a consumer for them. If no program needs the schedule any more, run " + harmless(commandline.For("timers end", s.Destination, s.Key), "") + "."
+	return "TIMERS: " + escapeControls(fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination), "") +
+		"\n  Start a consumer for them. If no program needs the schedule any more, run " + escapeControls(commandline.For("timers end", s.Destination, s.Key), "") + "."
 }
 
 // parkedSchedules returns the schedules of the parked messages that the report shows. If the
@@ -34,7 +34,7 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
 	}
 	add := func(s parkedSchedule) {
-		if len(all) < mostParkedSchedules && !slices.Contains(all, s) {
+		if len(all) < maxParkedSchedules && !slices.Contains(all, s) {
 			all = append(all, s)
 		}
 	}
@@ -46,17 +46,17 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { // made by hand; they can match any destination
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})
-	if given(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
+	if valueOrZero(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
 		return all
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckLimit))
+	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckTimeout))
 	defer cancel()
 	// The check of the timers reports errors of the database.
 	_ = f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		destinations, err := timers.Destinations(ctx, db)
 		for _, destination := range slices.DeleteFunc(destinations, isBound) {
-			entries, err := timers.Schedules(ctx, db, destination, timer.ListOptions{Limit: mostParkedSchedules})
-			if err != nil || len(all) == mostParkedSchedules {
+			entries, err := timers.Schedules(ctx, db, destination, timer.ListOptions{Limit: maxParkedSchedules})
+			if err != nil || len(all) == maxParkedSchedules {
 				return err
 			}
 			for _, e := range entries {

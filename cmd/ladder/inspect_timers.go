@@ -10,8 +10,8 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// timersCheckLimit keeps a silent database from delaying the report about the broker.
-const timersCheckLimit = 3 * time.Second
+// timersCheckTimeout keeps a silent database from delaying the report about the broker.
+const timersCheckTimeout = 3 * time.Second
 
 // A timersCheck has the status of timers and schedules, or the reason why it is unknown.
 type timersCheck struct {
@@ -24,7 +24,7 @@ func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
 	if f.Database == "" {
 		return nil
 	}
-	limit := min(f.Timeout, timersCheckLimit)
+	limit := min(f.Timeout, timersCheckTimeout)
 	end := time.Now().Add(limit)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
@@ -39,7 +39,7 @@ func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
 	case !time.Now().Before(end):
 		return &timersCheck{Error: fmt.Sprintf("the database has not answered within %s", limit)}
 	}
-	return &timersCheck{Error: withoutPasswords(f.describe(err), false)}
+	return &timersCheck{Error: redactPasswords(f.describeError(err), false)}
 }
 
 // problems returns a paragraph for each problem.
@@ -48,18 +48,18 @@ func (c *timersCheck) problems() (all []string) {
 		return nil
 	}
 	if c.Status == nil {
-		return []string{"NOT SEEN: timers could not be checked: " + harmless(c.Error, "")}
+		return []string{"NOT SEEN: timers could not be checked: " + escapeControls(c.Error, "")}
 	}
 	if c.Overdue > time.Minute {
-		all = append(all, "TIMERS: A timer or schedule is overdue by "+inWords(c.Overdue.Round(time.Second))+".\n"+
+		all = append(all, "TIMERS: A timer or schedule is overdue by "+formatDuration(c.Overdue.Round(time.Second))+".\n"+
 			"  Check that a relay is running, and read its log. `ladder timers schedules --stopped` shows overdue schedules.")
 	}
 	if c.Unsendable > 0 {
-		all = append(all, "TIMERS: Relays have given up on "+countOf(int(c.Unsendable), "unsendable timer")+".\n"+
+		all = append(all, "TIMERS: Relays have given up on "+pluralize(int(c.Unsendable), "unsendable timer")+".\n"+
 			"  `ladder timers list --unsendable` shows why.")
 	}
 	if c.Paused > 0 {
-		all = append(all, "TIMERS: "+countOf(int(c.Paused), "paused schedule")+" missed a run.\n"+
+		all = append(all, "TIMERS: "+pluralize(int(c.Paused), "paused schedule")+" missed a run.\n"+
 			"  See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause.")
 	}
 	if c.SchedulesUnseen {

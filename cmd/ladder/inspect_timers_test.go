@@ -17,7 +17,7 @@ import (
 
 func TestInspectChecksTimers(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	flags, _ := at(t)
 	do := func(arguments ...string) string {
 		r := command(t, slices.Concat(flags, []string{"--schema", s.schema}, arguments)...)
@@ -58,7 +58,7 @@ func TestProblemsOfTimers(t *testing.T) {
 
 func TestInspectNamesSchedulesWhoseRunsAreParked(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	flags, address := at(t)
 	do := func(arguments ...string) ran {
 		return command(t, slices.Concat(flags, []string{"--schema", s.schema}, arguments)...)

@@ -22,30 +22,30 @@ type noteFlag struct {
 	Note string `help:"Why you do this, for the journal, which keeps the first 1 KiB." placeholder:"TEXT"`
 }
 
-// An occasion is what the actions of one command line have in common.
-type occasion struct {
+// An invocation is what the actions of one command line have in common.
+type invocation struct {
 	warnings io.Writer
-	// note explains the actions of a command that has another purpose.
-	note string
+	// defaultNote explains the actions of a command that has another purpose.
+	defaultNote string
 	// hasURL is false if --url has its default.
 	hasURL bool
 }
 
-func newOccasion(parsed *kong.Context, warnings io.Writer) occasion {
-	o := occasion{warnings: warnings, hasURL: hasURL(parsed)}
+func newInvocation(parsed *kong.Context, warnings io.Writer) invocation {
+	o := invocation{warnings: warnings, hasURL: hasURL(parsed)}
 	if name := parsed.Selected().Name; slices.Contains([]string{"declare", "bind", "migrate"}, name) {
-		o.note = "part of ladder " + name
+		o.defaultNote = "part of ladder " + name
 	}
 	return o
 }
 
 // intent returns the intent of an action. filter says in words what the action is about.
 func (f *ladderFlags) intent(filter, note string) ops.Intent {
-	return ops.Intent{By: f.by(), Filter: filter, Note: cmp.Or(note, f.occasion.note), Unnoted: f.warnUnnoted}
+	return ops.Intent{By: f.operatorName(), Filter: filter, Note: cmp.Or(note, f.invocation.defaultNote), Unnoted: f.warnNotRecorded}
 }
 
-// by returns the name of the person or the job that runs the command.
-func (f *ladderFlags) by() string {
+// operatorName returns the name of the person or the job that runs the command.
+func (f *ladderFlags) operatorName() string {
 	if name := cmp.Or(strings.TrimSpace(f.Operator), os.Getenv("SUDO_USER")); name != "" {
 		return name
 	}
@@ -55,19 +55,19 @@ func (f *ladderFlags) by() string {
 	return fmt.Sprintf("user %d", os.Getuid()) // a container's user can have no name
 }
 
-// warnUnnoted warns that the journal lacks an action.
-func (f *ladderFlags) warnUnnoted(err error) {
-	text := commandline.WithoutPrefixes(f.withCommand(err).Error())
-	fmt.Fprintln(f.occasion.warnings, "ladder: warning:", withoutPasswords(text, false))
+// warnNotRecorded warns that the journal lacks an action.
+func (f *ladderFlags) warnNotRecorded(err error) {
+	text := commandline.WithoutPrefixes(f.withSuggestedCommand(err).Error())
+	fmt.Fprintln(f.invocation.warnings, "ladder: warning:", redactPasswords(text, false))
 }
 
-// inJournal describes the selected messages. Unlike String, it names their identifiers. how says
+// describeForJournal describes the selected messages. Unlike String, it names their identifiers. how says
 // what else the command line asks for.
-func (f filter) inJournal(messages string, how ...string) string {
-	const room = 600 // bytes for identifiers, because the journal keeps 1 KiB of the whole text
+func (f filter) describeForJournal(messages string, details ...string) string {
+	const maxIDBytes = 600 // bytes for identifiers, because the journal keeps 1 KiB of the whole text
 	var ids strings.Builder
 	for i, id := range sortedKeys(f.ids) {
-		if i > 0 && ids.Len()+len(id) > room {
+		if i > 0 && ids.Len()+len(id) > maxIDBytes {
 			fmt.Fprintf(&ids, " and %d more", len(f.ids)-i)
 			break
 		}
@@ -79,6 +79,6 @@ func (f filter) inJournal(messages string, how ...string) string {
 	case len(f.ids) > 1:
 		messages += " with the identifiers " + list
 	}
-	messages += filter{parts: f.parts}.String()
-	return strings.Join(append([]string{messages}, how...), ", ")
+	messages += filter{conditions: f.conditions}.String()
+	return strings.Join(append([]string{messages}, details...), ", ")
 }

@@ -27,7 +27,7 @@ func actionsOf(t *testing.T, r ran) (lines []string) {
 
 func TestActionsOnMessagesAreNoted(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 6, func(i int) string { return fmt.Sprint(i) })
+	s := newFailedFixture(t, 6, func(i int) string { return fmt.Sprint(i) })
 	s.flags = append(s.flags, "--operator=anna")
 	do := succeeding(t, s.flags)
 	do("declare --journal")
@@ -104,10 +104,10 @@ func TestTheNameOfTheOperator(t *testing.T) { // no t.Parallel: it sets the envi
 	current, err := user.Current()
 	require.NoError(t, err)
 	t.Setenv("SUDO_USER", "")
-	assert.Equal(t, current.Username, new(ladderFlags).by())
+	assert.Equal(t, current.Username, new(ladderFlags).operatorName())
 	t.Setenv("SUDO_USER", "anna")
-	assert.Equal(t, "anna", (&ladderFlags{Operator: " "}).by())
-	assert.Equal(t, "nightly", (&ladderFlags{Operator: "nightly"}).by())
+	assert.Equal(t, "anna", (&ladderFlags{Operator: " "}).operatorName())
+	assert.Equal(t, "nightly", (&ladderFlags{Operator: "nightly"}).operatorName())
 }
 
 func TestManyIdentifiersFitIntoTheJournal(t *testing.T) {
@@ -118,6 +118,6 @@ func TestManyIdentifiersFitIntoTheJournal(t *testing.T) {
 	}
 	f, err := flags.filter()
 	require.NoError(t, err)
-	text := f.inJournal("all messages", "slowly")
+	text := f.describeForJournal("all messages", "slowly")
 	assert.Regexp(t, `^all messages with the identifiers ("\d+", ){14}"0+14" and 85 more, slowly$`, text)
 }

@@ -32,7 +32,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	switch {
 	case c.All == (len(c.Queues) > 0):
 		return fmt.Errorf("%w: give either queues or --all", errUsage)
@@ -49,7 +49,7 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		Queues: c.Queues, All: c.All, Force: c.Force, Undo: c.Undo,
 		Progress: func(done, total int) {
 			if done == 1 && total > 1 {
-				show, end = progress(with.err, fmt.Sprintf("switching %d queues, done:", total))
+				show, end = startProgress(stdio.err, fmt.Sprintf("switching %d queues, done:", total))
 			}
 			show(done)
 		},
@@ -60,18 +60,18 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		return fmt.Errorf("%w. Update them, or use --force if they never bind the queue or are up to date", err)
 	case err != nil:
 		return err
-	case flags.json():
-		return writeJSON(with.out, map[string]any{"queues": queues, "isolated": !c.Undo})
+	case flags.wantsJSON():
+		return writeJSON(stdio.out, map[string]any{"queues": queues, "isolated": !c.Undo})
 	}
 	state := "isolated"
 	if c.Undo {
 		state = "bound directly, and can delay other queues"
 	}
 	for _, queue := range queues {
-		fmt.Fprintf(with.out, "%s is %s\n", queue, state)
+		fmt.Fprintf(stdio.out, "%s is %s\n", queue, state)
 	}
 	if c.All && !c.Undo {
-		fmt.Fprintln(with.out, "New queues are isolated from the start.")
+		fmt.Fprintln(stdio.out, "New queues are isolated from the start.")
 	}
 	return nil
 }

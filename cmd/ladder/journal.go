@@ -38,39 +38,39 @@ type rowsFlag struct {
 // A journalRequest is what a command line asks of the journal.
 type journalRequest struct {
 	rowsFlag
-	filters filterFlags
-	queue   *string // nil for all
-	whole   bool    // the whole stream is read, even with --since
+	filters       filterFlags
+	queue         *string // nil for all
+	readFromStart bool    // the whole stream is read, even with --since
 }
 
-// A reading is the journal, and the part of it that a command lists.
-type reading struct {
+// A journalView is the journal, and the part of it that a command lists.
+type journalView struct {
 	*ops.Journal
 	query ops.Query
-	most  int
+	limit int
 }
 
 // read checks the request and reads the journal.
-func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *kong.Context) (reading, error) {
-	most, err := limitOf(r.Most, flags, parsed)
+func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *kong.Context) (journalView, error) {
+	limit, err := rowLimit(r.Most, flags, parsed)
 	if err != nil {
-		return reading{}, err
+		return journalView{}, err
 	}
 	if r.queue != nil && strings.TrimSpace(*r.queue) == "" {
-		return reading{}, fmt.Errorf("%w: the queue %q: must not be empty or only white space", errUsage, *r.queue)
+		return journalView{}, fmt.Errorf("%w: the queue %q: must not be empty or only white space", errUsage, *r.queue)
 	}
 	filter, err := r.filters.filter()
 	if err != nil {
-		return reading{}, err
+		return journalView{}, err
 	}
 	o, _, err := flags.operator()
 	if err != nil {
-		return reading{}, err
+		return journalView{}, err
 	}
 	defer o.Close()
 	// Consumers repeat every minute that they hold back, so a reading that includes the present has all holds.
 	since := slices.MinFunc([]time.Time{filter.since(), time.Now()}, time.Time.Compare)
-	if r.whole {
+	if r.readFromStart {
 		since = time.Time{}
 	}
 	if os.Getenv("GOGC") == "" {
@@ -78,19 +78,19 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		debug.SetGCPercent(25)
 	}
 	j, err := o.JournalReader(since).Read(ctx)
-	return reading{j, ops.Query{Queue: given(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.parts}, most}, err
+	return journalView{j, ops.Query{Queue: valueOrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit}, err
 }
 
-// none returns the line of an empty list.
-func (r journalRequest) none(ofAll, ofSome string) string {
+// emptyText returns the line of an empty list.
+func (r journalRequest) emptyText(unfiltered, filtered string) string {
 	if r.queue != nil || r.filters.isSet() {
-		return ofSome
+		return filtered
 	}
-	return ofAll
+	return unfiltered
 }
 
-// overdue counts the overdue retries among those that the query selects.
-func (r reading) overdue() (count int) {
+// countOverdue counts the overdue retries among those that the query selects.
+func (r journalView) countOverdue() (count int) {
 	for n := range r.Retries(r.query) {
 		if n.Next.After(r.At) {
 			break
@@ -103,41 +103,41 @@ func (r reading) overdue() (count int) {
 }
 
 // reportGaps says why an answer may be incomplete.
-func (r reading) reportGaps(out io.Writer, overdue int) {
+func (r journalView) reportGaps(out io.Writer, overdue int) {
 	if !r.From.IsZero() {
 		fmt.Fprintf(out, "This may be incomplete: the journal begins at %s, because it has deleted older notes.\n", r.From.Local().Format(time.DateTime))
 	}
 	if r.Dropped > 0 {
 		fmt.Fprintf(out, "This may be incomplete: programs have dropped %s, because the journal did not take notes in time. Their logs say why.\n",
-			countOf(r.Dropped, "note"))
+			pluralize(r.Dropped, "note"))
 	}
 	if r.Skipped > 0 {
 		fmt.Fprintf(out, "This may be incomplete: the command skipped %s that it does not understand. A later version may understand more.\n",
-			countOf(r.Skipped, "note"))
+			pluralize(r.Skipped, "note"))
 	}
 	if overdue > 0 {
 		fmt.Fprintf(out, "This may be incomplete: the retry of %s is overdue, and the journal has no note of it. "+
-			"Such a message waits in its queue or is stuck, or its note was lost.\n", countOf(overdue, "message"))
+			"Such a message waits in its queue or is stuck, or its note was lost.\n", pluralize(overdue, "message"))
 	}
 }
 
-// reportCut says how many rows --most has left out, if any.
-func reportCut(out io.Writer, rows int, what string) {
+// reportOmittedRows says how many rows --most has left out, if any.
+func reportOmittedRows(out io.Writer, rows int, what string) {
 	if rows > 0 {
-		fmt.Fprintf(out, "%s not listed: raise --most.\n", countOf(rows, what))
+		fmt.Fprintf(out, "%s not listed: raise --most.\n", pluralize(rows, what))
 	}
 }
 
-// newest returns the last values of a list, and the number of those before them. It goes through
+// lastN returns the last values of a list, and the number of those before them. It goes through
 // the list twice, so that it need not keep any.
-func newest[T any](list iter.Seq[T], most int) (_ iter.Seq[T], earlier int) {
-	if most == math.MaxInt {
+func lastN[T any](list iter.Seq[T], limit int) (_ iter.Seq[T], earlier int) {
+	if limit == math.MaxInt {
 		return list, 0
 	}
 	for range list {
 		earlier++
 	}
-	earlier = max(earlier-most, 0)
+	earlier = max(earlier-limit, 0)
 	return func(yield func(T) bool) {
 		skip := earlier
 		for value := range list {
@@ -149,24 +149,24 @@ func newest[T any](list iter.Seq[T], most int) (_ iter.Seq[T], earlier int) {
 	}, earlier
 }
 
-// A listForm says how a list from the journal looks as CSV and as text.
-type listForm[T any] struct {
-	sheet   func(io.Writer, *time.Location) *sheet.Writer[T]
-	none    string
-	heading []any
-	row     func(T) []any
+// A listFormat says how a list from the journal looks as CSV and as text.
+type listFormat[T any] struct {
+	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
+	emptyText    string
+	heading      []any
+	row          func(T) []any
 }
 
 // print prints a list in the output format, and returns its number of rows.
-func (f listForm[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) (rows int, err error) {
+func (f listFormat[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) (rows int, err error) {
 	write := func(out io.Writer, list iter.Seq[T]) error {
 		switch {
-		case flags.json():
+		case flags.wantsJSON():
 			return writeJSONList(out, list, func(value T) T { return value })
-		case flags.csv():
-			return sheet.WriteAll(f.sheet(raw(out), time.Local), list)
+		case flags.wantsCSV():
+			return sheet.WriteAll(f.newCSVWriter(unescaped(out), time.Local), list)
 		}
-		return writeTable(newTable(out, ""), list, f.none, f.heading, f.row)
+		return writeTable(newTable(out, ""), list, f.emptyText, f.heading, f.row)
 	}
 	err = printList(out, write, func(yield func(T) bool) error {
 		for value := range list {
@@ -180,14 +180,14 @@ func (f listForm[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) 
 	return rows, err
 }
 
-// clock returns a time in this machine's zone.
-func clock(t time.Time) string { return t.Local().Format(time.DateTime) }
+// formatLocalTime returns a time in this machine's zone.
+func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 // excerpt returns the first 200 characters of a text. JSON and CSV have all of it.
 func excerpt(text string) string {
-	const most = 200
-	if utf8.RuneCountInString(text) > most {
-		return fmt.Sprintf("%.*s...", most, text)
+	const limit = 200
+	if utf8.RuneCountInString(text) > limit {
+		return fmt.Sprintf("%.*s...", limit, text)
 	}
 	return text
 }

@@ -20,25 +20,25 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A journalSite is a ladder with a journal, into which a test can write any notes.
-type journalSite struct {
+// A journalFixture is a ladder with a journal, into which a test can write any notes.
+type journalFixture struct {
 	*testing.T
 	flags   []string
 	address string
 	do      func(line string) ran
 }
 
-func newJournalSite(t *testing.T) journalSite {
+func newJournalFixture(t *testing.T) journalFixture {
 	t.Helper()
 	flags, address := at(t)
 	flags = append(flags, "--levels=1", "--queue-type=classic")
-	s := journalSite{t, flags, address, succeeding(t, flags)}
+	s := journalFixture{t, flags, address, succeeding(t, flags)}
 	s.do("declare --journal")
 	return s
 }
 
 // write adds a batch to the journal, whose writer has dropped some notes before it.
-func (s journalSite) write(dropped int, notes ...journal.Note) {
+func (s journalFixture) write(dropped int, notes ...journal.Note) {
 	s.Helper()
 	var body strings.Builder
 	lines := json.NewEncoder(&body)
@@ -103,7 +103,7 @@ func TestRetriesOfAConsumerAreListed(t *testing.T) {
 
 func TestListsFromTheJournal(t *testing.T) {
 	t.Parallel()
-	s, now := newJournalSite(t), time.Now()
+	s, now := newJournalFixture(t), time.Now()
 	in := func(minutes int) int64 { return now.Add(time.Duration(minutes) * time.Minute).UnixMilli() }
 	s.write(0,
 		journal.Note{Kind: journal.Late, Time: in(-3000), Due: in(-3003), Queue: "hooks", ID: "done", Attempt: 1},
@@ -126,7 +126,7 @@ func TestListsFromTheJournal(t *testing.T) {
 		do := succeeding(t, s.flags)
 		r := do("retries list --most 2")
 		assert.Regexp(t, `^message +queue +destination +attempt +next due +reason\n`+
-			`stuck +mailer +mail +1 +`+clock(time.UnixMilli(in(-120)))+` +2h\w* ago, overdue +no mailbox\nnext +hooks .* in [45]h\w* +quota\n\n`+
+			`stuck +mailer +mail +1 +`+formatLocalTime(time.UnixMilli(in(-120)))+` +2h\w* ago, overdue +no mailbox\nnext +hooks .* in [45]h\w* +quota\n\n`+
 			`Total: 3 messages waiting for a retry, 1 overdue.\nhooks has been holding back since .* \(1h\w+ ago\): the shop is down\n$`, r.out)
 		assert.Contains(t, r.err, "1 more message not listed: raise --most.\n"+overdue)
 		assert.NotContains(t, do("retries list mailer").out, "holding back")
@@ -149,10 +149,10 @@ func TestListsFromTheJournal(t *testing.T) {
 		assert.Contains(t, r.err, "2 more rows not listed: raise --most.\n"+overdue)
 		days := decoded[ops.Failures](t, do("retries count hooks --per 1d --search quota -o json"))
 		require.Len(t, days, 1)
-		assert.Equal(t, time.UnixMilli(in(-1)).Format(time.DateOnly)+" 00:00:00", clock(days[0].From))
+		assert.Equal(t, time.UnixMilli(in(-1)).Format(time.DateOnly)+" 00:00:00", formatLocalTime(days[0].From))
 		assert.Equal(t, []string{"quota"}, column(t, do("retries count --per 1m --most 1 -o csv"), "cause"), "the latest period stays")
 
-		assert.Regexp(t, `\nhooks +`+clock(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +the shop is down\n$`, do("retries holds --until 1h").out)
+		assert.Regexp(t, `\nhooks +`+formatLocalTime(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +the shop is down\n$`, do("retries holds --until 1h").out)
 		assert.Equal(t, ran{0, "No queue that holds back matches.\n", ""}, do("retries holds --since 1h"))
 	})
 	t.Run("history", func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestListsFromTheJournal(t *testing.T) {
 
 func TestNotesStayTextAndGapsAreReported(t *testing.T) {
 	t.Parallel()
-	s, now := newJournalSite(t), time.Now().UnixMilli()
+	s, now := newJournalFixture(t), time.Now().UnixMilli()
 	text := "=cmd()" + strings.ToValidUTF8(hostile, "") + "\n\tforged"
 	far := int64(journal.MaxInstant - 1)
 	s.write(3,
@@ -252,8 +252,8 @@ func TestMostKeepsWholePeriods(t *testing.T) {
 	for i, hour := range []int64{1, 1, 2, 2, 3, 3} {
 		all = append(all, ops.Failures{From: time.Unix(hour*3600, 0), Cause: fmt.Sprint(i)})
 	}
-	for most, want := range map[int][]ops.Failures{1: all[4:5], 2: all[4:], 3: all[4:], 4: all[2:], 5: all[2:], 6: all, 7: all} {
-		assert.Equal(t, want, latestPeriods(all, most), most)
+	for limit, want := range map[int][]ops.Failures{1: all[4:5], 2: all[4:], 3: all[4:], 4: all[2:], 5: all[2:], 6: all, 7: all} {
+		assert.Equal(t, want, latestPeriods(all, limit), limit)
 	}
 	assert.Empty(t, latestPeriods(nil, 1))
 }

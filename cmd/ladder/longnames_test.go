@@ -55,7 +55,7 @@ func lifeOfAQueue(t *testing.T, queue, declaredBy string) {
 	do := func(arguments ...string) string {
 		t.Helper()
 		r := try(arguments...)
-		require.Equal(t, exitFine, r.code, "%s: %s", arguments[0], r.out+r.err)
+		require.Equal(t, exitOK, r.code, "%s: %s", arguments[0], r.out+r.err)
 		return r.out
 	}
 	broker := brokertest.For(t).Broker

@@ -29,7 +29,7 @@ import (
 
 // The exit codes.
 const (
-	exitFine        = 0
+	exitOK          = 0
 	exitFindings    = 1 // something is wrong with the ladder
 	exitUsage       = 2 // something is wrong with the command line or the configuration
 	exitUnreachable = 3 // the broker or the database cannot be reached
@@ -106,58 +106,58 @@ type streams struct {
 }
 
 // run parses the arguments into line, runs the command and returns its exit code.
-func (line *commandLine) run(ctx context.Context, arguments []string, with streams) (code int) {
-	with.out, with.err = shield{with.out}, shield{with.err}
-	files := configReader{}
+func (line *commandLine) run(ctx context.Context, arguments []string, stdio streams) (code int) {
+	stdio.out, stdio.err = escapingWriter{stdio.out}, escapingWriter{stdio.err}
+	files := configCache{}
 	parser, err := kong.New(
 		line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
-		kong.Writers(raw(with.out), raw(with.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
-		kong.Exit(func(code int) { panic(exited(code)) }), kong.Bind(with, &line.ladderFlags, files),
+		kong.Writers(unescaped(stdio.out), unescaped(stdio.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
+		kong.Exit(func(code int) { panic(exitPanic(code)) }), kong.Bind(stdio, &line.ladderFlags, files),
 		decimalInts,
 	)
 	if err != nil {
-		fmt.Fprintln(with.err, "ladder:", err)
+		fmt.Fprintln(stdio.err, "ladder:", err)
 		return exitFailed
 	}
 	defer func() {
 		// kong ends the program for --help and --version. That is the panic of kong.Exit above.
 		switch value := recover().(type) {
 		case nil:
-		case exited:
+		case exitPanic:
 			code = int(value)
 		default:
 			panic(value)
 		}
 	}()
-	kongplete.Complete(parser, kongplete.WithExitFunc(func(code int) { panic(exited(code)) }))
+	kongplete.Complete(parser, kongplete.WithExitFunc(func(code int) { panic(exitPanic(code)) }))
 	parsed, err := parser.Parse(arguments)
 	if err == nil {
-		err = errors.Join(line.separate(parsed, files), line.checkOutput(parsed))
+		err = errors.Join(line.applyFormatOverride(parsed, files), line.checkOutput(parsed))
 	}
 	if err != nil {
-		fmt.Fprintf(with.err, "ladder: %s\nTry `ladder --help`.\n", shortened(withoutPasswords(err.Error(), true)))
+		fmt.Fprintf(stdio.err, "ladder: %s\nTry `ladder --help`.\n", shortenLongLines(redactPasswords(err.Error(), true)))
 		return exitUsage
 	}
 	for _, warning := range line.warnings(parsed, files) {
-		fmt.Fprintln(with.err, "ladder: warning:", warning)
+		fmt.Fprintln(stdio.err, "ladder: warning:", warning)
 	}
-	line.occasion = newOccasion(parsed, with.err)
+	line.invocation = newInvocation(parsed, stdio.err)
 	parsed.BindTo(deadline.PerCall(ctx, line.Timeout), (*context.Context)(nil))
 	err = parsed.Run()
-	code = codeOf(err)
+	code = exitCode(err)
 	if err != nil && !errors.Is(err, errReported) {
-		text := withoutPasswords(line.describe(line.withCommand(err)), false)
+		text := redactPasswords(line.describeError(line.withSuggestedCommand(err)), false)
 		if code == exitUsage {
-			text = shortened(text)
+			text = shortenLongLines(text)
 		}
-		fmt.Fprintln(with.err, "ladder:", text)
+		fmt.Fprintln(stdio.err, "ladder:", text)
 	}
 	return code
 }
 
-// separate keeps the name and shape of the configured ladder from applying to a ladder of another
+// applyFormatOverride keeps the name and shape of the configured ladder from applying to a ladder of another
 // format that the command line names.
-func (line *commandLine) separate(parsed *kong.Context, files configReader) error {
+func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configCache) error {
 	var configured generalFlags
 	parser, err := kong.New(&configured, kong.Bind(files), decimalInts)
 	if err != nil {
@@ -166,11 +166,11 @@ func (line *commandLine) separate(parsed *kong.Context, files configReader) erro
 	if _, err := parser.Parse([]string{"--config", string(line.Config)}); err != nil {
 		return err
 	}
-	line.setApart(parsed, &configured.ladderFlags)
+	line.dropInheritedFlags(parsed, &configured.ladderFlags)
 	return nil
 }
 
-type exited int
+type exitPanic int
 
 // errFindings ends a command with exit code 1, errUsage with 2. errReported means that the command
 // has printed the reason.
@@ -180,25 +180,25 @@ var (
 	errReported = errors.New("reported")
 )
 
-func codeOf(err error) int {
-	var held *ladder.NotEmptyError
+func exitCode(err error) int {
+	var notEmpty *ladder.NotEmptyError
 	switch {
 	case err == nil:
-		return exitFine
-	case errors.Is(err, errFindings) || errors.As(err, &held) || errors.Is(err, ops.ErrOtherConsumers):
+		return exitOK
+	case errors.Is(err, errFindings) || errors.As(err, &notEmpty) || errors.Is(err, ops.ErrOtherConsumers):
 		return exitFindings
 	case errors.Is(err, errUsage) || errors.Is(err, ladder.ErrInvalidConfig) || errors.Is(err, ladder.ErrInvalidDestination) || errors.Is(err, ladder.ErrDelayTooLong) ||
 		errors.Is(err, ops.ErrNoJournal):
 		return exitUsage
-	case errors.Is(err, ladder.ErrNotConnected) || errors.Is(err, errNoDatabase) || isTimeout(err):
+	case errors.Is(err, ladder.ErrNotConnected) || errors.Is(err, errDatabaseUnreachable) || isTimeout(err):
 		return exitUnreachable
 	}
 	return exitFailed
 }
 
-// withCommand adds the command that helps to an error about an object of the ladder, unless the
+// withSuggestedCommand adds the command that helps to an error about an object of the ladder, unless the
 // error names one. An operator's permissions and declarations do not cover other objects.
-func (f *ladderFlags) withCommand(err error) error {
+func (f *ladderFlags) withSuggestedCommand(err error) error {
 	l, invalid := f.ladder()
 	if invalid != nil || strings.Contains(err.Error(), "`ladder ") || !strings.Contains(err.Error(), l.String()+".") {
 		return err

@@ -33,10 +33,10 @@ func TestMain(m *testing.M) {
 }
 
 // run runs a command line with connections that follow package brokertest.
-func run(ctx context.Context, arguments []string, with streams) int {
+func run(ctx context.Context, arguments []string, stdio streams) int {
 	var line commandLine
-	line.steer = brokertest.Steered
-	return line.run(ctx, arguments, with)
+	line.connectionHook = brokertest.Steered
+	return line.run(ctx, arguments, stdio)
 }
 
 // limit is how long a test waits for a command. On a busy machine, a broker can need more than a
@@ -95,9 +95,9 @@ func TestExplain(t *testing.T) {
 
 	r = command(t, "--levels", "4", "--unit", "50ms", "--name", "mine", "explain", "0s", "x", "--output", "json")
 	require.Equal(t, 0, r.code, r.err)
-	var w way
+	var w delayPath
 	require.NoError(t, json.Unmarshal([]byte(r.out), &w))
-	assert.Equal(t, way{Ladder: "mine.4x50ms", Horizon: 750 * time.Millisecond, Exchange: "mine.4x50ms.delivery", Key: "0.0.0.0.x"}, w)
+	assert.Equal(t, delayPath{Ladder: "mine.4x50ms", Horizon: 750 * time.Millisecond, Exchange: "mine.4x50ms.delivery", Key: "0.0.0.0.x"}, w)
 
 	picture := filepath.Join(t.TempDir(), "way.svg")
 	r = command(t, "explain", "7d", "--svg", picture)
@@ -203,9 +203,9 @@ func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	held := &ladder.NotEmptyError{Messages: map[string]int{"b": 1, "a": 2}}
 	for err, want := range map[error]int{
-		nil: 0, errFindings: 1, held: 1, notMovedError{held}: 1, errUsage: 2, ladder.ErrInvalidConfig: 2, ladder.ErrNotConnected: 3, errNoDatabase: 3, errors.ErrUnsupported: 4,
+		nil: 0, errFindings: 1, held: 1, notMovedError{held}: 1, errUsage: 2, ladder.ErrInvalidConfig: 2, ladder.ErrNotConnected: 3, errDatabaseUnreachable: 3, errors.ErrUnsupported: 4,
 	} {
-		assert.Equal(t, want, codeOf(err), err)
+		assert.Equal(t, want, exitCode(err), err)
 	}
 	assert.EqualError(t, notMovedError{held}, "dead-letter workers still hold messages: 2 of a, 1 of b")
 }

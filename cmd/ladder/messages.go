@@ -25,29 +25,29 @@ func isPrintable(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// quoted returns the first 80 characters of a decoded body in quotes, or "" if it is not text.
-func quoted(contentType, encoding string, body []byte) string {
-	const most = 80
+// bodyPreview returns the first 80 characters of a decoded body in quotes, or "" if it is not text.
+func bodyPreview(contentType, encoding string, body []byte) string {
+	const limit = 80
 	body, err := content.Text(contentType, encoding, body)
 	switch {
 	case err != nil && !isPrintable(body):
 		return fmt.Sprintf("(not decoded: %.40q)", encoding)
 	case len(body) == 0 || !isPrintable(body):
 		return ""
-	case utf8.RuneCount(body) > most:
-		return fmt.Sprintf("%.*q...", most, body)
+	case utf8.RuneCount(body) > limit:
+		return fmt.Sprintf("%.*q...", limit, body)
 	}
 	return strconv.Quote(string(body))
 }
 
-type bodyInJSON struct {
+type bodyJSON struct {
 	Encoding string `json:"content_encoding,omitempty"`
 	Text     string `json:"text,omitempty"` // decoded
 	Body     []byte `json:"body,omitempty"` // as in the message, if that differs from Text
 }
 
-func newBodyInJSON(contentType, encoding string, body []byte) bodyInJSON {
-	shown := bodyInJSON{Encoding: encoding}
+func newBodyJSON(contentType, encoding string, body []byte) bodyJSON {
+	shown := bodyJSON{Encoding: encoding}
 	if decoded, _ := content.Text(contentType, encoding, body); isPrintable(decoded) {
 		shown.Text = string(decoded)
 	}
@@ -65,8 +65,8 @@ type replayFlags struct {
 }
 
 // apply returns an operator that replays as the flags say, and the verb for its result.
-func (f replayFlags) apply(o *ops.Operator, with streams) (_ *ops.Operator, verb string) {
-	o = o.OnUnseen(func(line string) { fmt.Fprintln(with.err, "ladder:", harmless(line, "")) })
+func (f replayFlags) apply(o *ops.Operator, stdio streams) (_ *ops.Operator, verb string) {
+	o = o.OnUnseen(func(line string) { fmt.Fprintln(stdio.err, "ladder:", escapeControls(line, "")) })
 	if f.Rate != nil {
 		o = o.Rate(*f.Rate)
 	}
@@ -76,8 +76,8 @@ func (f replayFlags) apply(o *ops.Operator, with streams) (_ *ops.Operator, verb
 	return o, "replayed"
 }
 
-// how describes --rate for the journal, after the other conditions.
-func (f replayFlags) how(others ...string) []string {
+// appendRate describes --rate for the journal, after the other conditions.
+func (f replayFlags) appendRate(others ...string) []string {
 	if f.Rate != nil {
 		return append(others, fmt.Sprintf("at most %v a second", *f.Rate))
 	}
@@ -98,39 +98,39 @@ type dropFlags struct {
 	Yes  bool   `help:"Skip the confirmation."`
 }
 
-// dropping asks for confirmation and deletes messages, but no more than the question counted.
-func dropping[T any](
-	ctx context.Context, flags *ladderFlags, with streams, c dropFlags, what, kind string, by filter, takes func(T) bool,
+// confirmAndDrop asks for confirmation and deletes messages, but no more than the question counted.
+func confirmAndDrop[T any](
+	ctx context.Context, flags *ladderFlags, stdio streams, c dropFlags, what, kind string, selection filter, matches func(T) bool,
 	o *ops.Operator, drop func(ctx context.Context, o *ops.Operator, note string, choose func(T) bool) (ops.Result, error),
 ) error {
-	most := math.MaxInt // without a question
-	asking := question{what: what, word: "drop", yes: c.Yes, count: func(ctx context.Context) (string, error) {
-		most = 0
+	limit := math.MaxInt // without a question
+	prompt := confirmPrompt{action: what, answer: "drop", skip: c.Yes, summarize: func(ctx context.Context) (string, error) {
+		limit = 0
 		// The journal does not note a dry run.
-		look, err := drop(ctx, o.DryRun(), "none is dropped", func(message T) bool {
-			if takes(message) {
-				most++
+		counted, err := drop(ctx, o.DryRun(), "none is dropped", func(message T) bool {
+			if matches(message) {
+				limit++
 			}
 			return false
 		})
-		return fmt.Sprintf("%d of %s", most, countOf(look.Kept, kind+" message")), err
+		return fmt.Sprintf("%d of %s", limit, pluralize(counted.Kept, kind+" message")), err
 	}}
-	if err := asking.ask(ctx, flags, with); err != nil {
+	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	*by.unsearched = unsearched{} // the question has counted them too
+	*selection.unsearchable = unsearchableMessages{} // the question has counted them too
 	result, err := drop(ctx, o, c.Note, func(message T) bool {
-		if !takes(message) || most == 0 {
+		if !matches(message) || limit == 0 {
 			return false
 		}
-		most--
+		limit--
 		return true
 	})
-	return finished(with, flags, "dropped", by.explain(result), err)
+	return reportResult(stdio, flags, "dropped", selection.withSearchErrors(result), err)
 }
 
-// finished prints the result of an operation, unless it failed before the first message.
-func finished(with streams, flags *ladderFlags, verb string, result ops.Result, err error) error {
+// reportResult prints the result of an operation, unless it failed before the first message.
+func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Result, err error) error {
 	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
 	}
@@ -141,16 +141,16 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	if result.Shared {
 		failures = append(failures, "Another reader held messages of the queue, and they were skipped: run the command again when it has finished.")
 	}
-	if flags.json() {
-		_ = writeJSON(with.out, map[string]any{
+	if flags.wantsJSON() {
+		_ = writeJSON(stdio.out, map[string]any{
 			strings.ReplaceAll(verb, " ", "_"): result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
 		})
 	} else {
-		fmt.Fprintf(with.out, "%s %d, kept %d\n", verb, result.Done, result.Kept)
+		fmt.Fprintf(stdio.out, "%s %d, kept %d\n", verb, result.Done, result.Kept)
 		if result.Holding > 0 {
-			fmt.Fprintf(with.out, "%s left in holding queues\n", countOf(result.Holding, "message"))
+			fmt.Fprintf(stdio.out, "%s left in holding queues\n", pluralize(result.Holding, "message"))
 		}
-		printLines(with.out, slices.Concat(result.Unseen, failures))
+		printFirstLines(stdio.out, slices.Concat(result.Unseen, failures))
 	}
 	if err == nil && len(failures) > 0 {
 		return errors.Join(errFindings, errReported)
@@ -158,11 +158,11 @@ func finished(with streams, flags *ladderFlags, verb string, result ops.Result, 
 	return err
 }
 
-// progress returns a function that shows how many items are done, and one that ends the display.
+// startProgress returns a function that shows how many items are done, and one that ends the display.
 // It is a bar on a terminal, and otherwise at most one line a second.
-func progress(out io.Writer, verb string) (show func(done int), end func()) {
+func startProgress(out io.Writer, verb string) (show func(done int), end func()) {
 	if isTerminal(out) {
-		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(raw(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
+		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(unescaped(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
 		return func(done int) { _ = bar.Set(done) }, func() { _ = bar.Finish() }
 	}
 	var last time.Time

@@ -16,9 +16,9 @@ import (
 )
 
 type migrateCommand struct {
-	From     otherFlags `embed:"" prefix:"from-" envprefix:"LADDER_FROM_"`
-	Switched bool       `help:"Empty and remove the old ladder. All publishers must use the new one."`
-	Yes      bool       `help:"Skip the confirmation."`
+	From     otherLadderFlags `embed:"" prefix:"from-" envprefix:"LADDER_FROM_"`
+	Switched bool             `help:"Empty and remove the old ladder. All publishers must use the new one."`
+	Yes      bool             `help:"Skip the confirmation."`
 }
 
 // Help is what kong adds to the command's help.
@@ -40,10 +40,10 @@ Examples:
 }
 
 // Run runs the command.
-func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	there := c.From.after(flags)
-	there.Journal = false // the broker says whether the old ladder has one
-	from, old, err := there.operator()
+func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	otherLadder := c.From.withDefaults(flags)
+	otherLadder.Journal = false // the broker says whether the old ladder has one
+	from, old, err := otherLadder.operator()
 	if err != nil {
 		return fmt.Errorf("the old ladder: %w", err)
 	}
@@ -52,11 +52,11 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	switch {
 	case err != nil:
 		return err
-	case l.String() == old.String() && flags.place() == there.place():
+	case l.String() == old.String() && flags.brokerLocation() == otherLadder.brokerLocation():
 		return fmt.Errorf("%w: both ladders are %s: describe the old one with the --from flags", errUsage, l)
 	case l.Horizon() < old.Horizon() && old.Config().Format == ladder.FormatLadder:
 		return fmt.Errorf("%w: the longest delay of %s is %s, less than the %s of %s",
-			errUsage, l, inWords(l.Horizon()), inWords(old.Horizon()), old)
+			errUsage, l, formatDuration(l.Horizon()), formatDuration(old.Horizon()), old)
 	}
 	report, err := from.Survey(ctx)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	journal := hasJournal(ctx, from, report)
 	to, _, err := flags.operator(func(config *ops.Config) {
 		if config.ManagementURL != "" {
-			config.Destinations = boundIn(report, old, l)
+			config.Destinations = destinationsToBind(report, old, l)
 		}
 	})
 	if err != nil {
@@ -76,24 +76,24 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	case err != nil:
 		return err
 	case missing && c.Switched && !journal:
-		fmt.Fprintf(with.err, "%s: %s does not exist %s. If it was removed before, nothing is left to do. Otherwise check the --from flags.\n",
-			ops.LadderMissing, old, there.place())
-		return finished(with, flags, "moved", ops.Result{}, nil)
+		fmt.Fprintf(stdio.err, "%s: %s does not exist %s. If it was removed before, nothing is left to do. Otherwise check the --from flags.\n",
+			ops.LadderMissing, old, otherLadder.brokerLocation())
+		return reportResult(stdio, flags, "moved", ops.Result{}, nil)
 	case missing && !c.Switched:
-		printProblems(with.err, report.Findings, nil)
+		printProblems(stdio.err, report.Findings, nil)
 		return errors.Join(errFindings, errReported)
 	case c.Switched:
-		return c.finish(ctx, from, to, report, journal, there, with)
+		return c.finish(ctx, from, to, report, journal, otherLadder, stdio)
 	}
-	if journal && keepJournal(ctx, to, with) {
+	if journal && declareJournal(ctx, to, stdio) {
 		flags.Journal = true
 	}
-	return begin(ctx, to, report, flags, with)
+	return prepareMigration(ctx, to, report, flags, stdio)
 }
 
-// keepJournal declares a journal for the new ladder. Messages must move without one too, for example
+// declareJournal declares a journal for the new ladder. Messages must move without one too, for example
 // to a broker that has no streams, so a failure is only a warning.
-func keepJournal(ctx context.Context, to *ops.Operator, with streams) (declared bool) {
+func declareJournal(ctx context.Context, to *ops.Operator, stdio streams) (declared bool) {
 	config := to.Ladder().Config()
 	config.Journal = true
 	l, err := ladder.New(config)
@@ -101,14 +101,14 @@ func keepJournal(ctx context.Context, to *ops.Operator, with streams) (declared 
 		err = to.For(l).Declare(ctx)
 	}
 	if err != nil {
-		fmt.Fprintf(with.err, "The old ladder has a journal, but %s got none: %v\n", to.Ladder(), err)
+		fmt.Fprintf(stdio.err, "The old ladder has a journal, but %s got none: %v\n", to.Ladder(), err)
 	}
 	return err == nil
 }
 
-// boundIn returns the destinations that are bound in the old ladder, with the names that they have
+// destinationsToBind returns the destinations that are bound in the old ladder, with the names that they have
 // in the new one.
-func boundIn(report *ops.Report, old, l *ladder.Ladder) []string {
+func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 	var all []string
 	for _, d := range report.Destinations {
 		if d.Destination == old.RetryDestination(d.Target) {
@@ -123,12 +123,12 @@ func boundIn(report *ops.Report, old, l *ladder.Ladder) []string {
 	return slices.Compact(all)
 }
 
-// begin declares and tests the new ladder, and says what to do next.
-func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladderFlags, with streams) error {
+// prepareMigration declares and tests the new ladder, and says what to do next.
+func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladderFlags, stdio streams) error {
 	if err := to.Declare(ctx); err != nil {
 		return err
 	}
-	if err := keepPaused(ctx, to, old, with); err != nil {
+	if err := copyPauses(ctx, to, old, stdio); err != nil {
 		return err
 	}
 	report, err := to.Survey(ctx)
@@ -144,7 +144,7 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 	ready := !report.Has(ops.Error)
 	var canary *ops.CanaryReport
 	if ready {
-		if err := keepIsolated(ctx, to, old, report, with); err != nil {
+		if err := copyIsolation(ctx, to, old, report, stdio); err != nil {
 			return err
 		}
 		// Operators repeat this command, so it does not wait half a minute for five levels.
@@ -159,21 +159,21 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 		next = "Consumers bind their destinations when you deploy them with " + report.Ladder +
 			". Solve any other findings, then run the same command again."
 	}
-	if flags.json() {
-		err = writeJSON(with.out, map[string]any{
+	if flags.wantsJSON() {
+		err = writeJSON(stdio.out, map[string]any{
 			"ok": ready, "findings": report.Findings, "unseen": report.Unseen, "canary": canary, "next": next,
 		})
 	} else {
-		fmt.Fprintf(with.out, "%s is declared\n", report.Ladder)
+		fmt.Fprintf(stdio.out, "%s is declared\n", report.Ladder)
 		if flags.Journal {
-			fmt.Fprintf(with.out, "%s is declared\n", to.Ladder().JournalStream())
+			fmt.Fprintf(stdio.out, "%s is declared\n", to.Ladder().JournalStream())
 		}
-		printProblems(with.out, report.Findings, report.Unseen)
+		printProblems(stdio.out, report.Findings, report.Unseen)
 		if canary != nil {
-			fmt.Fprintln(with.out)
-			err = errors.Join(printCanary(with.out, canary), printPaths(with.out, canary))
+			fmt.Fprintln(stdio.out)
+			err = errors.Join(printCanary(stdio.out, canary), printCanaryPaths(stdio.out, canary))
 		}
-		fmt.Fprintf(with.out, "\n%s\n", next)
+		fmt.Fprintf(stdio.out, "\n%s\n", next)
 	}
 	if err == nil && !ready {
 		return errors.Join(errFindings, errReported)
@@ -181,9 +181,9 @@ func begin(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladder
 	return err
 }
 
-// keepIsolated isolates the queues that are isolated only in the old ladder. A queue also works
+// copyIsolation isolates the queues that are isolated only in the old ladder. A queue also works
 // without that, so other consumers and missing permissions do not stop the migration.
-func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, with streams) error {
+func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, stdio streams) error {
 	l, pending := to.Ladder(), map[string]bool{}
 	for _, d := range old.Destinations {
 		pending[d.Target] = pending[d.Target] || d.Isolated
@@ -197,18 +197,18 @@ func keepIsolated(ctx context.Context, to *ops.Operator, old, now *ops.Report, w
 		pending[queue] = false
 		queues = append(queues, queue)
 	}
-	if err := isolateEach(ctx, to, queues, old.Ladder, with); err != nil {
+	if err := isolateEach(ctx, to, queues, old.Ladder, stdio); err != nil {
 		return err
 	}
 	if old.IsolatesNew && !now.IsolatesNew && l.EntryQueue("any") != "" {
-		fmt.Fprintf(with.err, "Only %s isolates new queues. %s\n", old.Ladder, commandline.Complete("Run `ladder isolate --all`.", l))
+		fmt.Fprintf(stdio.err, "Only %s isolates new queues. %s\n", old.Ladder, commandline.Complete("Run `ladder isolate --all`.", l))
 	}
 	return nil
 }
 
 // isolateEach isolates queues together. One that cannot be isolated stops all others, so it then
 // tries each half.
-func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old string, with streams) error {
+func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old string, stdio streams) error {
 	if len(queues) == 0 {
 		return nil
 	}
@@ -216,29 +216,29 @@ func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old str
 	switch {
 	case err == nil:
 		for _, queue := range queues {
-			fmt.Fprintf(with.err, "%s is isolated in %s\n", queue, to.Ladder())
+			fmt.Fprintf(stdio.err, "%s is isolated in %s\n", queue, to.Ladder())
 		}
 		return nil
 	case !errors.Is(err, ops.ErrOtherConsumers) && !errors.Is(err, ladder.ErrAccessRefused):
 		return err
 	case len(queues) == 1:
-		fmt.Fprintf(with.err, "%s is isolated only in %s: %v. %s\n", queues[0], old, err,
+		fmt.Fprintf(stdio.err, "%s is isolated only in %s: %v. %s\n", queues[0], old, err,
 			commandline.Complete("Solve that, then run `ladder isolate"+suggest.Arguments(suggest.Quote, queues[0])+"`.", to.Ladder()))
 		return nil
 	}
-	if err := isolateEach(ctx, to, queues[:len(queues)/2], old, with); err != nil {
+	if err := isolateEach(ctx, to, queues[:len(queues)/2], old, stdio); err != nil {
 		return err
 	}
-	return isolateEach(ctx, to, queues[len(queues)/2:], old, with)
+	return isolateEach(ctx, to, queues[len(queues)/2:], old, stdio)
 }
 
 // finish empties and removes the old ladder.
 func (c *migrateCommand) finish(
-	ctx context.Context, from, to *ops.Operator, report *ops.Report, journal bool, there *ladderFlags, with streams,
+	ctx context.Context, from, to *ops.Operator, report *ops.Report, journal bool, otherLadder *ladderFlags, stdio streams,
 ) error {
 	old, l := from.Ladder(), to.Ladder()
-	if there.ManagementURL == "" {
-		return errUnseen("the management URL of " + old.String())
+	if otherLadder.ManagementURL == "" {
+		return managementRequiredError("the management URL of " + old.String())
 	}
 	// Check the new ladder again: moved messages must arrive, and so must those that publishers
 	// send to it.
@@ -247,33 +247,33 @@ func (c *migrateCommand) finish(
 		return err
 	}
 	if now.Has(ops.Error) || now.Destinations == nil {
-		printProblems(with.err, now.Findings, now.Unseen)
-		fmt.Fprintf(with.err, "\nNothing was moved. Run the same command without --switched to see what %s lacks.\n", l)
+		printProblems(stdio.err, now.Findings, now.Unseen)
+		fmt.Fprintf(stdio.err, "\nNothing was moved. Run the same command without --switched to see what %s lacks.\n", l)
 		return errors.Join(errFindings, errReported)
 	}
-	moving := question{
-		what:  fmt.Sprintf("Move all messages of %s into %s, and remove %s. No publisher may use it any more", old, l, old),
-		count: func(ctx context.Context) (string, error) { return waitingIn(ctx, from) },
-		word:  old.String(), yes: c.Yes,
+	prompt := confirmPrompt{
+		action:    fmt.Sprintf("Move all messages of %s into %s, and remove %s. No publisher may use it any more", old, l, old),
+		summarize: func(ctx context.Context) (string, error) { return fetchMessageSummary(ctx, from) },
+		answer:    old.String(), skip: c.Yes,
 	}
-	if err := moving.ask(ctx, there, with); err != nil {
+	if err := prompt.ask(ctx, otherLadder, stdio); err != nil {
 		return err
 	}
-	if err := keepIsolated(ctx, to, report, now, with); err != nil {
+	if err := copyIsolation(ctx, to, report, now, stdio); err != nil {
 		return err
 	}
-	warnOfOldPauses(report, now, with)
+	warnOfOldPauses(report, now, stdio)
 	// Move needs all levels, and an interrupted removal may have deleted some.
 	if err := from.Declare(ctx); err != nil {
 		return err
 	}
 	if journal { // the old ladder may have got its journal after the first step
-		keepJournal(ctx, to, with)
+		declareJournal(ctx, to, stdio)
 	}
-	result, err := moveWithParked(ctx, from, to, with)
-	err = finished(with, there, "moved", result, err)
+	result, err := moveWithParked(ctx, from, to, stdio)
+	err = reportResult(stdio, otherLadder, "moved", result, err)
 	if journal && ctx.Err() == nil { // also if the old ladder stays, because some retries have moved
-		if failure := copyJournal(ctx, from, to, with); failure != nil {
+		if failure := copyJournal(ctx, from, to, stdio); failure != nil {
 			return failure
 		}
 	}
@@ -282,45 +282,45 @@ func (c *migrateCommand) finish(
 	}
 	switch {
 	case result.Holding > 0:
-		fmt.Fprintf(with.err, "%s stays with its bindings. Run the same command again when its holding queues are empty. %s\n",
+		fmt.Fprintf(stdio.err, "%s stays with its bindings. Run the same command again when its holding queues are empty. %s\n",
 			old, commandline.Complete("See `ladder inspect`.", old))
 		return err
-	case codeOf(err) == exitFindings:
-		fmt.Fprintf(with.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages, "+
+	case exitCode(err) == exitFindings:
+		fmt.Fprintf(stdio.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages, "+
 			"make room in full queues, then run the same command again.\n", old, l)
 		return err
-	case err != nil || there.json():
+	case err != nil || otherLadder.wantsJSON():
 		return err
 	}
-	return printRemoved(with.out, old, report, journal)
+	return printRemoved(stdio.out, old, report, journal)
 }
 
 // copyJournal copies the notes of the old ladder, and says what to do if that fails.
-func copyJournal(ctx context.Context, from, to *ops.Operator, with streams) error {
+func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) error {
 	old := from.Ladder()
 	if _, err := from.CopyJournal(ctx, to); err != nil {
-		fmt.Fprintf(with.err, "%s stays with its journal, because the notes were not copied. Run the same command again. %s\n",
+		fmt.Fprintf(stdio.err, "%s stays with its journal, because the notes were not copied. Run the same command again. %s\n",
 			old, commandline.Complete("To give the notes up, run `ladder remove`.", old))
 		return err
 	}
-	fmt.Fprintf(with.err, "The notes of %s are copied into %s.\n", old.JournalStream(), to.Ladder().JournalStream())
+	fmt.Fprintf(stdio.err, "The notes of %s are copied into %s.\n", old.JournalStream(), to.Ladder().JournalStream())
 	return nil
 }
 
 // moveWithParked moves the waiting messages, then the parked ones. The parking queues of other
 // formats are not part of their ladders, and stay as they are.
-func moveWithParked(ctx context.Context, from, to *ops.Operator, with streams) (ops.Result, error) {
-	result, err := moveAll(ctx, from, to, with)
+func moveWithParked(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
+	result, err := moveAll(ctx, from, to, stdio)
 	failed := err != nil && result.Holding == 0 // parked messages need not wait for held ones
 	if failed || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
 		return result, err
 	}
-	show, end := progress(with.err, "moved")
+	show, end := startProgress(stdio.err, "moved")
 	parked, parkedErr := from.MoveParked(ctx, to, func(r ops.Result) { show(result.Done + r.Done) })
 	end()
 	if parked.Done > 0 {
-		fmt.Fprintf(with.err, "The parking queue of %s got %s. %s\n",
-			to.Ladder(), countOf(parked.Done, "parked message"), commandline.Complete("See `ladder parking list`.", to.Ladder()))
+		fmt.Fprintf(stdio.err, "The parking queue of %s got %s. %s\n",
+			to.Ladder(), pluralize(parked.Done, "parked message"), commandline.Complete("See `ladder parking list`.", to.Ladder()))
 	}
 	result.Done += parked.Done
 	result.Kept += parked.Kept

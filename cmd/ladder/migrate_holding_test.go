@@ -85,7 +85,7 @@ func TestCanaryPrintsHoldingQueues(t *testing.T) {
 func TestCanaryPrintsPaths(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	require.NoError(t, printPaths(&out, &ops.CanaryReport{Paths: []ops.PathReport{
+	require.NoError(t, printCanaryPaths(&out, &ops.CanaryReport{Paths: []ops.PathReport{
 		{Path: ops.PathHolding, Result: ops.PathSkipped, Detail: "why"}, {Path: ops.PathEntry, Result: ops.PathFailed, Detail: "what"},
 	}}))
 	assert.Equal(t, "\nholding  skipped  why\nentry    FAILED   what\n", out.String())

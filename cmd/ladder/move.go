@@ -11,8 +11,8 @@ import (
 )
 
 type moveCommand struct {
-	To  otherFlags `embed:"" prefix:"to-" envprefix:"LADDER_TO_"`
-	Yes bool       `help:"Skip the confirmation."`
+	To  otherLadderFlags `embed:"" prefix:"to-" envprefix:"LADDER_TO_"`
+	Yes bool             `help:"Skip the confirmation."`
 }
 
 // Help is what kong adds to the command's help.
@@ -30,52 +30,52 @@ Examples:
 }
 
 // Run runs the command.
-func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	from, l, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	there := c.To.after(flags)
-	to, other, err := there.operator()
+	otherLadder := c.To.withDefaults(flags)
+	to, other, err := otherLadder.operator()
 	if err != nil {
 		return fmt.Errorf("the other ladder: %w", err)
 	}
 	defer to.Close()
-	moving := question{
-		what: fmt.Sprintf("Move all messages of %s into %s %s. The publishers of %s must be stopped", l, other, there.place(), l), word: "move", yes: c.Yes,
-		count: func(ctx context.Context) (string, error) { return waitingIn(ctx, from) },
+	prompt := confirmPrompt{
+		action: fmt.Sprintf("Move all messages of %s into %s %s. The publishers of %s must be stopped", l, other, otherLadder.brokerLocation(), l), answer: "move", skip: c.Yes,
+		summarize: func(ctx context.Context) (string, error) { return fetchMessageSummary(ctx, from) },
 	}
-	if err := moving.ask(ctx, flags, with); err != nil {
+	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	result, err := moveAll(ctx, from, to, with)
-	return finished(with, flags, "moved", result, err)
+	result, err := moveAll(ctx, from, to, stdio)
+	return reportResult(stdio, flags, "moved", result, err)
 }
 
 // moveAll moves all messages and shows the progress.
-func moveAll(ctx context.Context, from, to *ops.Operator, with streams) (ops.Result, error) {
-	show, end := progress(with.err, "moved")
+func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
+	show, end := startProgress(stdio.err, "moved")
 	defer end()
 	result, err := from.Move(ctx, to, func(r ops.Result) { show(r.Done) })
-	if held, ok := errors.AsType[*ladder.NotEmptyError](err); ok && result.Holding == 0 {
-		err = notMovedError{held}
+	if notEmpty, ok := errors.AsType[*ladder.NotEmptyError](err); ok && result.Holding == 0 {
+		err = notMovedError{notEmpty}
 	}
 	return result, err
 }
 
 // notMovedError replaces the text of a NotEmptyError, which is about removing a ladder.
-type notMovedError struct{ held *ladder.NotEmptyError }
+type notMovedError struct{ cause *ladder.NotEmptyError }
 
 func (e notMovedError) Error() string {
 	var queues []string
-	for _, name := range sortedKeys(e.held.Messages) {
-		queues = append(queues, fmt.Sprintf("%d of %s", e.held.Messages[name], name))
+	for _, name := range sortedKeys(e.cause.Messages) {
+		queues = append(queues, fmt.Sprintf("%d of %s", e.cause.Messages[name], name))
 	}
 	return "dead-letter workers still hold messages: " + strings.Join(queues, ", ")
 }
 
-func (e notMovedError) Unwrap() error { return e.held }
+func (e notMovedError) Unwrap() error { return e.cause }
 
 type realignCommand struct{ noteFlag }
 
@@ -93,14 +93,14 @@ Example:
 }
 
 // Run runs the command.
-func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	show, end := progress(with.err, "realigned")
+	show, end := startProgress(stdio.err, "realigned")
 	result, err := o.With(flags.intent("all waiting messages", c.Note)).Realign(ctx, func(r ops.Result) { show(r.Done) })
 	end()
-	return finished(with, flags, "realigned", result, notWhole(l, err))
+	return reportResult(stdio, flags, "realigned", result, withMissingLadderHint(l, err))
 }

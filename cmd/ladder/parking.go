@@ -24,19 +24,19 @@ type parkingCommands struct {
 	Policy parkingPolicyCommand `cmd:"" help:"Add a parking queue to a ladder of NServiceBus or Celery."`
 }
 
-// chosen are the flags that choose parked messages.
-type chosen struct {
+// parkedSelection are the flags that choose parked messages.
+type parkedSelection struct {
 	Destination string `help:"Only messages for this destination."`
 	filterFlags
 }
 
-func (c chosen) takes(filter filter) func(ops.Parked) bool {
+func (c parkedSelection) matches(filter filter) func(ops.Parked) bool {
 	return func(p ops.Parked) bool {
-		return (c.Destination == "" || p.Destination == c.Destination) && filter.parked(p)
+		return (c.Destination == "" || p.Destination == c.Destination) && filter.matchesParked(p)
 	}
 }
 
-func (c chosen) String() string {
+func (c parkedSelection) String() string {
 	text := "all messages"
 	if c.Destination != "" {
 		text += fmt.Sprintf(" for %q", c.Destination)
@@ -47,33 +47,33 @@ func (c chosen) String() string {
 type parkingListCommand struct{ listFlags }
 
 // Run runs the command.
-func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	return queueList[ops.Parked]{
-		listFlags: c.listFlags, matches: filter.parked,
+		listFlags: c.listFlags, matches: filter.matchesParked,
 		scan:  func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print: func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
-	}.run(flags, parsed, with)
+	}.run(flags, parsed, stdio)
 }
 
 func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Parked]) error {
-	none := "Nothing is parked."
+	emptyText := "Nothing is parked."
 	switch {
-	case flags.json():
-		return writeJSONList(out, list, func(p ops.Parked) parkedInJSON {
-			return parkedInJSON{p, tables.ForJSON(p.Message.Headers), newBodyInJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
+	case flags.wantsJSON():
+		return writeJSONList(out, list, func(p ops.Parked) parkedJSON {
+			return parkedJSON{p, tables.ForJSON(p.Message.Headers), newBodyJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 		})
-	case flags.csv():
-		return sheet.WriteAll(sheet.Parked(raw(out), time.Local), list)
+	case flags.wantsCSV():
+		return sheet.WriteAll(sheet.Parked(unescaped(out), time.Local), list)
 	case c.isSet():
-		none = "No parked message matches."
+		emptyText = "No parked message matches."
 	}
-	return writeTable(newTable(out, ""), list, none, parkedHeading, parkedRow)
+	return writeTable(newTable(out, ""), list, emptyText, parkedHeading, parkedRow)
 }
 
-type parkedInJSON struct {
+type parkedJSON struct {
 	ops.Parked
 	Headers amqp.Table `json:"headers"`
-	bodyInJSON
+	bodyJSON
 }
 
 // printParked prints parked messages as a table.
@@ -93,11 +93,11 @@ func parkedRow(p ops.Parked) []any {
 	if !p.NotBefore.IsZero() {
 		due = p.NotBefore.Format(time.DateTime)
 	}
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoted(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 }
 
 type parkingReplayCommand struct {
-	chosen
+	parkedSelection
 	replayFlags
 	To string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
 }
@@ -116,7 +116,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
 		return err
@@ -129,16 +129,16 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with
 		return err
 	}
 	defer o.Close()
-	var how []string
+	var details []string
 	if c.To != "" {
-		how = append(how, fmt.Sprintf("to destination %q", c.To))
+		details = append(details, fmt.Sprintf("to destination %q", c.To))
 	}
-	o, verb := c.apply(o.With(flags.intent(filter.inJournal(c.String(), c.how(how...)...), c.Note)), with)
-	takes := c.takes(filter)
-	show, end := progress(with.err, verb)
+	o, verb := c.apply(o.With(flags.intent(filter.describeForJournal(c.String(), c.appendRate(details...)...), c.Note)), stdio)
+	matches := c.matches(filter)
+	show, end := startProgress(stdio.err, verb)
 	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {
 		switch {
-		case !takes(p):
+		case !matches(p):
 			return ""
 		case c.To != "":
 			return c.To
@@ -146,36 +146,36 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, with
 		return p.Destination
 	}, func(r ops.Result) { show(r.Done) })
 	end()
-	return finished(with, flags, verb, filter.explain(result), err)
+	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
 }
 
 type parkingDropCommand struct {
-	chosen
+	parkedSelection
 	dropFlags
 }
 
 // Validate is called by kong. An unset shell variable must not delete all messages.
 func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
-	if c.Destination == "" && slices.ContainsFunc(typedFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
+	if c.Destination == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
 		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)
 	}
 	return nil
 }
 
 // Run runs the command.
-func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
 		return err
 	}
-	o, l, err := flags.operator(logTo(with.err))
+	o, l, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	what := fmt.Sprintf("Delete %s of %s%s", c.chosen, l.ParkingQueue(), filter.String())
-	o = o.With(flags.intent(filter.inJournal(c.String()), c.Note))
-	return dropping(ctx, flags, with, c.dropFlags, what, "parked", filter, c.takes(filter), o,
+	what := fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String())
+	o = o.With(flags.intent(filter.describeForJournal(c.String()), c.Note))
+	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.matches(filter), o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
 			return o.DropParked(ctx, reason, choose)
 		})
@@ -201,7 +201,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, with
 	switch {
 	case c.Apply:
 		change = func(ctx context.Context) error {
-			ctx, cancel := flags.within(ctx)
+			ctx, cancel := flags.withTimeout(ctx)
 			defer cancel()
 			return o.AddParkingPolicy(ctx)
 		}
@@ -225,7 +225,7 @@ func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, with
 		change, word, what = o.RemoveParkingPolicy, "remove", fmt.Sprintf("Remove the policy of exchange %s, and delete queue %s", l.DeliveryExchange(), l.ParkingQueue())
 	}
 	if change != nil {
-		if err := (question{what: what, word: word, yes: c.Yes}).ask(ctx, flags, with); err != nil {
+		if err := (confirmPrompt{action: what, answer: word, skip: c.Yes}).ask(ctx, flags, stdio); err != nil {
 			return err
 		}
 		if err := change(ctx); err != nil {
@@ -233,14 +233,14 @@ func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, with
 		}
 	}
 	switch {
-	case flags.json():
-		return writeJSON(with.out, policy)
+	case flags.wantsJSON():
+		return writeJSON(stdio.out, policy)
 	case c.Apply:
-		_, err = fmt.Fprintf(with.out, "%s now parks unroutable messages in %s\n", l, l.ParkingQueue())
+		_, err = fmt.Fprintf(stdio.out, "%s now parks unroutable messages in %s\n", l, l.ParkingQueue())
 	case c.Remove:
-		_, err = fmt.Fprintf(with.out, "%s no longer parks messages\n", l)
+		_, err = fmt.Fprintf(stdio.out, "%s no longer parks messages\n", l)
 	default:
-		_, err = fmt.Fprintf(with.out, "--apply declares exchange %s and queue %s, then sets the same policy as this command:\n\n  %s\n\nThe policy is not set while \"ladder inspect\" reports alternate-exchange-missing.\n", l.UnroutableExchange(), l.ParkingQueue(), policy.Command())
+		_, err = fmt.Fprintf(stdio.out, "--apply declares exchange %s and queue %s, then sets the same policy as this command:\n\n  %s\n\nThe policy is not set while \"ladder inspect\" reports alternate-exchange-missing.\n", l.UnroutableExchange(), l.ParkingQueue(), policy.Command())
 	}
 	return err
 }

@@ -76,7 +76,7 @@ func offlineDatabase(c *pgx.ConnConfig) *pgx.ConnConfig {
 func offlineCommand(ctx context.Context, arguments ...string) string {
 	var line commandLine
 	var out bytes.Buffer
-	line.steer = offline
+	line.connectionHook = offline
 	line.run(ctx, append([]string{"--management-url=", "--timeout=1s"}, arguments...), streams{strings.NewReader(""), &out, &out})
 	return out.String()
 }
@@ -161,12 +161,12 @@ func TestMangledURLsShowNoPassword(t *testing.T) { //nolint:paralleltest // it r
 	})
 	check("database of the command", "postgres", 1000, func(ctx context.Context, url string, _ *ladder.Connection) []any {
 		flags := ladderFlags{Database: url}
-		config, err := flags.database()
+		config, err := flags.databaseConfig()
 		if err != nil {
 			return []any{err}
 		}
 		_, err = pgx.ConnectConfig(ctx, offlineDatabase(config))
-		return []any{err, flags.timersPlace(config)}
+		return []any{err, flags.timersLocation(config)}
 	})
 	check("command", "amqp", 25, func(ctx context.Context, url string, _ *ladder.Connection) []any {
 		text, err := json.Marshal(map[string]string{"url": url})
@@ -211,7 +211,7 @@ func TestUnusualURLsWork(t *testing.T) {
 		"postgres://me%40corp:p%2F@a:1,[::1]:2/shop?application_name=me@a", "postgres:///shop?host=/cloudsql/a:b:c&password=p@s",
 		"host=a_b user=IAM:me@corp password='a b://c@d' dbname='my shop' options='-c search_path=a,b'",
 	} {
-		_, err := (&ladderFlags{Database: url}).database()
+		_, err := (&ladderFlags{Database: url}).databaseConfig()
 		require.NoError(t, err, url)
 	}
 }

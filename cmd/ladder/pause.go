@@ -46,7 +46,7 @@ type pauseResult struct {
 }
 
 // Run runs the command.
-func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if c.Wait < 0 {
 		return fmt.Errorf("%w: --wait %s: must not be negative", errUsage, c.Wait)
 	}
@@ -67,22 +67,22 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams
 	if err != nil {
 		return err
 	}
-	if !flags.json() {
-		fmt.Fprintf(with.out, "%s is %s, run %s.\n", c.Queue, state, commandline.Complete(commandline.For("resume", c.Queue), l))
+	if !flags.wantsJSON() {
+		fmt.Fprintf(stdio.out, "%s is %s, run %s.\n", c.Queue, state, commandline.Complete(commandline.For("resume", c.Queue), l))
 	}
 	consumers, err := o.AwaitPause(ctx, c.Queue, c.Wait)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s is paused, but its consumers could not be counted: %w", c.Queue, err)
-	case flags.json():
+	case flags.wantsJSON():
 		result.Consumers = consumers
-		err = writeJSON(with.out, result)
+		err = writeJSON(stdio.out, result)
 	case consumers == 0:
-		fmt.Fprintln(with.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.")
+		fmt.Fprintln(stdio.out, "No consumer takes new messages. Each finishes those that it has received, up to its Prefetch.")
 	default:
-		fmt.Fprintf(with.out, "Still at work: %s. A consumer may be finishing its messages, or be on a node that is down: run the command again to see.\n"+
+		fmt.Fprintf(stdio.out, "Still at work: %s. A consumer may be finishing its messages, or be on a node that is down: run the command again to see.\n"+
 			"A consumer ignores the pause if it uses another library or another ladder, or lacks the permission to see the pause.\n",
-			countOf(consumers, "consumer"))
+			pluralize(consumers, "consumer"))
 	}
 	if err == nil && consumers > 0 {
 		return errors.Join(errFindings, errReported)
@@ -96,7 +96,7 @@ type resumeCommand struct {
 }
 
 // Run runs the command.
-func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator()
 	if err != nil {
 		return err
@@ -109,21 +109,21 @@ func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	switch {
 	case err != nil:
 		return err
-	case flags.json():
-		return writeJSON(with.out, map[string]any{"queue": c.Queue, "paused": false, "was_paused": was})
+	case flags.wantsJSON():
+		return writeJSON(stdio.out, map[string]any{"queue": c.Queue, "paused": false, "was_paused": was})
 	case was:
-		fmt.Fprintf(with.out, "%s is resumed. Its consumers take messages again within five seconds.\n", c.Queue)
+		fmt.Fprintf(stdio.out, "%s is resumed. Its consumers take messages again within five seconds.\n", c.Queue)
 	default:
-		fmt.Fprintf(with.out, "%s was not paused. %s\n", c.Queue, commandline.Complete("`ladder inspect` lists the paused queues.", o.Ladder()))
+		fmt.Fprintf(stdio.out, "%s was not paused. %s\n", c.Queue, commandline.Complete("`ladder inspect` lists the paused queues.", o.Ladder()))
 	}
 	return nil
 }
 
-// keepPaused pauses in the new ladder the queues that are paused in the old one. Consumers look only
+// copyPauses pauses in the new ladder the queues that are paused in the old one. Consumers look only
 // at the ladder that they are deployed with.
-func keepPaused(ctx context.Context, to *ops.Operator, old *ops.Report, with streams) error {
+func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
 	if old.Queues == nil {
-		fmt.Fprintf(with.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
+		fmt.Fprintf(stdio.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
 	}
 	for _, q := range old.Queues {
 		if !q.Paused {
@@ -131,11 +131,11 @@ func keepPaused(ctx context.Context, to *ops.Operator, old *ops.Report, with str
 		}
 		switch err := copyPause(ctx, to, q); {
 		case errors.Is(err, ladder.ErrTopologyMissing), errors.Is(err, ladder.ErrInvalidConfig):
-			fmt.Fprintf(with.err, "%s is paused only in %s: %v\n", q.Queue, old.Ladder, err)
+			fmt.Fprintf(stdio.err, "%s is paused only in %s: %v\n", q.Queue, old.Ladder, err)
 		case err != nil:
 			return err
 		default:
-			fmt.Fprintf(with.err, "%s is paused in %s, too. To end the pause, resume it in both ladders.\n", q.Queue, to.Ladder())
+			fmt.Fprintf(stdio.err, "%s is paused in %s, too. To end the pause, resume it in both ladders.\n", q.Queue, to.Ladder())
 		}
 	}
 	return nil
@@ -161,10 +161,10 @@ func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error
 
 // warnOfOldPauses names the pauses that end with the old ladder. The consumers use the new one by
 // now, and may have been resumed there, so pausing them again could be wrong.
-func warnOfOldPauses(old, now *ops.Report, with streams) {
+func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 	for _, q := range old.Queues {
 		if q.Paused && !slices.ContainsFunc(now.Queues, func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }) {
-			fmt.Fprintf(with.err, "%s is paused only in %s. Consumers of %s take its messages.\n", q.Queue, old.Ladder, now.Ladder)
+			fmt.Fprintf(stdio.err, "%s is paused only in %s. Consumers of %s take its messages.\n", q.Queue, old.Ladder, now.Ladder)
 		}
 	}
 }

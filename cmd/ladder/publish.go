@@ -38,7 +38,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	l, err := flags.ladder()
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 		}
 		message.Headers[name] = value
 	}
-	if message.Body, err = c.body(with.in); errors.As(err, new(tooLargeError)) {
+	if message.Body, err = c.body(stdio.in); errors.As(err, new(tooLargeError)) {
 		return fmt.Errorf("%w: the body %w", ladder.ErrMessageTooLarge, err)
 	} else if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	if err != nil {
 		return err
 	}
-	ctx, cancel := flags.within(ctx)
+	ctx, cancel := flags.withTimeout(ctx)
 	defer cancel()
 	due := time.Now().Add(time.Duration(c.Delay))
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare})
@@ -79,17 +79,17 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, with strea
 	err = publisher.PublishAt(ctx, c.Destination, due, message, ladder.WithSlack(slack))
 	err = errors.Join(err, publisher.Close(context.WithoutCancel(ctx)))
 	if err != nil {
-		return notWhole(l, err)
+		return withMissingLadderHint(l, err)
 	}
-	if flags.json() {
-		return writeJSON(with.out, map[string]any{"message_id": message.MessageId, "destination": c.Destination, "not_before": due})
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, map[string]any{"message_id": message.MessageId, "destination": c.Destination, "not_before": due})
 	}
-	_, err = fmt.Fprintf(with.out, "%s is confirmed, for %s at %s\n", message.MessageId, c.Destination, due.Format(time.DateTime))
+	_, err = fmt.Fprintf(stdio.out, "%s is confirmed, for %s at %s\n", message.MessageId, c.Destination, due.Format(time.DateTime))
 	return err
 }
 
-// notWhole adds the likely cause to an error about a missing object.
-func notWhole(l *ladder.Ladder, err error) error {
+// withMissingLadderHint adds the likely cause to an error about a missing object.
+func withMissingLadderHint(l *ladder.Ladder, err error) error {
 	if !errors.Is(err, ladder.ErrTopologyMissing) {
 		return err
 	}
@@ -102,7 +102,7 @@ func checkDelay(l *ladder.Ladder, delay duration) error {
 		return fmt.Errorf("%w: the delay %s is negative", errUsage, delay)
 	}
 	if _, err := l.Units(time.Duration(delay)); err != nil {
-		return fmt.Errorf("%w: %s is longer than the %s of %s: use more levels", ladder.ErrDelayTooLong, delay, inWords(l.Horizon()), l)
+		return fmt.Errorf("%w: %s is longer than the %s of %s: use more levels", ladder.ErrDelayTooLong, delay, formatDuration(l.Horizon()), l)
 	}
 	return nil
 }
@@ -110,11 +110,11 @@ func checkDelay(l *ladder.Ladder, delay duration) error {
 func (c *publishCommand) body(in io.Reader) ([]byte, error) {
 	switch {
 	case c.BodyFile != "":
-		return readFile(c.BodyFile, maxBody)
+		return readFile(c.BodyFile, maxBodyBytes)
 	case c.Body != nil:
 		return []byte(*c.Body), nil
 	case isTerminal(in):
 		return nil, fmt.Errorf("%w: the body is missing: pass --body or --body-file, or pipe it to the standard input", errUsage)
 	}
-	return readAll(in, maxBody)
+	return readAll(in, maxBodyBytes)
 }

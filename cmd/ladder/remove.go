@@ -25,8 +25,8 @@ deletes it with all its notes, even without --journal.`
 }
 
 // Run runs the command.
-func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	o, l, err := flags.operator(logTo(with.err))
+func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	o, l, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
@@ -35,13 +35,13 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if c.Force {
 		what = fmt.Sprintf("Remove %s with all messages in it", l)
 	} else if flags.ManagementURL == "" {
-		return fmt.Errorf("%w. Or delete them with --force", errUnseen("--management-url"))
+		return fmt.Errorf("%w. Or delete them with --force", managementRequiredError("--management-url"))
 	}
 	if l.Config().Format != ladder.FormatLadder {
 		what += ", for all programs that use it"
 	}
-	removing := question{what: what, word: l.String(), yes: c.Yes, count: func(ctx context.Context) (string, error) { return lostWith(ctx, o) }}
-	if err := removing.ask(ctx, flags, with); err != nil {
+	prompt := confirmPrompt{action: what, answer: l.String(), skip: c.Yes, summarize: func(ctx context.Context) (string, error) { return fetchRemovalSummary(ctx, o) }}
+	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
 	report, err := o.Survey(ctx)
@@ -52,7 +52,7 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if gone, err := isGone(ctx, o, report); err != nil {
 		return err
 	} else if gone && !journal {
-		printProblems(with.err, report.Findings, nil)
+		printProblems(stdio.err, report.Findings, nil)
 		return errors.Join(errFindings, errReported)
 	}
 	if c.Force {
@@ -63,10 +63,10 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, with stream
 	if err != nil {
 		return err
 	}
-	if flags.json() {
-		return writeJSON(with.out, map[string]any{"ladder": l.String(), "removed": true})
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, map[string]any{"ladder": l.String(), "removed": true})
 	}
-	return printRemoved(with.out, l, report, journal)
+	return printRemoved(stdio.out, l, report, journal)
 }
 
 // hasJournal tells whether a ladder is known to have a journal. A user who may not look for it
@@ -82,7 +82,7 @@ func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 // isGone tells whether no queue is left of a ladder, not even its holding or entry queues. It
 // ignores the journal.
 func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
-	if !has(report.Findings, ops.LadderMissing) {
+	if !hasFinding(report.Findings, ops.LadderMissing) {
 		return false, nil
 	}
 	left, err := o.HasHolding(ctx)
@@ -104,29 +104,29 @@ func printRemoved(out io.Writer, l *ladder.Ladder, report *ops.Report, journal b
 	return err
 }
 
-// waitingIn says how many messages are in a ladder.
-func waitingIn(ctx context.Context, o *ops.Operator) (string, error) {
+// fetchMessageSummary says how many messages are in a ladder.
+func fetchMessageSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	report, err := o.Survey(ctx)
 	if err != nil {
 		return "", err
 	}
-	return waitingOf(report), nil
+	return messageSummary(report), nil
 }
 
-// lostWith says what a removal would delete.
-func lostWith(ctx context.Context, o *ops.Operator) (string, error) {
+// fetchRemovalSummary says what a removal would delete.
+func fetchRemovalSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	report, err := o.Survey(ctx)
 	if err != nil {
 		return "", err
 	}
 	if hasJournal(ctx, o, report) {
-		return waitingOf(report) + "; the journal is deleted with all its notes", nil
+		return messageSummary(report) + "; the journal is deleted with all its notes", nil
 	}
-	return waitingOf(report), nil
+	return messageSummary(report), nil
 }
 
-func waitingOf(report *ops.Report) string {
-	text := fmt.Sprintf("%d messages wait, %s are parked", report.Waiting, count(report.Parking.Ready))
+func messageSummary(report *ops.Report) string {
+	text := fmt.Sprintf("%d messages wait, %s are parked", report.Waiting, formatCount(report.Parking.Ready))
 	if len(report.Unseen) > 0 {
 		text = "at least " + text
 	}

@@ -19,7 +19,7 @@ import (
 
 func TestReplayFlags(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 3, func(int) string { return "{}" })
+	s := newFailedFixture(t, 3, func(int) string { return "{}" })
 	_, err := s.ch.QueueDeclare("mail", true, false, false, false, nil)
 	require.NoError(t, err)
 	for _, wrong := range []string{"--rate=0", "--rate=NaN", "--to=", "--to=mailer.failed"} {
@@ -33,7 +33,7 @@ func TestReplayFlags(t *testing.T) {
 
 func TestCompressedBodies(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 0, nil)
+	s := newFailedFixture(t, 0, nil)
 	for _, m := range [][2]string{{"41", "gzip"}, {"42", "gzip"}, {"43", "br"}} {
 		var body bytes.Buffer
 		w := gzip.NewWriter(&body)
@@ -71,7 +71,7 @@ func TestCompressedBodies(t *testing.T) {
 
 func TestListsShowWhereAMessageCameFrom(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 0, nil)
+	s := newFailedFixture(t, 0, nil)
 	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{Headers: amqp.Table{
 		ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: "busy", ladder.HeaderDestination: "order.created",
 		"ladder.origin": amqp.Table{

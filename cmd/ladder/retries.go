@@ -20,22 +20,22 @@ type retriesCommands struct {
 	Holds retriesHoldsCommand `cmd:"" help:"List the queues whose consumers hold back, since when and why."`
 }
 
-// needsJournal is part of the help of each command that reads the journal.
-const needsJournal = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
+// needsJournalHelp is part of the help of each command that reads the journal.
+const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
 journal keeps them for seven days by default. Times are in this machine's zone.`
 
-const retriesAreFixed = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
+const retriesAreFixedHelp = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
 
 // Help is what kong adds to the command's help.
-func (retriesCommands) Help() string { return needsJournal + "\n\n" + retriesAreFixed }
+func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retriesAreFixedHelp }
 
-// anyQueue is the optional argument of the commands for retries.
-type anyQueue struct {
+// optionalQueueArgument is the optional argument of the commands for retries.
+type optionalQueueArgument struct {
 	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer. Default: all queues."`
 }
 
 type retriesListCommand struct {
-	anyQueue
+	optionalQueueArgument
 	noteFilterFlags
 	rowsFlag
 }
@@ -43,9 +43,9 @@ type retriesListCommand struct {
 // Help is what kong adds to the command's help.
 func (retriesListCommand) Help() string {
 	return `Lists the last attempt of each message that waits, with the next retry first. The filters apply to the note of that attempt.
-A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesAreFixed + `
+A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesAreFixedHelp + `
 
-` + needsJournal + `
+` + needsJournalHelp + `
 
 Examples:
   ladder retries list
@@ -53,30 +53,30 @@ Examples:
 }
 
 // Run runs the command.
-func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filterFlags(c.noteFilterFlags), queue: c.Queue}
 	r, err := request.read(ctx, flags, parsed)
 	if err != nil {
 		return err
 	}
 	var total, overdue int
-	rows, err := listForm[ops.Note]{
-		sheet: sheet.Retries, none: request.none("No message waits for a retry.", "No waiting retry matches."),
+	rows, err := listFormat[ops.Note]{
+		newCSVWriter: sheet.Retries, emptyText: request.emptyText("No message waits for a retry.", "No waiting retry matches."),
 		heading: []any{"message", "queue", "destination", "attempt", "next due", "", "reason"},
 		row: func(n ops.Note) []any {
 			when := commandline.FromNow(n.Next.Sub(r.At))
 			if n.Overdue {
 				when += ", overdue"
 			}
-			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, clock(n.Next), when, excerpt(n.Reason)}
+			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, formatLocalTime(n.Next), when, excerpt(n.Reason)}
 		},
-	}.print(with.out, flags, func(yield func(ops.Note) bool) {
+	}.print(stdio.out, flags, func(yield func(ops.Note) bool) {
 		for n := range r.Retries(r.query) {
 			if n.Overdue {
 				overdue++
 			}
 			total++
-			if total <= r.most && !yield(n) {
+			if total <= r.limit && !yield(n) {
 				return
 			}
 		}
@@ -84,30 +84,30 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 	if err != nil {
 		return err
 	}
-	if !flags.json() && !flags.csv() {
-		printRetriesTotal(with.out, r, total, overdue)
+	if !flags.wantsJSON() && !flags.wantsCSV() {
+		printRetriesTotal(stdio.out, r, total, overdue)
 	}
-	reportCut(with.err, total-rows, "more message")
-	r.reportGaps(with.err, overdue)
+	reportOmittedRows(stdio.err, total-rows, "more message")
+	r.reportGaps(stdio.err, overdue)
 	return nil
 }
 
 // printRetriesTotal ends the list with its total, and with the queues that hold back.
-func printRetriesTotal(out io.Writer, r reading, total, overdue int) {
+func printRetriesTotal(out io.Writer, r journalView, total, overdue int) {
 	switch {
 	case overdue > 0:
-		fmt.Fprintf(out, "\nTotal: %s waiting for a retry, %d overdue.\n", countOf(total, "message"), overdue)
+		fmt.Fprintf(out, "\nTotal: %s waiting for a retry, %d overdue.\n", pluralize(total, "message"), overdue)
 	case total > 0:
-		fmt.Fprintf(out, "\nTotal: %s waiting for a retry.\n", countOf(total, "message"))
+		fmt.Fprintf(out, "\nTotal: %s waiting for a retry.\n", pluralize(total, "message"))
 	}
 	for _, h := range r.Holds(ops.Query{Queue: r.query.Queue}) {
-		line := fmt.Sprintf("%s has been holding back since %s (%s): %s", h.Queue, clock(h.Since), commandline.FromNow(h.Since.Sub(r.At)), excerpt(h.Reason))
-		fmt.Fprintln(out, harmless(line, ""))
+		line := fmt.Sprintf("%s has been holding back since %s (%s): %s", h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), excerpt(h.Reason))
+		fmt.Fprintln(out, escapeControls(line, ""))
 	}
 }
 
 type retriesCountCommand struct {
-	anyQueue
+	optionalQueueArgument
 	Per *duration `help:"Count for each period of this length, such as 10m, 1h or 1d. Default: one total for each queue and cause." placeholder:"DURATION"`
 	noteFilterFlags
 	rowsFlag
@@ -119,7 +119,7 @@ func (retriesCountCommand) Help() string {
 what happened after the attempt: the message was retried, was postponed without counting the attempt, or went to the failed
 queue. With --per, the command lists the latest periods if there are more rows than --most.
 
-` + needsJournal + `
+` + needsJournalHelp + `
 
 Examples:
   ladder retries count
@@ -127,8 +127,8 @@ Examples:
 }
 
 // Run runs the command.
-func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
-	period := time.Duration(given(c.Per))
+func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	period := time.Duration(valueOrZero(c.Per))
 	if c.Per != nil && period < time.Minute {
 		return fmt.Errorf("%w: --per %s: must be at least 1m", errUsage, c.Per)
 	}
@@ -137,40 +137,40 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	if err != nil {
 		return err
 	}
-	first := 0
+	firstColumn := 0
 	if c.Per == nil {
-		first = 1 // without the column of periods
+		firstColumn = 1 // without the column of periods
 	}
 	all := r.Failures(r.query, period, time.Local)
-	rows, err := listForm[ops.Failures]{
-		sheet: sheet.Failures, none: request.none("The journal has no failed attempts.", "No failed attempt matches."),
-		heading: []any{"from", "queue", "attempts", "retried", "postponed", "failed", "last", "cause"}[first:],
+	rows, err := listFormat[ops.Failures]{
+		newCSVWriter: sheet.Failures, emptyText: request.emptyText("The journal has no failed attempts.", "No failed attempt matches."),
+		heading: []any{"from", "queue", "attempts", "retried", "postponed", "failed", "last", "cause"}[firstColumn:],
 		row: func(f ops.Failures) []any {
-			return []any{clock(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, clock(f.Last), excerpt(f.Cause)}[first:]
+			return []any{formatLocalTime(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, formatLocalTime(f.Last), excerpt(f.Cause)}[firstColumn:]
 		},
-	}.print(with.out, flags, slices.Values(latestPeriods(all, r.most)))
+	}.print(stdio.out, flags, slices.Values(latestPeriods(all, r.limit)))
 	if err != nil {
 		return err
 	}
-	reportCut(with.err, len(all)-rows, "more row")
-	r.reportGaps(with.err, r.overdue())
+	reportOmittedRows(stdio.err, len(all)-rows, "more row")
+	r.reportGaps(stdio.err, r.countOverdue())
 	return nil
 }
 
 // latestPeriods returns the whole periods at the end that fit into most rows. If not even the last
 // period fits, it returns the first rows of that, which have the most attempts.
-func latestPeriods(all []ops.Failures, most int) []ops.Failures {
+func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 	start := 0
-	for i := 1; i < len(all) && len(all)-start > most; i++ {
+	for i := 1; i < len(all) && len(all)-start > limit; i++ {
 		if !all[i].From.Equal(all[i-1].From) {
 			start = i
 		}
 	}
-	return all[start:][:min(len(all)-start, most)]
+	return all[start:][:min(len(all)-start, limit)]
 }
 
 type retriesHoldsCommand struct {
-	anyQueue
+	optionalQueueArgument
 	Search []string `sep:"none" help:"Only queues with this text in their name or their reason. Letter case does not matter." placeholder:"TEXT"`
 	Except []string `sep:"none" help:"Only queues without this text. Can be repeated." placeholder:"TEXT"`
 	Since  []string `sep:"none" help:"Only queues that began to hold back at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
@@ -183,29 +183,29 @@ func (retriesHoldsCommand) Help() string {
 	return `A consumer holds back after its handler has returned ladder.Unavailable. If its program is killed during that time,
 the queue stays in this list for up to three more minutes.
 
-` + needsJournal
+` + needsJournalHelp
 }
 
 // Run runs the command.
-func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
+func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	filters := filterFlags{Search: c.Search, Except: c.Except, Since: c.Since, Until: c.Until}
-	request := journalRequest{rowsFlag: c.rowsFlag, filters: filters, queue: c.Queue, whole: true}
+	request := journalRequest{rowsFlag: c.rowsFlag, filters: filters, queue: c.Queue, readFromStart: true}
 	r, err := request.read(ctx, flags, parsed)
 	if err != nil {
 		return err
 	}
 	all := r.Holds(r.query)
-	rows, err := listForm[ops.Hold]{
-		sheet: sheet.Holds, none: request.none("No queue holds back.", "No queue that holds back matches."),
+	rows, err := listFormat[ops.Hold]{
+		newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
 		heading: []any{"queue", "since", "", "consumers", "reason"},
 		row: func(h ops.Hold) []any {
-			return []any{h.Queue, clock(h.Since), commandline.FromNow(h.Since.Sub(r.At)), h.Consumers, excerpt(h.Reason)}
+			return []any{h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), h.Consumers, excerpt(h.Reason)}
 		},
-	}.print(with.out, flags, slices.Values(all[:min(len(all), r.most)]))
+	}.print(stdio.out, flags, slices.Values(all[:min(len(all), r.limit)]))
 	if err != nil {
 		return err
 	}
-	reportCut(with.err, len(all)-rows, "more queue")
-	r.reportGaps(with.err, 0)
+	reportOmittedRows(stdio.err, len(all)-rows, "more queue")
+	r.reportGaps(stdio.err, 0)
 	return nil
 }

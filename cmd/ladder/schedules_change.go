@@ -23,7 +23,7 @@ func (a *scheduleArguments) name() string {
 // A scheduleChange is a method of Timers that changes a schedule, and reports whether it exists.
 type scheduleChange func(*timer.Timers, context.Context, timer.DB, string, string) (bool, error)
 
-func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, with streams, kind ops.ActionKind, change scheduleChange, done string) error {
+func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, stdio streams, kind ops.ActionKind, change scheduleChange, done string) error {
 	var found bool
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		found, err = change(timers, ctx, db, a.Destination, a.Key)
@@ -33,11 +33,11 @@ func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, with 
 		return err
 	}
 	if found {
-		defer flags.noteTimers(ctx, timersAction{kind, "the " + a.name(), a.Note, 1})
+		defer flags.recordTimersAction(ctx, timersAction{kind, "the " + a.name(), a.Note, 1})
 	} else {
 		done = fmt.Sprintf("There is no %s. %s lists the schedules.", a.name(), commandline.For("timers schedules"))
 	}
-	return timersOutcome{done, map[string]bool{"found": found}, !found}.print(flags, with)
+	return timersOutcome{done, map[string]bool{"found": found}, !found}.print(flags, stdio)
 }
 
 type timersRunCommand struct {
@@ -57,12 +57,12 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	running := question{what: fmt.Sprintf("Send an extra run of the %s now", c.name()), word: "run", yes: c.Yes}
-	if err := running.askAboutTimers(ctx, flags, with); err != nil {
+func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	prompt := confirmPrompt{action: fmt.Sprintf("Send an extra run of the %s now", c.name()), answer: "run", skip: c.Yes}
+	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
-	return c.apply(ctx, flags, with, "run schedule", (*timer.Timers).RunNow, "An extra run is due now, and a relay will send it. The regular runs stay as they are.")
+	return c.apply(ctx, flags, stdio, "run schedule", (*timer.Timers).RunNow, "An extra run is due now, and a relay will send it. The regular runs stay as they are.")
 }
 
 type timersPauseCommand struct{ scheduleArguments }
@@ -77,17 +77,17 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersPauseCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	return c.apply(ctx, flags, with, "pause schedule", (*timer.Timers).PauseRepeat, `The schedule is paused until "ladder timers resume". Runs that are already on their way still arrive.`)
+func (c *timersPauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	return c.apply(ctx, flags, stdio, "pause schedule", (*timer.Timers).PauseRepeat, `The schedule is paused until "ladder timers resume". Runs that are already on their way still arrive.`)
 }
 
 type timersResumeCommand struct{ scheduleArguments }
 
-const missedRuns = "If it has missed runs, one run comes at once for all of them, unless SkipLate drops it."
+const missedRunsHint = "If it has missed runs, one run comes at once for all of them, unless SkipLate drops it."
 
 // Help is what kong adds to the command's help.
 func (timersResumeCommand) Help() string {
-	return `The schedule runs again. ` + missedRuns + `
+	return `The schedule runs again. ` + missedRunsHint + `
 Exits with 1 if there is no such schedule.
 
 Examples:
@@ -95,8 +95,8 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersResumeCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	return c.apply(ctx, flags, with, "resume schedule", (*timer.Timers).ResumeRepeat, "The schedule is active. "+missedRuns)
+func (c *timersResumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	return c.apply(ctx, flags, stdio, "resume schedule", (*timer.Timers).ResumeRepeat, "The schedule is active. "+missedRunsHint)
 }
 
 type timersEndCommand struct {
@@ -104,11 +104,11 @@ type timersEndCommand struct {
 	Yes bool `help:"Skip the confirmation."`
 }
 
-const createdAgain = "A program that calls Repeat at its start creates it again."
+const recreatedHint = "A program that calls Repeat at its start creates it again."
 
 // Help is what kong adds to the command's help.
 func (timersEndCommand) Help() string {
-	return `The schedule and its unsendable runs are deleted. ` + createdAgain + `
+	return `The schedule and its unsendable runs are deleted. ` + recreatedHint + `
 Use "ladder timers pause" to stop such a schedule. Runs that are already on their way still arrive.
 Exits with 1 if there is no such schedule.
 
@@ -117,10 +117,10 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
-	ending := question{what: "Delete the " + c.name() + " and its unsendable runs", word: "end", yes: c.Yes}
-	if err := ending.askAboutTimers(ctx, flags, with); err != nil {
+func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	prompt := confirmPrompt{action: "Delete the " + c.name() + " and its unsendable runs", answer: "end", skip: c.Yes}
+	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
-	return c.apply(ctx, flags, with, "end schedule", (*timer.Timers).EndRepeat, "The schedule and its unsendable runs are deleted. "+createdAgain)
+	return c.apply(ctx, flags, stdio, "end schedule", (*timer.Timers).EndRepeat, "The schedule and its unsendable runs are deleted. "+recreatedHint)
 }

@@ -37,15 +37,15 @@ type explainedSchedule struct {
 }
 
 // Run runs the command.
-func (c *timersExplainCommand) Run(flags *ladderFlags, with streams) error {
+func (c *timersExplainCommand) Run(flags *ladderFlags, stdio streams) error {
 	e, err := c.explain()
 	if err != nil {
 		return fmt.Errorf("%w: %s", errUsage, strings.TrimPrefix(err.Error(), "ladder: "))
 	}
-	if flags.json() {
-		return writeJSON(with.out, e)
+	if flags.wantsJSON() {
+		return writeJSON(stdio.out, e)
 	}
-	return e.print(with.out)
+	return e.print(stdio.out)
 }
 
 func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
@@ -57,7 +57,7 @@ func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
 	case c.Most < 1 || c.Most > 1000:
 		return e, fmt.Errorf("--most %d: must be from 1 to 1000", c.Most)
 	}
-	schedule := timer.Recurring{Cron: c.Cron[0], Zone: given(c.Zone)}
+	schedule := timer.Recurring{Cron: c.Cron[0], Zone: valueOrZero(c.Zone)}
 	runs, err := schedule.NextRuns(time.Now(), c.Most)
 	if err != nil {
 		return e, err
@@ -83,7 +83,7 @@ func (e explainedSchedule) print(out io.Writer) error {
 	for i, run := range e.Next {
 		since := "-"
 		if i > 0 {
-			since = inWords(run.Sub(e.Next[i-1]))
+			since = formatDuration(run.Sub(e.Next[i-1]))
 		}
 		t.row(run.Format("Mon 2006-01-02 15:04:05 MST"), run.UTC().Format(time.DateTime), since)
 	}

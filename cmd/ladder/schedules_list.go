@@ -46,7 +46,7 @@ type listedSchedule struct {
 	State string `json:"state"`
 }
 
-func listSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
+func newListedSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
 	for i, next := range e.Next {
 		e.Next[i] = next.Local()
 	}
@@ -63,50 +63,50 @@ func listSchedule(destination string, e timer.ScheduleEntry) listedSchedule {
 }
 
 // Run runs the command.
-func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
-	most, err := limitOf(c.Most, flags, parsed)
+func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	limit, err := rowLimit(c.Most, flags, parsed)
 	if err := cmp.Or(err, checkNotBlank("search", c.Search)); err != nil {
 		return err
 	}
 	var overdue, unreadable bool
-	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Stopped: c.Stopped}
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: valueOrZero(c.Search), Stopped: c.Stopped}
 	err = pagedList[timer.ScheduleEntry, listedSchedule]{
-		what: "schedules", destination: c.Destination, options: options, most: most,
-		page: (*timer.Timers).Schedules,
-		key:  func(e timer.ScheduleEntry) string { return e.Key },
+		pluralNoun: "schedules", destination: c.Destination, options: options, limit: limit,
+		fetchPage: (*timer.Timers).Schedules,
+		key:       func(e timer.ScheduleEntry) string { return e.Key },
 		row: func(destination string, e timer.ScheduleEntry) listedSchedule {
-			s := listSchedule(destination, e)
+			s := newListedSchedule(destination, e)
 			overdue, unreadable = overdue || s.Overdue, unreadable || s.Error != ""
 			return s
 		},
 		print: func(out io.Writer, list iter.Seq[listedSchedule]) error { return printSchedules(out, flags, list) },
-	}.run(ctx, flags, with)
+	}.run(ctx, flags, stdio)
 	if err != nil {
 		return err
 	}
 	if overdue {
-		fmt.Fprintln(with.err, "A schedule is overdue. Check that a relay is running, and read its log.")
+		fmt.Fprintln(stdio.err, "A schedule is overdue. Check that a relay is running, and read its log.")
 	}
 	if unreadable {
-		fmt.Fprintln(with.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")
+		fmt.Fprintln(stdio.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")
 	}
 	return nil
 }
 
 func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSchedule]) error {
 	switch {
-	case flags.json():
+	case flags.wantsJSON():
 		return writeJSONList(out, list, func(s listedSchedule) listedSchedule { return s })
-	case flags.csv():
+	case flags.wantsCSV():
 		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone"}
-		return sheet.WriteAll(sheet.New(raw(out), heading, listedSchedule.record), list)
+		return sheet.WriteAll(sheet.New(unescaped(out), heading, listedSchedule.csvRecord), list)
 	}
 	heading := []any{"destination", "key", "cron", "zone", "skip late", "state", "next run (this machine's zone)", "", "then", "error"}
-	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.cells)
+	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.tableRow)
 }
 
-// record returns the fields for CSV.
-func (s listedSchedule) record() []string {
+// csvRecord returns the fields for CSV.
+func (s listedSchedule) csvRecord() []string {
 	record := []string{s.Destination, s.Key, s.Cron, s.Zone, strconv.FormatFloat(s.SkipLate.Seconds(), 'f', -1, 64), s.State, s.Error}
 	var runs [3]time.Time
 	copy(runs[:], s.Next)
@@ -117,9 +117,9 @@ func (s listedSchedule) record() []string {
 	return record
 }
 
-// cells returns the cells for a table. Each time names its zone, because clocks can change between
+// tableRow returns the cells for a table. Each time names its zone, because clocks can change between
 // two runs.
-func (s listedSchedule) cells() []any {
+func (s listedSchedule) tableRow() []any {
 	layout := "2006-01-02 15:04 MST"
 	if slices.ContainsFunc(s.Next, func(at time.Time) bool { return at.Second() != 0 }) {
 		layout = "2006-01-02 15:04:05 MST"
@@ -130,20 +130,20 @@ func (s listedSchedule) cells() []any {
 	}
 	skipLate := "-"
 	if s.SkipLate > 0 {
-		skipLate = inWords(s.SkipLate)
+		skipLate = formatDuration(s.SkipLate)
 	}
 	then := cmp.Or(strings.Join(runs[1:], ", "), "-")
 	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, runs[0], commandline.FromNow(time.Until(s.Next[0])), then, errorCell(s.Error)}
 }
 
-// hintAtSchedules tells the user of a command for timers about schedules that match. It ignores
+// printSchedulesHint tells the user of a command for timers about schedules that match. It ignores
 // errors, because these commands also work without the table of schedules.
-func hintAtSchedules(ctx context.Context, flags *ladderFlags, with streams, destination string, options timer.ListOptions) {
+func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, destination string, options timer.ListOptions) {
 	options.Limit = 1
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, destination, options)
 		if len(found) > 0 {
-			fmt.Fprintf(with.err, "There are matching schedules, which this command leaves out: see %s.\n", commandline.For("timers schedules", destination))
+			fmt.Fprintf(stdio.err, "There are matching schedules, which this command leaves out: see %s.\n", commandline.For("timers schedules", destination))
 		}
 		return err
 	})

@@ -15,13 +15,13 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-func (s *timerSite) repeat(destination, key string) {
+func (s *timerFixture) repeat(destination, key string) {
 	s.Helper()
 	_, err := s.timers.Repeat(s.Context(), s.pool, timer.Recurring{Destination: destination, Key: key, Cron: "30 8 1 1 *", Zone: "Asia/Kathmandu", SkipLate: time.Hour})
 	require.NoError(s, err)
 }
 
-func (s *timerSite) schedules(arguments ...string) (listed []listedSchedule) {
+func (s *timerFixture) schedules(arguments ...string) (listed []listedSchedule) {
 	s.Helper()
 	r := s.do(append([]string{"schedules", "-o", "json"}, arguments...)...)
 	require.Equal(s, 0, r.code, r.err)
@@ -31,7 +31,7 @@ func (s *timerSite) schedules(arguments ...string) (listed []listedSchedule) {
 
 func TestSchedulesAreListed(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	assert.Equal(t, ran{0, "There are no such schedules.\n", ""}, s.do("schedules"))
 	s.repeat("billing", "active")
 	for _, key := range []string{"overdue", "paused", "unreadable" + strings.ToValidUTF8(hostile, "") + "\n"} {
@@ -67,7 +67,7 @@ func TestSchedulesAreListed(t *testing.T) {
 
 func TestSchedulesOfManyDestinations(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.repeat("a", "first")
 	s.exec(`INSERT INTO ladder.recurring SELECT 'd' || 1000 + i / 2, 'k' || i % 2, cron, zone, skip_late, paused, next, content_type, headers, body
 		FROM ladder.recurring, generate_series(0, 239) AS i`)
@@ -81,7 +81,7 @@ func TestSchedulesOfManyDestinations(t *testing.T) {
 
 func TestSchedulesAreChanged(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.repeat("reminders", "a")
 	assert.Equal(t, 0, s.do("pause", "reminders", "a").code)
 	assert.True(t, s.schedules()[0].Paused)
@@ -110,7 +110,7 @@ func TestSchedulesAreChanged(t *testing.T) {
 }
 
 // withoutSchedules checks that commands for schedules fail, and that those for timers work.
-func (s *timerSite) withoutSchedules(code int, says string) {
+func (s *timerFixture) withoutSchedules(code int, says string) {
 	s.Helper()
 	for _, line := range []string{"schedules", "run a b --yes", "pause a b", "resume a b", "end a b --yes"} {
 		r := s.do(strings.Fields(line)...)
@@ -126,7 +126,7 @@ func (s *timerSite) withoutSchedules(code int, says string) {
 
 func TestSchedulesNeedMigrate(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.exec(`DROP TABLE ladder.recurring; DROP VIEW ladder.timers_version_2`)
 	s.withoutSchedules(2, "call Migrate")
 	assert.Contains(t, s.do("pause", "a", "b", "--schema", "nowhere").err, "there are no timer tables")
@@ -134,7 +134,7 @@ func TestSchedulesNeedMigrate(t *testing.T) {
 
 func TestSchedulesNeedAGrant(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	role := s.schema
 	s.exec("CREATE ROLE " + role + " ROLE CURRENT_USER")
 	t.Cleanup(func() {

@@ -22,20 +22,20 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A failedSite has a ladder, the queue mailer and its failed queue.
-type failedSite struct {
+// A failedFixture has a ladder, the queue mailer and its failed queue.
+type failedFixture struct {
 	*testing.T
 	flags []string
 	ch    *amqp.Channel
 }
 
-// firstFailure is when message 0 of a failedSite failed. The others follow a minute apart.
+// firstFailure is when message 0 of a failedFixture failed. The others follow a minute apart.
 var firstFailure = time.Date(2026, 1, 14, 9, 0, 0, 0, time.Local)
 
-func newFailedSite(t *testing.T, count int, body func(i int) string) failedSite {
+func newFailedFixture(t *testing.T, count int, body func(i int) string) failedFixture {
 	t.Helper()
 	flags, address := at(t)
-	s := failedSite{t, append(flags, "--levels=1", "--queue-type=classic"), channel(t, address)}
+	s := failedFixture{t, append(flags, "--levels=1", "--queue-type=classic"), channel(t, address)}
 	require.Zero(t, s.do("declare").code)
 	for _, queue := range []string{"mailer", "mailer.failed"} {
 		_, err := s.ch.QueueDeclare(queue, true, false, false, false, nil)
@@ -53,13 +53,13 @@ func newFailedSite(t *testing.T, count int, body func(i int) string) failedSite 
 	return s
 }
 
-func (s failedSite) do(arguments ...string) ran {
+func (s failedFixture) do(arguments ...string) ran {
 	s.Helper()
 	return command(s.T, slices.Concat(s.flags, arguments)...)
 }
 
 // await waits until a queue has count messages and no reader.
-func (s failedSite) await(queue string, count int) {
+func (s failedFixture) await(queue string, count int) {
 	s.Helper()
 	eventually(s.T, func() bool {
 		state, err := s.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
@@ -88,7 +88,7 @@ func rowsOf(t *testing.T, r ran) (rows []map[string]string) {
 
 func TestDropSomeAndReplayTheRest(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 3000, func(i int) string {
+	s := newFailedFixture(t, 3000, func(i int) string {
 		if i%15 == 0 {
 			return `{"name":"M\u00fcller"}`
 		}
@@ -112,7 +112,7 @@ func TestDropSomeAndReplayTheRest(t *testing.T) {
 
 func TestRepeatedFilters(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 6, func(i int) string { return fmt.Sprintf(`{"kind":"%c"}`, 'a'+i%3) })
+	s := newFailedFixture(t, 6, func(i int) string { return fmt.Sprintf(`{"kind":"%c"}`, 'a'+i%3) })
 	r := s.do("failed", "list", "mailer", "--except", `"kind":"a"`, "--except", `\"kind\":\"b\"`)
 	assert.Equal(t, "Found 2 of 6 messages.\n", r.err)
 	for _, wrong := range [][]string{{"--search=a", "--search=b"}, {"--message-id="}} {
@@ -124,7 +124,7 @@ func TestRepeatedFilters(t *testing.T) {
 func TestFailedAsCSV(t *testing.T) {
 	t.Parallel()
 	bodies := []string{"=1+1", "Grüße,\n\"Jörg\"", "\x1b[2J"}
-	s := newFailedSite(t, 30, func(i int) string { return bodies[i%3] })
+	s := newFailedFixture(t, 30, func(i int) string { return bodies[i%3] })
 	list := func(more ...string) []map[string]string {
 		return rowsOf(t, s.do(append([]string{"failed", "list", "mailer", "-o", "csv"}, more...)...))
 	}
@@ -159,7 +159,7 @@ func TestSearchParked(t *testing.T) {
 
 func TestCorrectABody(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 3, func(int) string { return "broken" })
+	s := newFailedFixture(t, 3, func(int) string { return "broken" })
 	file := filepath.Join(t.TempDir(), "body.json")
 	require.NoError(t, os.WriteFile(file, []byte("from a file"), 0o600))
 	r := s.do("failed", "replay", "mailer", "--message-id=m9", "--body", file)
@@ -181,8 +181,8 @@ func TestCorrectABody(t *testing.T) {
 
 func TestAListLosesNothingToItsReader(t *testing.T) {
 	t.Parallel()
-	const count = 12 // with more output than listBuffer
-	s := newFailedSite(t, count, func(int) string { return strings.Repeat("x", listBuffer/8) })
+	const count = 12 // with more output than listBufferSize
+	s := newFailedFixture(t, count, func(int) string { return strings.Repeat("x", listBufferSize/8) })
 	list := exec.CommandContext(t.Context(), os.Args[0], append(s.flags, "failed", "list", "mailer", "-o", "json")...)
 	var failure bytes.Buffer
 	list.Env, list.Stderr = append(os.Environ(), "AS_COMMAND=1"), &failure
@@ -212,11 +212,11 @@ func TestAListThatFailsHalfway(t *testing.T) {
 
 func TestAListNamesAnotherReader(t *testing.T) {
 	t.Parallel()
-	s := newFailedSite(t, 3, strconv.Itoa)
+	s := newFailedFixture(t, 3, strconv.Itoa)
 	require.NoError(t, s.ch.Qos(1, 0, false))
 	_, err := s.ch.Consume("mailer.failed", "", false, false, false, false, nil)
 	require.NoError(t, err)
-	for line, code := range map[string]int{"list": exitFine, "list -o csv --most 9": exitFindings, "replay": exitFindings} {
+	for line, code := range map[string]int{"list": exitOK, "list -o csv --most 9": exitFindings, "replay": exitFindings} {
 		r := s.do(slices.Concat([]string{"failed"}, strings.Fields(line), []string{"mailer"})...)
 		assert.Equal(t, code, r.code)
 		assert.Contains(t, r.out+r.err, "Another reader held messages")
@@ -250,16 +250,16 @@ func TestSearchesThatAreRefused(t *testing.T) {
 
 func TestTimersSearchAndCSV(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	_, err := s.pool.Exec(t.Context(), `INSERT INTO `+s.schema+`.timers
-		SELECT 'reminders', 'other:' || n, now(), gen_random_uuid(), '', '{}', '' FROM generate_series(1, $1::int) n`, timersPage)
+		SELECT 'reminders', 'other:' || n, now(), gen_random_uuid(), '', '{}', '' FROM generate_series(1, $1::int) n`, timersPageSize)
 	require.NoError(t, err)
 	s.schedule(s.pool, "trial:Müller:42", time.Hour, "")
 	year := time.Now().Year() + 1
 	r := s.do("move", "reminders", "trial:Müller:42", "--at", fmt.Sprintf("14.1.%d 9:00 pm", year))
 	require.Zero(t, r.code, r.err)
 
-	assert.Len(t, rowsOf(t, s.do("list", "reminders", "-o", "csv")), timersPage+1)
+	assert.Len(t, rowsOf(t, s.do("list", "reminders", "-o", "csv")), timersPageSize+1)
 	rows := rowsOf(t, s.do("list", "reminders", "--search", "MÜLLER", "-o", "csv"))
 	require.Len(t, rows, 1)
 	assert.Subset(t, rows[0], map[string]string{"key": "trial:Müller:42", "due": fmt.Sprint(year, "-01-14 21:00:00")})

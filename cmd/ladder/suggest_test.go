@@ -61,7 +61,7 @@ func TestErrorsNameTheCommandThatHelps(t *testing.T) {
 	expect(consume(address), ladder.ErrTopologyMissing, "declare --consumer 'my orders'")
 	assert.Contains(t, command(t, append(flags, "parking", "list")...).err, "; try `"+smallLadder+"declare`")
 
-	require.Equal(t, exitFine, command(t, append(flags, "declare", "--consumer", "my orders")...).code)
+	require.Equal(t, exitOK, command(t, append(flags, "declare", "--consumer", "my orders")...).code)
 	assert.NotContains(t, command(t, append(flags, "failed", "list", "typo")...).err, "try `")
 	expect(publisher(l, powerless, false).Ping(t.Context()), ladder.ErrAccessRefused, "permissions publisher")
 	expect(consume(powerless), ladder.ErrAccessRefused, "permissions consumer --queue 'my orders' --passive")
@@ -114,12 +114,12 @@ func TestLogsNameTheCommandThatHelps(t *testing.T) {
 func TestPrintedCommandsKeepTheirNames(t *testing.T) {
 	t.Parallel()
 	var line commandLine
-	parser, err := kong.New(&line, kong.Bind(configReader{}))
+	parser, err := kong.New(&line, kong.Bind(configCache{}))
 	require.NoError(t, err)
 	l, err := ladder.New(ladder.Config{Name: "-it's `mine`"})
 	require.NoError(t, err)
 	for _, name := range shelltest.Names() {
-		printed := harmless(commandline.Complete(commandline.For("resume", name), l), "")
+		printed := escapeControls(commandline.Complete(commandline.For("resume", name), l), "")
 		_, err := parser.Parse(shelltest.Words(t, printed[1:len(printed)-1])[1:])
 		require.NoError(t, err, printed)
 		assert.Equal(t, []string{l.Config().Name, name}, []string{*line.Name, line.Resume.Queue})
@@ -129,10 +129,10 @@ func TestPrintedCommandsKeepTheirNames(t *testing.T) {
 			vhost, first = []string{"--vhost=" + name}, []string{"--", name}
 		}
 		var out strings.Builder
-		require.NoError(t, printPermissions(shield{&out}, name, name, ops.Permissions{Configure: name}))
+		require.NoError(t, printPermissions(escapingWriter{&out}, name, name, ops.Permissions{Configure: name}))
 		assert.Equal(t, slices.Concat([]string{"rabbitmqctl", "set_permissions"}, vhost, first, []string{name, "", ""}), shelltest.Words(t, out.String()))
 		policy := ops.ParkingPolicy{VHost: name, Name: name, Pattern: name, ApplyTo: "all"}
 		assert.Equal(t, slices.Concat([]string{"rabbitmqctl", "set_policy"}, vhost, []string{"--priority", "0", "--apply-to", "all"}, first, []string{name, "null"}),
-			shelltest.Words(t, harmless(policy.Command(), "")))
+			shelltest.Words(t, escapeControls(policy.Command(), "")))
 	}
 }

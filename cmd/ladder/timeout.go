@@ -18,24 +18,24 @@ func isTimeout(err error) bool {
 	return errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// describe returns the text of a command's error. It names the server that cannot be reached.
-func (f *ladderFlags) describe(err error) string {
+// describeError returns the text of a command's error. It names the server that cannot be reached.
+func (f *ladderFlags) describeError(err error) string {
 	const noBroker = "the broker cannot be reached: "
 	why := strings.TrimPrefix(err.Error(), "ladder: ") // the prefix of the library's errors
 	switch {
-	case codeOf(err) != exitUnreachable || errors.Is(err, errNoDatabase):
+	case exitCode(err) != exitUnreachable || errors.Is(err, errDatabaseUnreachable):
 		return why
 	case !isTimeout(err):
 		return noBroker + why
 	case errors.Is(err, management.ErrUnreachable):
 		noAPI := management.ErrUnreachable.Error() + ": "
-		return noAPI + f.unanswered(err) + ": " + strings.Replace(why, noAPI, "", 1)
+		return noAPI + f.describeTimeout(err) + ": " + strings.Replace(why, noAPI, "", 1)
 	}
-	return noBroker + f.unanswered(err) + ": " + why
+	return noBroker + f.describeTimeout(err) + ": " + why
 }
 
-// unanswered says how long a command has waited before a timeout.
-func (f *ladderFlags) unanswered(err error) string {
+// describeTimeout says how long a command has waited before a timeout.
+func (f *ladderFlags) describeTimeout(err error) string {
 	if limit, ok := errors.AsType[deadline.Error](err); ok && time.Duration(limit) != f.Timeout {
 		return fmt.Sprintf("it has not answered within %s (--timeout is %s)", time.Duration(limit), f.Timeout)
 	}

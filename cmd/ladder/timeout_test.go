@@ -53,7 +53,7 @@ func TestTimeRunsOutWhileConnecting(t *testing.T) {
 
 func TestTimeRunsOutAtAnyStepInTheDatabase(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	for timeout := 100 * time.Microsecond; timeout < 50*time.Millisecond; timeout += timeout / 5 {
 		if r := s.do("list", "reminders", "--timeout", timeout.String()); r.code != 0 {
 			assert.Equal(t, ran{3, "", "ladder: the database cannot be reached: it has not answered within " + timeout.String() + " (--timeout)\n"}, r)

@@ -46,8 +46,8 @@ these messages is a run. Set the URL of the database, then list them:
 These commands need no broker. If --url or --journal is set, they also note their changes in the ladder's journal, if it has one.`
 }
 
-// errNoDatabase ends a command with exit code 3.
-var errNoDatabase = errors.New("the database cannot be reached")
+// errDatabaseUnreachable ends a command with exit code 3.
+var errDatabaseUnreachable = errors.New("the database cannot be reached")
 
 // PostgreSQL's error codes.
 const (
@@ -56,21 +56,21 @@ const (
 	duplicateStatement    = "42P05"
 )
 
-// database parses --database. Its errors do not contain the URL, which has a password.
-func (f *ladderFlags) database() (*pgx.ConnConfig, error) {
+// databaseConfig parses --database. Its errors do not contain the URL, which has a password.
+func (f *ladderFlags) databaseConfig() (*pgx.ConnConfig, error) {
 	if strings.TrimSpace(f.Database) == "" {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)
 	}
 	pool, err := pgxpool.ParseConfig(f.Database) // a program's URL can have settings for its pool
-	if err != nil || isMangled(pool.ConnConfig) {
+	if err != nil || isMisparsed(pool.ConnConfig) {
 		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F and @ as %%40", errUsage)
 	}
 	return pool.ConnConfig, nil
 }
 
-// isMangled reports whether pgx has misread a URL. For example, it takes a URL in quotes or of
+// isMisparsed reports whether pgx has misread a URL. For example, it takes a URL in quotes or of
 // another scheme for a setting, and would use its default server.
-func isMangled(c *pgx.ConnConfig) bool {
+func isMisparsed(c *pgx.ConnConfig) bool {
 	hosts := []string{c.Host}
 	for _, fallback := range c.Fallbacks {
 		hosts = append(hosts, fallback.Host)
@@ -78,8 +78,8 @@ func isMangled(c *pgx.ConnConfig) bool {
 	return redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams)
 }
 
-// timersPlace says where the timers are.
-func (f *ladderFlags) timersPlace(in *pgx.ConnConfig) string {
+// timersLocation says where the timers are.
+func (f *ladderFlags) timersLocation(in *pgx.ConnConfig) string {
 	return fmt.Sprintf("in schema %q of database %q of %s", f.Schema, in.Database, net.JoinHostPort(in.Host, strconv.Itoa(int(in.Port))))
 }
 
@@ -89,11 +89,11 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	if err != nil {
 		return err
 	}
-	config, err := f.database()
+	config, err := f.databaseConfig()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := f.within(ctx)
+	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err == nil {
@@ -102,22 +102,22 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	}
 	// The socket can notice the deadline before ctx does.
 	if end, _ := ctx.Deadline(); err != nil && !time.Now().Before(end) {
-		return fmt.Errorf("%w: %s", errNoDatabase, f.unanswered(err))
+		return fmt.Errorf("%w: %s", errDatabaseUnreachable, f.describeTimeout(err))
 	}
 	if err != nil && (conn == nil || conn.IsClosed() || ctx.Err() != nil) {
-		return fmt.Errorf("%w: %w", errNoDatabase, cmp.Or(context.Cause(ctx), err))
+		return fmt.Errorf("%w: %w", errDatabaseUnreachable, cmp.Or(context.Cause(ctx), err))
 	}
 	switch answer, ok := errors.AsType[*pgconn.PgError](err); {
 	case ok && answer.Code == insufficientPrivilege:
 		return fmt.Errorf("user %q lacks a permission %s: grant it USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on all its tables, also on those that Migrate has added: %w",
-			config.User, f.timersPlace(config), answer)
+			config.User, f.timersLocation(config), answer)
 	case ok && answer.Code == duplicateStatement:
 		return fmt.Errorf("%w: behind a pooler such as PgBouncer, add default_query_exec_mode=exec to --database", answer)
 	case ok && answer.Code == undefinedTable:
 		if _, err := timers.Destinations(ctx, conn); err == nil { // it works with all versions of the tables
-			return fmt.Errorf("%w: the timer tables %s are too old for schedules: call Migrate of package timer as their owner", errUsage, f.timersPlace(config))
+			return fmt.Errorf("%w: the timer tables %s are too old for schedules: call Migrate of package timer as their owner", errUsage, f.timersLocation(config))
 		}
-		return fmt.Errorf("%w: there are no timer tables %s: check --schema and --database", errUsage, f.timersPlace(config))
+		return fmt.Errorf("%w: there are no timer tables %s: check --schema and --database", errUsage, f.timersLocation(config))
 	}
 	return err
 }
@@ -136,25 +136,25 @@ func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context,
 	if err != nil && committing {
 		return fmt.Errorf("%w: the change may have taken effect, so check before you repeat it", err)
 	}
-	return unchanged(err)
+	return withNothingChanged(err)
 }
 
-// unchanged adds to an error that it has had no effect. For wrong usage, that goes without saying.
-func unchanged(err error) error {
-	if err == nil || codeOf(err) == exitUsage {
+// withNothingChanged adds to an error that it has had no effect. For wrong usage, that goes without saying.
+func withNothingChanged(err error) error {
+	if err == nil || exitCode(err) == exitUsage {
 		return err
 	}
 	return fmt.Errorf("%w: nothing has changed", err)
 }
 
 // askAboutTimers asks a question that names the database in place of the broker.
-func (q question) askAboutTimers(ctx context.Context, flags *ladderFlags, with streams) error {
-	database, err := flags.database()
+func (q confirmPrompt) askAboutTimers(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	database, err := flags.databaseConfig()
 	if err != nil {
 		return err
 	}
-	q.where = flags.timersPlace(database)
-	return unchanged(q.ask(ctx, flags, with))
+	q.location = flags.timersLocation(database)
+	return withNothingChanged(q.ask(ctx, flags, stdio))
 }
 
 // A timersOutcome is the outcome of a command that changes timers or schedules.
@@ -164,11 +164,11 @@ type timersOutcome struct {
 	failed bool // the command exits with 1
 }
 
-func (o timersOutcome) print(flags *ladderFlags, with streams) (err error) {
-	if flags.json() {
-		err = writeJSON(with.out, o.json)
+func (o timersOutcome) print(flags *ladderFlags, stdio streams) (err error) {
+	if flags.wantsJSON() {
+		err = writeJSON(stdio.out, o.json)
 	} else {
-		_, err = fmt.Fprintln(with.out, o.text)
+		_, err = fmt.Fprintln(stdio.out, o.text)
 	}
 	if o.failed {
 		return errors.Join(err, errFindings, errReported)

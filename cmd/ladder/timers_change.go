@@ -32,39 +32,39 @@ func (s *timerSelection) check() error {
 	return checkNotBlank("prefix", s.Prefix)
 }
 
-// all describes the timers with the prefix.
-func (s *timerSelection) all() string {
+// describePrefix describes the timers with the prefix.
+func (s *timerSelection) describePrefix() string {
 	return fmt.Sprintf("the timers for %s whose keys begin with %q", s.Destination, *s.Prefix)
 }
 
-// one describes the timer with the key.
-func (s *timerSelection) one() string {
+// describeKey describes the timer with the key.
+func (s *timerSelection) describeKey() string {
 	return fmt.Sprintf("the timer %q for %s", *s.Key, s.Destination)
 }
 
-// count returns the function that counts the timers with the prefix for a question.
-func (s *timerSelection) count(flags *ladderFlags) func(context.Context) (string, error) {
+// countFunc returns the function that counts the timers with the prefix for a question.
+func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		var n int
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
 			n, err = timers.Count(ctx, db, s.Destination, *s.Prefix)
 			return err
 		})
-		return countOf(n, "timer"), err
+		return pluralize(n, "timer"), err
 	}
 }
 
-// withKey returns the timers with the key. One can wait, and older ones can be on their way or
+// listByKey returns the timers with the key. One can wait, and older ones can be on their way or
 // unsendable.
-func (s *timerSelection) withKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
+func (s *timerSelection) listByKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
 	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
 }
 
-// unsendable counts the unsendable timers with the prefix. Of those, retried have had an earlier
+// countUnsendable counts the unsendable timers with the prefix. Of those, retried have had an earlier
 // attempt, which may have delivered them.
-func (s *timerSelection) unsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
-	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPage}
+func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
+	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPageSize}
 	for {
 		page, err := timers.List(ctx, db, s.Destination, options)
 		for _, e := range page {
@@ -82,22 +82,22 @@ func (s *timerSelection) unsendable(ctx context.Context, timers *timer.Timers, d
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// judged prints the outcome for one timer. It returns an error if the timer was not changed.
-func (s *timerSelection) judged(ctx context.Context, flags *ladderFlags, with streams, verdict timer.Verdict, done string) error {
+// reportVerdict prints the outcome for one timer. It returns an error if the timer was not changed.
+func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, done string) error {
 	outcome := timersOutcome{text: done, json: map[string]any{"verdict": verdict}}
 	switch verdict {
 	case timer.TooLate:
 		outcome.text, outcome.failed = "It is too late. The message is being sent, or has already arrived.", true
 	case timer.Absent:
 		outcome.text, outcome.failed = "There is no such timer. It was sent or cancelled, or never existed.", true
-		defer hintAtSchedules(ctx, flags, with, s.Destination, timer.ListOptions{Prefix: *s.Key})
+		defer printSchedulesHint(ctx, flags, stdio, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	default:
 	}
-	return outcome.print(flags, with)
+	return outcome.print(flags, stdio)
 }
 
-// tooLateUnsendable is the JSON for an unsendable timer that has the verdict "too late".
-func tooLateUnsendable() map[string]any {
+// unsendableVerdictJSON is the JSON for an unsendable timer that has the verdict "too late".
+func unsendableVerdictJSON() map[string]any {
 	return map[string]any{"verdict": timer.TooLate, "unsendable": true}
 }
 
@@ -112,9 +112,9 @@ func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
 	if c.Changed+c.TooLate == 0 {
 		return timersOutcome{"There are no such timers. They were sent or cancelled, or never existed.", c, true}
 	}
-	o := timersOutcome{text: fmt.Sprintf("%s %s.", verb, countOf(c.Changed, "timer")), json: c}
-	if leaving := c.TooLate - c.Unsendable; leaving > 0 {
-		o.text += fmt.Sprintf("\nIt is too late for %s: being sent, or already arrived.", countOf(leaving, "timer"))
+	o := timersOutcome{text: fmt.Sprintf("%s %s.", verb, pluralize(c.Changed, "timer")), json: c}
+	if inFlight := c.TooLate - c.Unsendable; inFlight > 0 {
+		o.text += fmt.Sprintf("\nIt is too late for %s: being sent, or already arrived.", pluralize(inFlight, "timer"))
 		o.failed = true
 	}
 	if c.Unsendable > 0 {
@@ -142,29 +142,29 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if err := c.check(); err != nil {
 		return err
 	}
 	if c.Prefix != nil {
-		return c.cancelAll(ctx, flags, with)
+		return c.cancelAll(ctx, flags, stdio)
 	}
-	cancelling := question{what: "Cancel " + c.one(), word: "cancel", yes: c.Yes}
-	if err := cancelling.askAboutTimers(ctx, flags, with); err != nil {
+	prompt := confirmPrompt{action: "Cancel " + c.describeKey(), answer: "cancel", skip: c.Yes}
+	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
 	var verdict timer.Verdict
 	var deleted bool // although it is too late
 	var before []timer.Entry
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		if before, err = c.withKey(ctx, timers, db); err != nil {
+		if before, err = c.listByKey(ctx, timers, db); err != nil {
 			return err
 		}
 		verdict, err = timers.Cancel(ctx, db, c.Destination, *c.Key)
 		if verdict != timer.TooLate || !slices.ContainsFunc(before, isUnsendable) {
 			return err
 		}
-		left, err := c.withKey(ctx, timers, db)
+		left, err := c.listByKey(ctx, timers, db)
 		deleted = len(left) == 0
 		return err
 	})
@@ -172,24 +172,24 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, with 
 		return err
 	}
 	// Even if it is too late for one timer, Cancel deletes a waiting or unsendable one with its key.
-	resting := slices.ContainsFunc(before, func(e timer.Entry) bool { return e.Attempts == 0 || e.Unsendable })
-	if verdict == timer.Cancelled || verdict == timer.TooLate && resting {
-		defer flags.noteTimers(ctx, timersAction{"cancel timers", c.one(), c.Note, 1})
+	hadIdleTimer := slices.ContainsFunc(before, func(e timer.Entry) bool { return e.Attempts == 0 || e.Unsendable })
+	if verdict == timer.Cancelled || verdict == timer.TooLate && hadIdleTimer {
+		defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describeKey(), c.Note, 1})
 	}
 	if deleted {
-		return timersOutcome{text: "The unsendable timer is deleted. An earlier attempt may have delivered its message.", json: tooLateUnsendable()}.print(flags, with)
+		return timersOutcome{text: "The unsendable timer is deleted. An earlier attempt may have delivered its message.", json: unsendableVerdictJSON()}.print(flags, stdio)
 	}
-	return c.judged(ctx, flags, with, verdict, "The timer is cancelled. Its message will not be sent.")
+	return c.reportVerdict(ctx, flags, stdio, verdict, "The timer is cancelled. Its message will not be sent.")
 }
 
-func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags, with streams) error {
-	cancelling := question{what: "Cancel " + c.all(), count: c.count(flags), word: "cancel", yes: c.Yes}
-	if err := cancelling.askAboutTimers(ctx, flags, with); err != nil {
+func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	prompt := confirmPrompt{action: "Cancel " + c.describePrefix(), summarize: c.countFunc(flags), answer: "cancel", skip: c.Yes}
+	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
 	var changes prefixChanges
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
-		_, retried, err := c.unsendable(ctx, timers, db)
+		_, retried, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err
 		}
@@ -200,27 +200,27 @@ func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags,
 	if err != nil {
 		return err
 	}
-	defer hintAtSchedules(ctx, flags, with, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
-	defer flags.noteTimers(ctx, timersAction{"cancel timers", c.all(), c.Note, changes.Changed + changes.Unsendable})
-	deleted := fmt.Sprintf("Deleted %s that an earlier attempt may have delivered.", countOf(changes.Unsendable, "unsendable timer"))
-	return changes.outcome("Cancelled", deleted).print(flags, with)
+	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
+	defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describePrefix(), c.Note, changes.Changed + changes.Unsendable})
+	deleted := fmt.Sprintf("Deleted %s that an earlier attempt may have delivered.", pluralize(changes.Unsendable, "unsendable timer"))
+	return changes.outcome("Cancelled", deleted).print(flags, stdio)
 }
 
 type timersMoveCommand struct {
 	timerSelection
-	Delay *duration `help:"The new delay from now, such as 3h or 7d." xor:"when"`
-	At    moment    `help:"The new time, such as \"2027-01-02 15:04\" in this machine's zone, or 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
-	By    *shift    `help:"With --prefix: how much later each timer is due, such as 3h. -3h makes them earlier. A day is 24 hours, also when clocks change." xor:"when" placeholder:"DURATION"`
-	Yes   bool      `help:"Skip the confirmation of --prefix."`
+	Delay *duration       `help:"The new delay from now, such as 3h or 7d." xor:"when"`
+	At    timeFlag        `help:"The new time, such as \"2027-01-02 15:04\" in this machine's zone, or 2027-01-02T15:04:05Z." xor:"when" placeholder:"TIME"`
+	By    *signedDuration `help:"With --prefix: how much later each timer is due, such as 3h. -3h makes them earlier. A day is 24 hours, also when clocks change." xor:"when" placeholder:"DURATION"`
+	Yes   bool            `help:"Skip the confirmation of --prefix."`
 }
 
-// A shift is a flag for a duration that can be negative.
-type shift time.Duration
+// A signedDuration is a flag for a duration that can be negative.
+type signedDuration time.Duration
 
 // Decode takes the next argument, even if it begins with a hyphen.
-func (s *shift) Decode(ctx *kong.DecodeContext) error {
+func (s *signedDuration) Decode(ctx *kong.DecodeContext) error {
 	parsed, err := commandline.ParseDuration(fmt.Sprint(cmp.Or[any](ctx.Scan.Pop().Value, "")))
-	*s = shift(parsed)
+	*s = signedDuration(parsed)
 	return err
 }
 
@@ -237,7 +237,7 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	now := time.Now()
 	due := time.Time(c.At)
 	if c.Delay != nil {
@@ -247,7 +247,7 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	case err != nil:
 		return err
 	case c.Prefix != nil:
-		return c.moveAll(ctx, flags, with)
+		return c.moveAll(ctx, flags, stdio)
 	case c.By != nil:
 		return fmt.Errorf("%w: --by needs --prefix: for one timer, pass --delay or --at", errUsage)
 	case due.IsZero():
@@ -260,7 +260,7 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		verdict, err = timers.Move(ctx, db, c.Destination, *c.Key, due)
 		if verdict == timer.TooLate {
-			unmoved, err = c.withKey(ctx, timers, db)
+			unmoved, err = c.listByKey(ctx, timers, db)
 		}
 		return err
 	})
@@ -268,20 +268,20 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, with st
 	case err != nil:
 		return err
 	case verdict == timer.Moved:
-		defer flags.noteTimers(ctx, timersAction{"move timers", c.one() + ", to " + due.Local().Format(commandline.WithOffset), c.Note, 1})
+		defer flags.recordTimersAction(ctx, timersAction{"move timers", c.describeKey() + ", to " + due.Local().Format(commandline.WithOffset), c.Note, 1})
 	case slices.ContainsFunc(unmoved, isUnsendable):
-		return timersOutcome{"The timer is unsendable, and was not moved. " + resendHint, tooLateUnsendable(), true}.print(flags, with)
+		return timersOutcome{"The timer is unsendable, and was not moved. " + resendHint, unsendableVerdictJSON(), true}.print(flags, stdio)
 	case len(unmoved) == 1 && unmoved[0].Attempts == 0:
 		const text = `The timer waits for another attempt, and was not moved. Until a relay takes it, you can cancel it or schedule it again.`
-		return timersOutcome{text, map[string]any{"verdict": verdict}, true}.print(flags, with)
+		return timersOutcome{text, map[string]any{"verdict": verdict}, true}.print(flags, stdio)
 	}
-	return c.judged(ctx, flags, with, verdict, fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now))))
+	return c.reportVerdict(ctx, flags, stdio, verdict, fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now))))
 }
 
 const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
 
-func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, with streams) error {
-	by := time.Duration(given(c.By))
+func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	by := time.Duration(valueOrZero(c.By))
 	if by == 0 {
 		return fmt.Errorf("%w: --prefix needs --by with a duration other than 0, such as 3h or -3h", errUsage)
 	}
@@ -289,13 +289,13 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, wit
 	if by < 0 {
 		direction = "earlier, and send those at once that are then due"
 	}
-	moving := question{what: fmt.Sprintf("Make %s due %s %s", c.all(), inWords(by.Abs()), direction), count: c.count(flags), word: "move", yes: c.Yes}
-	if err := moving.askAboutTimers(ctx, flags, with); err != nil {
+	prompt := confirmPrompt{action: fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction), summarize: c.countFunc(flags), answer: "move", skip: c.Yes}
+	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
 	var changes prefixChanges
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
-		unsendable, _, err := c.unsendable(ctx, timers, db)
+		unsendable, _, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err
 		}
@@ -306,11 +306,11 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, wit
 	if err != nil {
 		return err
 	}
-	defer hintAtSchedules(ctx, flags, with, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
-	defer flags.noteTimers(ctx, timersAction{"move timers", c.all() + ", by " + inWords(by), c.Note, changes.Changed})
-	outcome := changes.outcome("Moved", fmt.Sprintf("%s did not move. %s", countOf(changes.Unsendable, "unsendable timer"), resendHint))
+	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
+	defer flags.recordTimersAction(ctx, timersAction{"move timers", c.describePrefix() + ", by " + formatDuration(by), c.Note, changes.Changed})
+	outcome := changes.outcome("Moved", fmt.Sprintf("%s did not move. %s", pluralize(changes.Unsendable, "unsendable timer"), resendHint))
 	outcome.failed = outcome.failed || changes.Unsendable > 0
-	return outcome.print(flags, with)
+	return outcome.print(flags, stdio)
 }
 
 type timersResendCommand struct {
@@ -330,13 +330,13 @@ Examples:
 }
 
 // Run runs the command.
-func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if err := checkNotBlank("prefix", c.Prefix); err != nil {
 		return err
 	}
 	var n int
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		n, err = timers.Resend(ctx, db, c.Destination, given(c.Prefix))
+		n, err = timers.Resend(ctx, db, c.Destination, valueOrZero(c.Prefix))
 		return err
 	})
 	if err != nil {
@@ -346,10 +346,10 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, with 
 	if c.Prefix != nil {
 		selected += fmt.Sprintf(" whose keys begin with %q", *c.Prefix)
 	}
-	defer flags.noteTimers(ctx, timersAction{"resend timers", selected, c.Note, n})
-	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --unsendable" shows those that fail again.`, countOf(n, "timer"))
+	defer flags.recordTimersAction(ctx, timersAction{"resend timers", selected, c.Note, n})
+	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --unsendable" shows those that fail again.`, pluralize(n, "timer"))
 	if n == 0 {
 		text = fmt.Sprintf("There are no such unsendable timers for %s.", c.Destination)
 	}
-	return timersOutcome{text, map[string]int{"resent": n}, n == 0}.print(flags, with)
+	return timersOutcome{text, map[string]int{"resent": n}, n == 0}.print(flags, stdio)
 }

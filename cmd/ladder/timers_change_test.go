@@ -13,7 +13,7 @@ import (
 
 func TestTimersWithAPrefix(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	for _, key := range []string{"a:1", "a:2", "b:1"} {
 		s.schedule(s.pool, key, 10*time.Hour, "")
 	}
@@ -64,7 +64,7 @@ func TestTimersWithAPrefix(t *testing.T) {
 }
 
 // hold runs a statement in a transaction, which keeps its locks until release is called.
-func (s *timerSite) hold(statement string) (release func()) {
+func (s *timerFixture) hold(statement string) (release func()) {
 	s.Helper()
 	tx, err := s.pool.Begin(s.Context())
 	require.NoError(s, err)
@@ -77,7 +77,7 @@ func (s *timerSite) hold(statement string) (release func()) {
 
 func TestNothingChangesAfterATimeout(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a:1", time.Hour, "")
 	s.leaving("reminders", "a:2", never, 1)
 	before := s.listed()
@@ -103,7 +103,7 @@ func TestNothingChangesAfterATimeout(t *testing.T) {
 
 func TestUnsendableTimersAreListedAndResent(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	assert.Equal(t, ran{0, "There are no such timers.\n", ""}, s.do("list", "--unsendable"))
 	s.schedule(s.pool, "waits", time.Hour, "")
 	s.leaving("reminders", "a:1", never, 1)
@@ -134,7 +134,7 @@ func TestUnsendableTimersAreListedAndResent(t *testing.T) {
 
 func TestUnsendableTimersAreCancelled(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	for key, attempts := range map[string]int{"a": 1, "b": 2, "b:1": 1, "b:2": 2, "c": 3} {
 		s.leaving("reminders", key, never, attempts)
 	}
@@ -148,7 +148,7 @@ func TestUnsendableTimersAreCancelled(t *testing.T) {
 
 func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.leaving("reminders", "a", never, 1)
 	require.Equal(t, 0, s.do("resend", "reminders").code)
 	assert.Regexp(t, ` 0 +"too large"\n$`, s.do("list", "reminders").out)
@@ -165,7 +165,7 @@ func TestTheHelpOfMoveDefinesADay(t *testing.T) {
 
 func TestATimeoutAtTheCommitMayHaveTakenEffect(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a:1", time.Hour, "")
 	s.exec(`CREATE TABLE ladder.gate ();
 CREATE FUNCTION ladder.pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN LOCK ladder.gate; RETURN NULL; END';

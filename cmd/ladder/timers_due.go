@@ -18,7 +18,7 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 	if err := (filterFlags{Since: c.Since, Until: c.Until}).check(); err != nil {
 		return filter, err
 	}
-	filter = timer.Filter{Destination: c.Destination, Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
+	filter = timer.Filter{Destination: c.Destination, Prefix: c.Prefix, Contains: valueOrZero(c.Search), Unsendable: c.Unsendable}
 	filter.Since, filter.Until, err = commandline.ParseComingPeriod(strings.Join(c.Since, ""), strings.Join(c.Until, ""), time.Local, time.Now())
 	if err != nil {
 		return filter, fmt.Errorf("%w: --%w", errUsage, err)
@@ -27,11 +27,11 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 }
 
 // readDue is pagedList.read for timers by due time.
-func readDue(ctx context.Context, flags *ladderFlags, filter timer.Filter, most int, yield func(timer.DueEntry) bool) (more bool, err error) {
+func readDue(ctx context.Context, flags *ladderFlags, filter timer.Filter, limit int, yield func(timer.DueEntry) bool) (more bool, err error) {
 	var options timer.DueOptions
-	for left := most; ; {
+	for left := limit; ; {
 		var page []timer.DueEntry
-		options.Limit = min(left, timersPage-1) + 1 // one more than is shown, to see whether there are more
+		options.Limit = min(left, timersPageSize-1) + 1 // one more than is shown, to see whether there are more
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
 			page, err = timers.ListDue(ctx, db, filter, options)
 			return err
@@ -49,7 +49,7 @@ func readDue(ctx context.Context, flags *ladderFlags, filter timer.Filter, most 
 }
 
 // printTotal says how many timers are due in the filter's period.
-func printTotal(ctx context.Context, flags *ladderFlags, with streams, filter timer.Filter) error {
+func printTotal(ctx context.Context, flags *ladderFlags, stdio streams, filter timer.Filter) error {
 	return flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		total, err := timers.CountDue(ctx, db, filter)
 		if err != nil {
@@ -65,7 +65,7 @@ func printTotal(ctx context.Context, flags *ladderFlags, with streams, filter ti
 		if !filter.Until.IsZero() {
 			text += " until " + filter.Until.Format(commandline.WithOffset)
 		}
-		fmt.Fprintln(with.err, text+", not counting the coming runs of schedules. `ladder timers schedules` lists those.")
+		fmt.Fprintln(stdio.err, text+", not counting the coming runs of schedules. `ladder timers schedules` lists those.")
 		return nil
 	})
 }

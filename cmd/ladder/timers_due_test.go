@@ -10,7 +10,7 @@ import (
 
 func TestTimersByDueTime(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a", 100*time.Hour, "")
 	s.schedule(s.pool, "b", 5*time.Hour, "")
 	s.schedule(s.pool, "c", time.Hour, "")

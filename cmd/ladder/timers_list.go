@@ -57,8 +57,8 @@ func unsendableHint(destinations []string) string {
 }
 
 // Run runs the command.
-func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, with streams) error {
-	most, err := limitOf(c.Most, flags, parsed)
+func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	limit, err := rowLimit(c.Most, flags, parsed)
 	filter, filterErr := c.filter()
 	switch err = cmp.Or(err, checkNotBlank("search", c.Search), filterErr); {
 	case err != nil:
@@ -67,15 +67,15 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	case c.Search != nil:
 		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)
 	default:
-		return listDestinations(ctx, flags, with)
+		return listDestinations(ctx, flags, stdio)
 	}
 	var zones []string      // of the listed times; clocks can change between two timers
 	var unsendable []string // destinations
-	options := timer.ListOptions{Prefix: c.Prefix, Contains: given(c.Search), Unsendable: c.Unsendable}
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: valueOrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
-		what: "timers", destination: c.Destination, options: options, most: most,
-		page: (*timer.Timers).List,
-		key:  func(e timer.Entry) string { return e.Key },
+		pluralNoun: "timers", destination: c.Destination, options: options, limit: limit,
+		fetchPage: (*timer.Timers).List,
+		key:       func(e timer.Entry) string { return e.Key },
 		row: func(destination string, e timer.Entry) listedTimer {
 			if zone, _ := e.Due.Local().Zone(); !slices.Contains(zones, zone) {
 				zones = append(zones, zone)
@@ -87,68 +87,68 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
 	}
-	if c.hasPeriod() || flags.csv() {
-		err = list.show(with, func(yield func(listedTimer) bool) (bool, error) {
-			return readDue(ctx, flags, filter, most, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
+	if c.hasPeriod() || flags.wantsCSV() {
+		err = list.show(stdio, func(yield func(listedTimer) bool) (bool, error) {
+			return readDue(ctx, flags, filter, limit, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
 		})
 	} else {
-		err = list.run(ctx, flags, with)
+		err = list.run(ctx, flags, stdio)
 	}
 	if err == nil && c.hasPeriod() {
-		err = printTotal(ctx, flags, with, filter)
+		err = printTotal(ctx, flags, stdio, filter)
 	}
-	if err == nil && len(zones) > 0 && !flags.json() && !flags.csv() {
-		fmt.Fprintf(with.err, "Times are in this machine's zone (%s).\n", strings.Join(zones, ", "))
+	if err == nil && len(zones) > 0 && !flags.wantsJSON() && !flags.wantsCSV() {
+		fmt.Fprintf(stdio.err, "Times are in this machine's zone (%s).\n", strings.Join(zones, ", "))
 	}
 	switch {
 	case err != nil:
 	case len(unsendable) > 0:
-		fmt.Fprintln(with.err, unsendableHint(unsendable))
+		fmt.Fprintln(stdio.err, unsendableHint(unsendable))
 	case len(zones) == 0 && !c.Unsendable:
-		hintAtSchedules(ctx, flags, with, c.Destination, options)
+		printSchedulesHint(ctx, flags, stdio, c.Destination, options)
 	}
 	return err
 }
 
 func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[listedTimer]) error {
 	switch {
-	case flags.json():
+	case flags.wantsJSON():
 		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
-	case flags.csv():
+	case flags.wantsCSV():
 		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable"}
-		return sheet.WriteAll(sheet.New(raw(out), heading, func(e listedTimer) []string {
+		return sheet.WriteAll(sheet.New(unescaped(out), heading, func(e listedTimer) []string {
 			due, zone := sheet.Time(e.Due, time.Local)
 			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
 		}), list)
 	}
-	none, first := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // without the column of destinations
+	emptyText, firstColumn := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // without the column of destinations
 	if c.Destination == "" {
-		none, first = "There are no such timers.", 0
+		emptyText, firstColumn = "There are no such timers.", 0
 	}
 	heading := []any{"destination", "key", "due", "", "message id", "attempts", "error"}
-	return writeTable(newTable(out, ""), list, none, heading[first:], func(e listedTimer) []any {
+	return writeTable(newTable(out, ""), list, emptyText, heading[firstColumn:], func(e listedTimer) []any {
 		failure := errorCell(e.Error)
 		if e.Unsendable {
 			failure = "unsendable: " + failure
 		}
-		return []any{e.Destination, e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure}[first:]
+		return []any{e.Destination, e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure}[firstColumn:]
 	})
 }
 
-func listDestinations(ctx context.Context, flags *ladderFlags, with streams) error {
-	destinations, err := timerDestinations(ctx, flags, with)
+func listDestinations(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	destinations, err := timerDestinations(ctx, flags, stdio)
 	switch {
 	case err != nil:
 		return err
-	case flags.json():
-		return writeJSON(with.out, destinations)
-	case flags.csv():
-		return sheet.WriteAll(sheet.New(raw(with.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
+	case flags.wantsJSON():
+		return writeJSON(stdio.out, destinations)
+	case flags.wantsCSV():
+		return sheet.WriteAll(sheet.New(unescaped(stdio.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
 	case len(destinations) == 0:
-		_, err = fmt.Fprintln(with.out, "There are no timers.")
+		_, err = fmt.Fprintln(stdio.out, "There are no timers.")
 		return err
 	}
-	_, err = fmt.Fprintln(with.out, strings.Join(destinations, "\n"))
-	fmt.Fprintln(with.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
+	_, err = fmt.Fprintln(stdio.out, strings.Join(destinations, "\n"))
+	fmt.Fprintln(stdio.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
 	return err
 }

@@ -29,33 +29,33 @@ func hasURL(parsed *kong.Context) bool {
 	return slices.ContainsFunc(parsed.Flags(), inEnvironment) || slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return isURL(p.Flag) })
 }
 
-// noteTimers notes an action if it has changed something. The commands for timers need no broker, so
+// recordTimersAction notes an action if it has changed something. The commands for timers need no broker, so
 // it contacts one only if the flags name a broker or a journal. A failure is only a warning.
-func (f *ladderFlags) noteTimers(ctx context.Context, action timersAction) {
-	namesBroker := f.occasion.hasURL && len(f.URL) > 0
+func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersAction) {
+	namesBroker := f.invocation.hasURL && len(f.URL) > 0
 	if action.count == 0 || !f.Journal && !namesBroker {
 		return
 	}
 	o, _, err := f.operator()
 	if err != nil {
-		f.warnUnnoted(fmt.Errorf("the change was not noted in the journal: %w", err))
+		f.warnNotRecorded(fmt.Errorf("the change was not noted in the journal: %w", err))
 		return
 	}
 	defer o.Close()
-	if f.Journal || f.findsJournal(ctx, o) {
+	if f.Journal || f.detectJournal(ctx, o) {
 		o.With(f.intent(action.filter, action.note)).NoteAction(ctx, action.kind, action.count)
 	}
 }
 
-// findsJournal looks for a journal that the flags do not promise. It warns if the broker cannot be
+// detectJournal looks for a journal that the flags do not promise. It warns if the broker cannot be
 // reached, because nothing else in these commands would show that.
-func (f *ladderFlags) findsJournal(ctx context.Context, o *ops.Operator) bool {
-	const patience = 5 * time.Second // as long as an operator looks
-	ctx, cancel := deadline.Within(deadline.Detach(ctx), patience)
+func (f *ladderFlags) detectJournal(ctx context.Context, o *ops.Operator) bool {
+	const timeout = 5 * time.Second // as long as an operator looks
+	ctx, cancel := deadline.Within(deadline.Detach(ctx), timeout)
 	defer cancel()
 	exists, err := o.HasJournal(ctx)
-	if codeOf(err) == exitUnreachable {
-		f.warnUnnoted(fmt.Errorf("if the ladder has a journal, the change was not noted there: %s", f.describe(err)))
+	if exitCode(err) == exitUnreachable {
+		f.warnNotRecorded(fmt.Errorf("if the ladder has a journal, the change was not noted there: %s", f.describeError(err)))
 	}
 	return exists
 }

@@ -19,7 +19,7 @@ import (
 
 func TestChangesToTimersAreNoted(t *testing.T) {
 	t.Parallel()
-	timers, s := newTimerSite(t), newJournalSite(t)
+	timers, s := newTimerFixture(t), newJournalFixture(t)
 	flags := slices.Concat(s.flags, []string{"--operator=anna", "--database", timers.url, "--schema", timers.schema, "timers"})
 	do := succeeding(t, flags)
 	timers.repeat("reports", "daily")
@@ -53,7 +53,7 @@ func TestChangesToTimersAreNoted(t *testing.T) {
 }
 
 func TestTimersContactOnlyABrokerThatIsNamed(t *testing.T) { // no t.Parallel: it sets the environment
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.repeat("reports", "daily")
 	proxy, refusing := brokertest.Proxied(t, brokertest.VHost(t))
 	proxy.Refuse()
@@ -64,7 +64,7 @@ func TestTimersContactOnlyABrokerThatIsNamed(t *testing.T) { // no t.Parallel: i
 	// pause returns the warnings. The proxy takes the place of any broker, even of the default one.
 	pause := func(flags ...string) string {
 		var line commandLine
-		line.steer = func(c *ladder.Connection) *ladder.Connection { c.URLs = []string{refusing}; return c }
+		line.connectionHook = func(c *ladder.Connection) *ladder.Connection { c.URLs = []string{refusing}; return c }
 		var out, warnings bytes.Buffer
 		arguments := slices.Concat(flags, []string{"--database", s.url, "--schema", s.schema, patient, "timers", "pause", "reports", "daily"})
 		require.Zero(t, line.run(t.Context(), arguments, streams{strings.NewReader(""), &out, &warnings}), warnings.String())

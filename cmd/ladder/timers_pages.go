@@ -12,29 +12,29 @@ import (
 )
 
 const (
-	timersPage = 10_000
+	timersPageSize = 10_000
 	// destinationsPerPage limits the queries that share one --timeout.
 	destinationsPerPage = 50
-	// mostDestinations is the limit of timer.Timers.Destinations.
-	mostDestinations = 1000
+	// maxDestinations is the limit of timer.Timers.Destinations.
+	maxDestinations = 1000
 )
 
 // A pagedList lists timers or schedules. It reads entries of type E, and prints rows of type Row.
 type pagedList[E, Row any] struct {
-	what        string // the plural
+	pluralNoun  string // the plural
 	destination string // empty for all
 	options     timer.ListOptions
-	most        int
-	page        func(*timer.Timers, context.Context, timer.DB, string, timer.ListOptions) ([]E, error)
+	limit       int
+	fetchPage   func(*timer.Timers, context.Context, timer.DB, string, timer.ListOptions) ([]E, error)
 	key         func(E) string
 	row         func(destination string, entry E) Row
 	print       func(io.Writer, iter.Seq[Row]) error
 }
 
-func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	destinations := []string{l.destination}
 	if l.destination == "" {
-		all, err := timerDestinations(ctx, flags, with)
+		all, err := timerDestinations(ctx, flags, stdio)
 		if err != nil {
 			return err
 		}
@@ -44,22 +44,22 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, with str
 			destinations = []string{"any"}
 		}
 	}
-	return l.show(with, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
+	return l.show(stdio, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
 }
 
 // show prints the rows that read yields, and says if there are more.
-func (l pagedList[E, Row]) show(with streams, read func(yield func(Row) bool) (more bool, err error)) error {
+func (l pagedList[E, Row]) show(stdio streams, read func(yield func(Row) bool) (more bool, err error)) error {
 	var more bool
-	err := printList(with.out, l.print, func(yield func(Row) bool) (err error) {
+	err := printList(stdio.out, l.print, func(yield func(Row) bool) (err error) {
 		more, err = read(yield)
 		return err
 	})
 	switch {
 	case err != nil || !more:
-	case l.most == 1:
-		fmt.Fprintf(with.err, "There are more %s than this one. Use --most to list them.\n", l.what)
+	case l.limit == 1:
+		fmt.Fprintf(stdio.err, "There are more %s than this one. Use --most to list them.\n", l.pluralNoun)
 	default:
-		fmt.Fprintf(with.err, "There are more than these %d %s. Use --most to list them.\n", l.most, l.what)
+		fmt.Fprintf(stdio.err, "There are more than these %d %s. Use --most to list them.\n", l.limit, l.pluralNoun)
 	}
 	return err
 }
@@ -67,11 +67,11 @@ func (l pagedList[E, Row]) show(with streams, read func(yield func(Row) bool) (m
 // read yields up to l.most rows. Each page has its own connection and --timeout, so that the output
 // can block.
 func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destinations []string, yield func(Row) bool) (more bool, err error) {
-	left, at := l.most, &listPosition{destinations: destinations}
-	for len(at.destinations) > 0 {
-		var page []located[E]
+	left, cursor := l.limit, &listCursor{destinations: destinations}
+	for len(cursor.destinations) > 0 {
+		var page []destinationEntry[E]
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			page, err = l.nextPage(ctx, timers, db, at, min(left, timersPage-1)+1) // one more than is shown, to see whether there are more
+			page, err = l.nextPage(ctx, timers, db, cursor, min(left, timersPageSize-1)+1) // one more than is shown, to see whether there are more
 			return err
 		})
 		if err != nil {
@@ -87,46 +87,46 @@ func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destina
 	return false, nil
 }
 
-// A listPosition has the destinations that remain, and the last key that was read of the first.
-type listPosition struct {
+// A listCursor has the destinations that remain, and the last key that was read of the first.
+type listCursor struct {
 	destinations []string
-	after        string
+	afterKey     string
 }
 
-type located[E any] struct {
+type destinationEntry[E any] struct {
 	destination string
 	entry       E
 }
 
 // nextPage reads one destination after another until it has size entries, and advances at.
-func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, at *listPosition, size int) (page []located[E], err error) {
+func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, cursor *listCursor, size int) (page []destinationEntry[E], err error) {
 	options := l.options
-	for _, destination := range at.destinations[:min(len(at.destinations), destinationsPerPage)] {
-		options.After, options.Limit = at.after, size-len(page)
-		entries, err := l.page(timers, ctx, db, destination, options)
+	for _, destination := range cursor.destinations[:min(len(cursor.destinations), destinationsPerPage)] {
+		options.After, options.Limit = cursor.afterKey, size-len(page)
+		entries, err := l.fetchPage(timers, ctx, db, destination, options)
 		if err != nil {
 			return nil, err
 		}
 		for _, entry := range entries {
-			page = append(page, located[E]{destination, entry})
+			page = append(page, destinationEntry[E]{destination, entry})
 		}
 		if len(page) >= size {
-			at.after = l.key(entries[len(entries)-1])
+			cursor.afterKey = l.key(entries[len(entries)-1])
 			break
 		}
-		at.destinations, at.after = at.destinations[1:], ""
+		cursor.destinations, cursor.afterKey = cursor.destinations[1:], ""
 	}
 	return page, nil
 }
 
 // timerDestinations returns the destinations that have timers or schedules.
-func timerDestinations(ctx context.Context, flags *ladderFlags, with streams) (destinations []string, err error) {
+func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (destinations []string, err error) {
 	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
 		destinations, err = timers.Destinations(ctx, db)
 		return err
 	})
-	if len(destinations) >= mostDestinations {
-		fmt.Fprintf(with.err, "This list covers only the first %d destinations, up to %q. Name a later one to list it.\n", len(destinations), destinations[len(destinations)-1])
+	if len(destinations) >= maxDestinations {
+		fmt.Fprintf(stdio.err, "This list covers only the first %d destinations, up to %q. Name a later one to list it.\n", len(destinations), destinations[len(destinations)-1])
 	}
 	return destinations, err
 }

@@ -45,19 +45,19 @@ Examples:
   ladder timers schedule reminders --if-absent < timers.jsonl`
 }
 
-// maxTimersInput is the most bytes of input. It is also the limit of ScheduleMany.
-const maxTimersInput = 64 << 20
+// maxTimersInputBytes is the most bytes of input. It is also the limit of ScheduleMany.
+const maxTimersInputBytes = 64 << 20
 
 // Run runs the command.
-func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if info, err := os.Stat(c.Destination); c.File == nil && err == nil && !info.IsDir() {
-		fmt.Fprintf(with.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
+		fmt.Fprintf(stdio.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
 			c.Destination, commandline.For("timers schedule DESTINATION", c.Destination))
 	}
-	if _, err := flags.database(); err != nil {
+	if _, err := flags.databaseConfig(); err != nil {
 		return err
 	}
-	all, err := c.read(ctx, with.in)
+	all, err := c.read(ctx, stdio.in)
 	if err != nil {
 		return fmt.Errorf("%w: nothing was stored: %w", errUsage, err)
 	}
@@ -74,7 +74,7 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, wit
 		return err
 	}
 	if len(before) == 0 {
-		defer c.noteNewDestination(ctx, flags, with)
+		defer c.warnOfNewDestination(ctx, flags, stdio)
 	}
 	var replaced, kept int
 	for _, r := range results {
@@ -86,26 +86,26 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, wit
 	}
 	stored := "timers for " + c.Destination
 	if replaced > 0 {
-		stored += ", replacing " + countOf(replaced, "existing timer")
+		stored += ", replacing " + pluralize(replaced, "existing timer")
 	}
-	defer flags.noteTimers(ctx, timersAction{"schedule timers", stored, c.Note, len(results) - kept})
-	text := fmt.Sprintf("Scheduled %s for %s.", countOf(len(results)-kept, "timer"), c.Destination)
+	defer flags.recordTimersAction(ctx, timersAction{"schedule timers", stored, c.Note, len(results) - kept})
+	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(len(results)-kept, "timer"), c.Destination)
 	if replaced > 0 {
-		text += fmt.Sprintf(" Replaced %s.", countOf(replaced, "existing timer"))
+		text += fmt.Sprintf(" Replaced %s.", pluralize(replaced, "existing timer"))
 	}
 	if kept > 0 {
-		text += fmt.Sprintf(" Kept %s.", countOf(kept, "existing timer"))
+		text += fmt.Sprintf(" Kept %s.", pluralize(kept, "existing timer"))
 	}
-	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, with)
+	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, stdio)
 }
 
-// noteNewDestination prints a note unless the destination has schedules. It ignores errors, because
+// warnOfNewDestination prints a note unless the destination has schedules. It ignores errors, because
 // the timers are already stored.
-func (c *timersScheduleCommand) noteNewDestination(ctx context.Context, flags *ladderFlags, with streams) {
+func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags *ladderFlags, stdio streams) {
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})
 		if err == nil && len(found) == 0 {
-			fmt.Fprintf(with.err, "There were no other timers or schedules for %s. Check its spelling: %s shows the destinations.\n",
+			fmt.Fprintf(stdio.err, "There were no other timers or schedules for %s. Check its spelling: %s shows the destinations.\n",
 				c.Destination, commandline.For("timers list"))
 		}
 		return err
@@ -130,7 +130,7 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 		in = file
 	}
 	var all []timer.Timer
-	err = timerlines.Read(in, maxTimersInput, time.Now(), func(line timerlines.Timer) error {
+	err = timerlines.Read(in, maxTimersInputBytes, time.Now(), func(line timerlines.Timer) error {
 		if len(all) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}
@@ -149,15 +149,15 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 // checkTimer applies the library's rules to a timer. ScheduleMany does that too, but its error
 // cannot name the line.
 func checkTimer(ctx context.Context, checker *timer.Timers, t timer.Timer) error {
-	if _, err := checker.Schedule(ctx, dryRun{}, t); err != nil {
+	if _, err := checker.Schedule(ctx, noopDB{}, t); err != nil {
 		return errors.New(strings.TrimPrefix(err.Error(), "ladder: "))
 	}
 	return nil
 }
 
-// dryRun is a database that stores nothing.
-type dryRun struct{}
+// noopDB is a database that stores nothing.
+type noopDB struct{}
 
-func (d dryRun) QueryRow(context.Context, string, ...any) pgx.Row { return d }
+func (d noopDB) QueryRow(context.Context, string, ...any) pgx.Row { return d }
 
-func (dryRun) Scan(...any) error { return nil }
+func (noopDB) Scan(...any) error { return nil }

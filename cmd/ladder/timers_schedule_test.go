@@ -13,7 +13,7 @@ import (
 
 func TestTimersAreScheduled(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	at := time.Now().Add(48 * time.Hour).Truncate(time.Second)
 	input := fmt.Sprintf(`{"key": "a", "at": %q, "body": "Grüße \ud83d\ude00\ufffd", "content_type": "text/plain", "headers": {"tenant": "x"}}
 {"key": "b", "at": null, "delay": "3d"}`, at.Format(time.RFC3339))
@@ -36,7 +36,7 @@ func TestTimersAreScheduled(t *testing.T) {
 
 func TestIfAbsentIgnoresTimersThatAreBeingSent(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.leaving("reminders", "leaves", "2100-01-01", 1)
 	s.leaving("reminders", "unsendable", never, 1)
 	assert.Equal(t, "Scheduled 1 timer for reminders.\n", s.feed(`{"key": "leaves", "delay": "1h"}`, "--if-absent").out)
@@ -45,7 +45,7 @@ func TestIfAbsentIgnoresTimersThatAreBeingSent(t *testing.T) {
 
 func TestWrongLinesStoreNothing(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	const timely = `{"key": "b", "delay": "1h", `
 	for line, says := range map[string]string{
 		timely + `"boddy": null}`:                    `unknown field "boddy"`,
@@ -79,7 +79,7 @@ func TestWrongLinesStoreNothing(t *testing.T) {
 
 func TestAFileAsTheDestinationGetsAHint(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	const line = `{"key": "a", "delay": "1h"}`
 	r := commandWith(t, line, s.line("schedule", "main.go")...)
 	assert.Equal(t, 0, r.code)
@@ -91,7 +91,7 @@ func TestAFileAsTheDestinationGetsAHint(t *testing.T) {
 
 func TestADestinationWithSchedulesGetsNoNote(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.repeat("reminders", "digest")
 	assert.Empty(t, s.feed(`{"key": "a", "delay": "1h"}`).err)
 }

@@ -31,8 +31,8 @@ var (
 	_ timer.SkipObserver    = (*ladderotel.Observer)(nil)
 )
 
-// A timerSite is a schema that only one test uses.
-type timerSite struct {
+// A timerFixture is a schema that only one test uses.
+type timerFixture struct {
 	*testing.T
 	timers *timer.Timers
 	pool   *pgxpool.Pool
@@ -40,9 +40,9 @@ type timerSite struct {
 	schema string
 }
 
-func newTimerSite(t *testing.T) *timerSite {
+func newTimerFixture(t *testing.T) *timerFixture {
 	t.Helper()
-	s := &timerSite{T: t, url: postgrestest.URL(t), schema: "test_" + strings.ToLower(rand.Text()[:10])}
+	s := &timerFixture{T: t, url: postgrestest.URL(t), schema: "test_" + strings.ToLower(rand.Text()[:10])}
 	var err error
 	s.pool, err = pgxpool.New(t.Context(), s.url)
 	require.NoError(t, err)
@@ -57,7 +57,7 @@ func newTimerSite(t *testing.T) *timerSite {
 	return s
 }
 
-func (s *timerSite) schedule(db timer.DB, key string, delay time.Duration, body string) timer.Scheduled {
+func (s *timerFixture) schedule(db timer.DB, key string, delay time.Duration, body string) timer.Scheduled {
 	s.Helper()
 	scheduled, err := s.timers.Schedule(s.Context(), db, timer.Timer{Destination: "reminders", Key: key, Delay: delay, Body: []byte(body)})
 	require.NoError(s, err)
@@ -65,30 +65,30 @@ func (s *timerSite) schedule(db timer.DB, key string, delay time.Duration, body 
 }
 
 // do runs ladder timers.
-func (s *timerSite) do(arguments ...string) ran {
+func (s *timerFixture) do(arguments ...string) ran {
 	s.Helper()
 	return command(s.T, s.line(arguments...)...)
 }
 
 // line returns a command line without a broker, even if the environment names one.
-func (s *timerSite) line(arguments ...string) []string {
+func (s *timerFixture) line(arguments ...string) []string {
 	return append([]string{"--url=", "--database", s.url, "--schema", s.schema, patient, "timers"}, arguments...)
 }
 
 // answering runs ladder timers on a terminal.
-func (s *timerSite) answering(answer string, arguments ...string) ran {
+func (s *timerFixture) answering(answer string, arguments ...string) ran {
 	s.Helper()
 	return onTerminal(s.T, func() string { return answer }, s.line(arguments...)...)
 }
 
 // feed runs ladder timers schedule with an input.
-func (s *timerSite) feed(input string, arguments ...string) ran {
+func (s *timerFixture) feed(input string, arguments ...string) ran {
 	s.Helper()
 	return commandWith(s.T, input, s.line(append([]string{"schedule", "reminders"}, arguments...)...)...)
 }
 
 // exec runs a statement that names the schema "ladder".
-func (s *timerSite) exec(statement string, args ...any) {
+func (s *timerFixture) exec(statement string, args ...any) {
 	s.Helper()
 	_, err := s.pool.Exec(s.Context(), strings.ReplaceAll(statement, "ladder.", s.schema+"."), args...)
 	require.NoError(s, err)
@@ -98,13 +98,13 @@ func (s *timerSite) exec(statement string, args ...any) {
 const never = "-infinity"
 
 // leaving adds a timer that a relay has claimed.
-func (s *timerSite) leaving(destination, key, retryAt string, attempts int) {
+func (s *timerFixture) leaving(destination, key, retryAt string, attempts int) {
 	s.Helper()
 	s.exec(`INSERT INTO ladder.outbox VALUES ($1, $2, now(), gen_random_uuid(), '', '{}', '', $3::text::timestamptz, $4, 'too large')`, destination, key, retryAt, attempts)
 }
 
 // listed returns the timers that the command lists.
-func (s *timerSite) listed(arguments ...string) []timer.Entry {
+func (s *timerFixture) listed(arguments ...string) []timer.Entry {
 	s.Helper()
 	r := s.do(append([]string{"list", "reminders", "--output", "json"}, arguments...)...)
 	require.Equal(s, 0, r.code, r.err)
@@ -115,7 +115,7 @@ func (s *timerSite) listed(arguments ...string) []timer.Entry {
 
 func TestTimersList(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	r := s.do("list", "reminders")
 	require.Equal(t, 0, r.code, r.err)
 	assert.Equal(t, "There are no such timers for reminders.\n", r.out)
@@ -123,14 +123,14 @@ func TestTimersList(t *testing.T) {
 	assert.Equal(t, "There are no timers.\n", s.do("list").out)
 
 	due := s.schedule(s.pool, "trial-ending:42", 3*time.Hour+2*time.Minute+10*time.Second, "")
-	most := time.Until(due.Due)
+	limit := time.Until(due.Due)
 	r = s.do("list", "reminders")
 	least := time.Until(due.Due)
 	require.Equal(t, 0, r.code, r.err)
 	row := regexp.MustCompile(fmt.Sprintf(`^key +due +message id +attempts +error\ntrial-ending:42 +%s +(in \d+h\d+m) +%s +0 +-\n$`,
 		due.Due.Local().Format(time.DateTime), due.MessageID)).FindStringSubmatch(r.out)
 	require.NotNil(t, row, r.out)
-	assert.Contains(t, []string{commandline.FromNow(most), commandline.FromNow(least)}, row[1])
+	assert.Contains(t, []string{commandline.FromNow(limit), commandline.FromNow(least)}, row[1])
 	r = s.do("list")
 	assert.Equal(t, "reminders\n", r.out)
 	assert.Contains(t, r.err, "These destinations have timers or schedules")
@@ -155,7 +155,7 @@ func TestTimersList(t *testing.T) {
 
 func TestTimersCancelAndMove(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a", time.Hour, "")
 	dueIn := func() time.Duration { return time.Until(s.listed()[0].Due) }
 
@@ -202,7 +202,7 @@ func TestTimersCancelAndMove(t *testing.T) {
 // on the timer.
 func TestTimersThatARelayGivesUpOn(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	l, err := ladder.New(ladder.Config{Levels: 2})
 	require.NoError(t, err)
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{
@@ -244,7 +244,7 @@ func quoteJSON(t *testing.T, text string) []byte {
 
 func TestTimersThatAreBeingSent(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.leaving("reminders", "a", "2100-01-01", 1)
 	const late = "It is too late. The message is being sent, or has already arrived.\n"
 	assert.Equal(t, ran{1, late, ""}, s.do("cancel", "reminders", "a", "--yes"))
@@ -272,7 +272,7 @@ func TestTimersOfADatabaseThatDoesNotAnswer(t *testing.T) {
 		}
 	}
 
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	tx, err := s.pool.Begin(t.Context())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback(context.Background())) }()
@@ -285,7 +285,7 @@ func TestTimersOfADatabaseThatDoesNotAnswer(t *testing.T) {
 }
 
 func TestTimersAreConfigured(t *testing.T) { // no t.Parallel: it sets the environment and the working directory
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a", time.Hour, "")
 	t.Chdir(t.TempDir())
 	r := command(t, "timers", "list", "reminders")
@@ -309,7 +309,7 @@ func TestTimersAreConfigured(t *testing.T) { // no t.Parallel: it sets the envir
 
 func TestTimersTakeTheURLOfAPool(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a", time.Hour, "")
 	separator := "?"
 	if strings.Contains(s.url, "?") {
@@ -322,7 +322,7 @@ func TestTimersTakeTheURLOfAPool(t *testing.T) {
 
 func TestMoreThanOneTimer(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.schedule(s.pool, "a", time.Hour, "")
 	s.schedule(s.pool, "b", time.Hour, "")
 	assert.Contains(t, s.do("list", "reminders", "--most", "1").err, "There are more timers than this one.")
@@ -330,7 +330,7 @@ func TestMoreThanOneTimer(t *testing.T) {
 
 func TestTheHintToResendNamesADestination(t *testing.T) {
 	t.Parallel()
-	s := newTimerSite(t)
+	s := newTimerFixture(t)
 	s.leaving("billing", "a", never, 1)
 	assert.Contains(t, s.do("list", "--unsendable").err, "`ladder timers resend billing`,")
 	s.leaving("reminders", "a", never, 1)

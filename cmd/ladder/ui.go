@@ -28,18 +28,18 @@ To use it from another machine, forward the port:
 }
 
 // Run runs the command.
-func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, with streams) error {
+func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if c.Port < 0 || c.Port > 65535 {
 		return fmt.Errorf("%w: --port %d: must be from 0 to 65535", errUsage, c.Port)
 	}
-	o, _, err := flags.operator(logTo(with.err))
+	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}
 	defer o.Close()
 	config := ladderui.Config{Operator: o, ReadOnly: c.ReadOnly}
 	if flags.Database != "" {
-		if _, err := flags.database(); err != nil {
+		if _, err := flags.databaseConfig(); err != nil {
 			return err
 		}
 		if config.Timers, err = timer.New(timer.Config{Schema: flags.Schema}); err != nil {
@@ -53,10 +53,10 @@ func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, with streams) e
 		config.Database = pool
 	}
 	return ladderui.Serve(ctx, config, c.Port, func(address string) {
-		if flags.json() {
-			_ = writeJSON(with.out, map[string]any{"address": address})
+		if flags.wantsJSON() {
+			_ = writeJSON(stdio.out, map[string]any{"address": address})
 			return
 		}
-		fmt.Fprintf(with.out, "The page is at %s\nPress Ctrl-C to stop.\n", address)
+		fmt.Fprintf(stdio.out, "The page is at %s\nPress Ctrl-C to stop.\n", address)
 	})
 }

@@ -14,10 +14,10 @@ import (
 
 func TestUI(t *testing.T) {
 	t.Parallel()
-	timers := newTimerSite(t)
+	timers := newTimerFixture(t)
 	timers.schedule(timers.pool, "trial-ending:42", time.Hour, "")
 	flags, _ := at(t)
-	require.Equal(t, exitFine, command(t, append(flags, "declare")...).code)
+	require.Equal(t, exitOK, command(t, append(flags, "declare")...).code)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	out, printed := io.Pipe()
@@ -48,7 +48,7 @@ func TestUI(t *testing.T) {
 	_, page = get(secret + "timers?destination=reminders")
 	require.Contains(t, page, "trial-ending:42")
 	cancel()
-	require.Equal(t, exitFine, <-done)
+	require.Equal(t, exitOK, <-done)
 
 	r := command(t, "ui", "--port", "99999")
 	require.Equal(t, exitUsage, r.code)

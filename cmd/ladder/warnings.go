@@ -17,7 +17,7 @@ import (
 // because that can be a password.
 
 // warnings returns the warnings about a command line, its file and its environment.
-func (line *commandLine) warnings(parsed *kong.Context, files configReader) []string {
+func (line *commandLine) warnings(parsed *kong.Context, files configCache) []string {
 	variables := map[string]string{}
 	for _, variable := range line.environment {
 		name, value, _ := strings.Cut(variable, "=")
@@ -29,9 +29,9 @@ func (line *commandLine) warnings(parsed *kong.Context, files configReader) []st
 	path := string(line.Config)
 	text, exists := files[path]
 	settings, _ := parseConfig(text) // an existing file is valid, or parsing would have failed
-	all := slices.Concat(unknownVariables(parsed, variables), oddVariables(parsed, variables, settings), oddFlags(parsed))
+	all := slices.Concat(unknownVariableWarnings(parsed, variables), variableWarnings(parsed, variables, settings), flagWarnings(parsed))
 	isConfig := func(flag *kong.Flag) bool { return flag.Name == "config" }
-	if !exists && (variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(typedFlags(parsed), isConfig)) {
+	if !exists && (variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(explicitFlags(parsed), isConfig)) {
 		all = append(all, path+" does not exist, so no file is read")
 	}
 	for _, key := range sortedKeys(settings) {
@@ -39,32 +39,34 @@ func (line *commandLine) warnings(parsed *kong.Context, files configReader) []st
 		if s.repeated {
 			all = append(all, fmt.Sprintf("%s: line %d: the key %q occurs more than once, and only this last one counts", path, s.line, key))
 		}
-		if text, _ := s.value.(string); isWrapped(key, text) {
-			all = append(all, fmt.Sprintf("%s: line %d: %q %s", path, s.line, key, hasWrapping))
+		if text, _ := s.value.(string); isQuotedOrPadded(key, text) {
+			all = append(all, fmt.Sprintf("%s: line %d: %q %s", path, s.line, key, quotedOrPaddedWarning))
 		}
 	}
 	// Package time falls back to UTC.
-	if zone := variables["TZ"]; time.Local.String() == "UTC" && !meansUTC.MatchString(zone) {
+	if zone := variables["TZ"]; time.Local.String() == "UTC" && !utcZonePattern.MatchString(zone) {
 		all = append(all, fmt.Sprintf("TZ %.100q is not a time zone such as Europe/Berlin, so times are in UTC", zone))
 	}
 	return all
 }
 
 var (
-	meansUTC = regexp.MustCompile(`(?i)^:?(UTC|GMT|/etc/localtime)?[-+]?0*$`)
-	// ofKubernetes matches the variables that each pod gets for a service such as ladder or ladder-ui.
-	ofKubernetes = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)$`)
-	// wrapped matches a text or an item of a list that has quotes or white space around it.
-	wrapped = regexp.MustCompile(`(^|,)[\s"'“”]|[\s"'“”](,|$)`)
+	utcZonePattern = regexp.MustCompile(`(?i)^:?(UTC|GMT|/etc/localtime)?[-+]?0*$`)
+	// kubernetesVariablePattern matches the variables that each pod gets for a service such as ladder or ladder-ui.
+	kubernetesVariablePattern = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)$`)
+	// quotedOrPaddedPattern matches a text or an item of a list that has quotes or white space around it.
+	quotedOrPaddedPattern = regexp.MustCompile(`(^|,)[\s"'“”]|[\s"'“”](,|$)`)
 )
 
-const hasWrapping = "has quotes or white space around a value, which count as part of it"
+const quotedOrPaddedWarning = "has quotes or white space around a value, which count as part of it"
 
-// isWrapped leaves out --database, where password='a b' is valid.
-func isWrapped(flag, value string) bool { return flag != "database" && wrapped.MatchString(value) }
+// isQuotedOrPadded leaves out --database, where password='a b' is valid.
+func isQuotedOrPadded(flag, value string) bool {
+	return flag != "database" && quotedOrPaddedPattern.MatchString(value)
+}
 
-// unknownVariables warns of variables that look like ours, but that no command reads.
-func unknownVariables(parsed *kong.Context, variables map[string]string) (all []string) {
+// unknownVariableWarnings warns of variables that look like ours, but that no command reads.
+func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) (all []string) {
 	var known []string
 	_ = kong.Visit(parsed.Model, func(node kong.Visitable, next kong.Next) error {
 		if flag, ok := node.(*kong.Flag); ok {
@@ -73,20 +75,20 @@ func unknownVariables(parsed *kong.Context, variables map[string]string) (all []
 		return next(nil)
 	})
 	for _, name := range sortedKeys(variables) {
-		if strings.HasPrefix(strings.ToUpper(name), "LADDER_") && !slices.Contains(known, name) && !ofKubernetes.MatchString(name) {
+		if strings.HasPrefix(strings.ToUpper(name), "LADDER_") && !slices.Contains(known, name) && !kubernetesVariablePattern.MatchString(name) {
 			all = append(all, fmt.Sprintf("the variable %.100q has no effect: `ladder --help` shows the names", name))
 		}
 	}
 	return all
 }
 
-// oddVariables warns of variables that hide another setting by mistake, or that have the quotes or
+// variableWarnings warns of variables that hide another setting by mistake, or that have the quotes or
 // the line end of a file such as .env.
-func oddVariables(parsed *kong.Context, variables map[string]string, settings map[string]setting) (all []string) {
-	typed := typedFlags(parsed)
+func variableWarnings(parsed *kong.Context, variables map[string]string, settings map[string]setting) (all []string) {
+	explicit := explicitFlags(parsed)
 	for _, flag := range parsed.Flags() {
 		set := slices.DeleteFunc(slices.Clone(flag.Envs), func(name string) bool { _, ok := variables[name]; return !ok })
-		if len(set) == 0 || slices.Contains(typed, flag) {
+		if len(set) == 0 || slices.Contains(explicit, flag) {
 			continue
 		}
 		switch name, value, other := set[0], variables[set[0]], set[len(set)-1]; {
@@ -94,34 +96,34 @@ func oddVariables(parsed *kong.Context, variables map[string]string, settings ma
 			all = append(all, fmt.Sprintf("%s has no effect, because %s is set too", other, name))
 		case value == "" && settings[flag.Name].value != nil:
 			all = append(all, fmt.Sprintf("%s is empty, and overrides %q of the file: unset it to use the file", name, flag.Name))
-		case isWrapped(flag.Name, value):
-			all = append(all, name+" "+hasWrapping)
+		case isQuotedOrPadded(flag.Name, value):
+			all = append(all, name+" "+quotedOrPaddedWarning)
 		}
 	}
 	return all
 }
 
-// oddFlags warns of flags that are repeated in vain, or are empty, as after an unset shell
+// flagWarnings warns of flags that are repeated in vain, or are empty, as after an unset shell
 // variable. Both are ways to override a general flag, so those get no such warning.
-func oddFlags(parsed *kong.Context) (all []string) {
-	typed := typedFlags(parsed)
+func flagWarnings(parsed *kong.Context) (all []string) {
+	explicit := explicitFlags(parsed)
 	for _, flag := range parsed.Flags() {
-		first := slices.Index(typed, flag)
+		first := slices.Index(explicit, flag)
 		switch {
 		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero(): // the library has the same defaults
 			all = append(all, fmt.Sprintf("--%s is empty or zero, so it has its default, %s", flag.Name, flag.Default))
 		case first < 0 || slices.Contains(parsed.Model.Flags, flag):
 		case isEmpty(flag) && !flag.HasDefault && !flag.Required:
 			all = append(all, fmt.Sprintf("--%s is empty, so it has no effect", flag.Name))
-		case slices.Contains(typed[first+1:], flag) && !flag.IsCumulative() && !flag.IsBool():
+		case slices.Contains(explicit[first+1:], flag) && !flag.IsCumulative() && !flag.IsBool():
 			all = append(all, fmt.Sprintf("--%s is given more than once, and only one value counts", flag.Name))
 		}
 	}
 	return all
 }
 
-// typedFlags returns the flags of the command line, as often as each occurs.
-func typedFlags(parsed *kong.Context) (all []*kong.Flag) {
+// explicitFlags returns the flags of the command line, as often as each occurs.
+func explicitFlags(parsed *kong.Context) (all []*kong.Flag) {
 	for _, path := range parsed.Path {
 		if path.Flag != nil && !path.Resolved {
 			all = append(all, path.Flag)

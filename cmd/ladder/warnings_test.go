@@ -33,7 +33,7 @@ func alone(t *testing.T, config, line string, variables ...string) ran {
 
 func assertWarnings(t *testing.T, r ran, want ...string) {
 	t.Helper()
-	assert.Equal(t, exitFine, r.code, r.err)
+	assert.Equal(t, exitOK, r.code, r.err)
 	assert.Equal(t, len(want), strings.Count(r.err, "\n"), r.err)
 	for _, text := range want {
 		assert.Contains(t, r.err, "ladder: warning: "+text)
@@ -93,7 +93,7 @@ func TestValuesThatWouldBeMisreadAreRefused(t *testing.T) {
 	}
 	const rest = "://u:secret@host/shop?sslmode=disable"
 	for _, url := range []string{" ", `"postgres` + rest + `"`, " postgres" + rest, "Postgres" + rest, "postgresql+psycopg" + rest} {
-		_, err := (&ladderFlags{Database: url}).database()
+		_, err := (&ladderFlags{Database: url}).databaseConfig()
 		require.ErrorIs(t, err, errUsage, url)
 		assert.NotContains(t, err.Error(), "secret")
 	}
