@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// actionFilterFlags are [filterFlags] for actions.
+// actionFilterFlags has the fields of [filterFlags], with help texts about operators' actions.
 type actionFilterFlags struct {
 	MessageID []string `sep:"none" help:"Only actions whose filter names this identifier. \"ladder history\" also shows the others that took the message. Can be repeated." placeholder:"ID"`
 	Search    []string `sep:"none" help:"Only actions with this text in their name, operator, queue, filter, note, error or program. Letter case does not matter." placeholder:"TEXT"`
@@ -27,7 +27,6 @@ type actionsCommand struct {
 	rowsFlag
 }
 
-// Help is what kong adds to the command's help.
 func (actionsCommand) Help() string {
 	return `Lists replays, corrections, drops, pauses, isolations, moves and changes to timers, the oldest first. If there are more than
 --most, it lists the latest.
@@ -41,7 +40,6 @@ Examples:
   ladder actions --search anna -o csv > actions.csv`
 }
 
-// Run runs the command.
 func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filterFlags(c.actionFilterFlags), queue: c.Queue}
 	r, err := request.read(ctx, flags, parsed)
@@ -61,7 +59,8 @@ func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	return nil
 }
 
-// actionRow has the long texts in one cell at the end, where they do not widen other rows.
+// actionRow returns the table row for an action. The long texts share the last cell, so that they
+// do not widen the other columns.
 func actionRow(a ops.Action) []any {
 	count := strconv.Itoa(a.Count)
 	if a.Unfinished {

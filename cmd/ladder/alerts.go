@@ -21,7 +21,6 @@ type alertsCommand struct {
 	Label     map[string]string `help:"A label for all alerts, as NAME=VALUE." placeholder:"NAME=VALUE"`
 }
 
-// Help is what kong adds to the command's help.
 func (alertsCommand) Help() string {
 	return `The rules are for the virtual host of --url; the command does not connect to it. Check them with promtool, and load them through
 rule_files in Prometheus's configuration. For the virtual host /, Prometheus must scrape these paths of each node, at least every two
@@ -41,7 +40,6 @@ Examples:
   ladder alerts --selector 'job="rabbitmq",cluster="eu"' --program-selector 'cluster="eu"' --label cluster=eu`
 }
 
-// Run runs the command.
 func (c *alertsCommand) Run(flags *ladderFlags, stdio streams) error {
 	q, err := c.queries(flags)
 	if err != nil {
@@ -65,7 +63,7 @@ func (c *alertsCommand) Run(flags *ladderFlags, stdio streams) error {
 	return e.Close()
 }
 
-// A ruleFile is a rule file of Prometheus.
+// A ruleFile is the content of a Prometheus rule file.
 type ruleFile struct {
 	Groups []ruleGroup `json:"groups" yaml:"groups"`
 }
@@ -83,9 +81,11 @@ type alertRule struct {
 	Annotations map[string]string `json:"annotations" yaml:"annotations"`
 }
 
-// alertRules makes the alerting rules of a ladder.
+// alertRules builds the alerting rules of a ladder. A ladder delays a message by dead-lettering it
+// through queues with fixed TTLs, called levels. A method named xRule returns one rule.
 type alertRules struct {
 	*queries
+	// allowance is how long a message may stay in a level beyond the level's TTL.
 	allowance, maxLateness time.Duration
 	labels                 map[string]string
 }
@@ -126,19 +126,19 @@ func labelArgument(label string) string {
 // escapeTemplate escapes a name for Prometheus, which expands templates in labels and annotations.
 func escapeTemplate(name string) string { return strings.ReplaceAll(name, "{{", `{{"{{"}}`) }
 
-// lookbackWindow is how far back the rules look for a change. With one scrape a minute, it has five
-// samples. For longer times the rules use "for", which starts when Prometheus first sees a
-// condition. It continues when a queue's leader moves to another node, which makes another series,
-// and across restarts of Prometheus.
+// lookbackWindow is how far back the rules look for a change. With one scrape a minute, the window
+// has five samples. Rules that must wait longer use Prometheus's "for" clause, which counts from
+// the first time that the condition holds. That count survives a restart of Prometheus, and the new
+// series that begins when a queue's leader moves to another node.
 const lookbackWindow = 5 * time.Minute
 
-// lastInWindow is the last value of each series in the window. Without it, each failed scrape would restart
-// "for".
+// lastInWindow selects the last value of each series in the lookback window. Without it, each
+// failed scrape would restart the "for" period of an alert.
 func lastInWindow(series string) string { return lastOverTime(series, promDuration(lookbackWindow)) }
 
-// levelStalledRule finds a level whose messages wait too long. Metrics show that only while no new
-// messages arrive: no program publishes to this level or a higher one, and no higher level passes
-// messages on.
+// levelStalledRule fires if messages wait too long in level k. Metrics can show this only while no
+// new messages arrive: no program publishes to this level or a higher one, and no higher level
+// passes messages on.
 func (r *alertRules) levelStalledRule(k int) alertRule {
 	above := r.levelsPattern(k)
 	conditions := []string{
@@ -146,10 +146,11 @@ func (r *alertRules) levelStalledRule(k int) alertRule {
 		fmt.Sprintf("count(changes(%s[%s]) > 0)", r.readyMessages(above), promDuration(lookbackWindow)),
 	}
 	for _, published := range []string{
-		r.queueMetric("queue_exchange_messages_published_total", "vhost", above), // from RabbitMQ 4 on
-		r.queueMetric("queue_messages_published_total", "queue_vhost", above),    // of channels that are open
+		r.queueMetric("queue_exchange_messages_published_total", "vhost", above), // RabbitMQ 4 and later
+		r.queueMetric("queue_messages_published_total", "queue_vhost", above),    // counts only open channels
 	} {
-		// A new counter has counted something, which increase would miss.
+		// Compare each counter with its value one window earlier. PromQL's increase() would miss
+		// the first publishes of a counter that has just appeared.
 		now, within := lastInWindow(published), promDuration(lookbackWindow)
 		conditions = append(conditions, fmt.Sprintf("count(%s unless %s == last_over_time(%s[%s] offset %s))", now, now, published, within, within))
 	}
@@ -161,8 +162,8 @@ func (r *alertRules) levelStalledRule(k int) alertRule {
 	return rule
 }
 
-// queueMissingRule finds queues that RabbitMQ does not report, because they are deleted or have no
-// leader.
+// queueMissingRule fires if RabbitMQ does not report all of the ladder's queues, because some are
+// deleted or have no leader.
 func (r *alertRules) queueMissingRule() alertRule {
 	var queues []string
 	for _, q := range r.ladder.Topology().Queues {
@@ -180,41 +181,46 @@ func (r *alertRules) parkingNotEmptyRule() alertRule {
 		"No queue is bound to the destinations of {{ $value }} messages. Run `ladder parking list` to see them.")
 }
 
-// failedNotEmptyRule finds messages in all failed queues of the virtual host that have default names.
+// failedNotEmptyRule covers every queue in the virtual host that is named QUEUE.failed.
 func (r *alertRules) failedNotEmptyRule() alertRule {
 	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
 	return r.newRule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
 		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
 }
 
-// levelBlockedRule finds a level whose dead-letter worker is full and passes nothing on. The worker of a
-// busy level can be full at every scrape, too, but such a level becomes shorter now and then.
+// levelBlockedRule fires if a level's dead-letter worker has reached its prefetch limit and the
+// level never gets shorter. The second condition excludes healthy but busy levels, whose worker can
+// also be at its limit at every scrape.
 func (r *alertRules) levelBlockedRule() alertRule {
 	expr := fmt.Sprintf("%s >= %d\nunless on (queue) max by (queue) (resets(%s[%s])) > 0", r.pendingDeadLetters(lastInWindow), deadLetterPrefetch, r.totalMessages(r.levelsPattern(0)), promDuration(lookbackWindow))
 	return r.newRule("LadderLevelBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue confirms none. No message leaves this level, whatever its destination. Run `ladder inspect`: dead-letters-stuck names the suspected queues and the way out.")
 }
 
-// deadLetterPrefetch is the most messages that a dead-letter worker holds: RabbitMQ's
+// deadLetterPrefetch is how many unconfirmed messages a dead-letter worker can have: RabbitMQ's
 // dead_letter_worker_consumer_prefetch.
 const deadLetterPrefetch = 32
 
-// deadLettersStuckRule finds single messages that the next queue does not confirm. A busy level always has some on
-// their way. The rule compares them with the number that all levels pass on in a second. If there
-// are always more, either each message takes over a second, or some never leave.
+// deadLettersStuckRule fires if the next queue does not confirm some of a level's dead letters. A
+// busy level always has unconfirmed dead letters, so the threshold is the number that the broker
+// confirms per second. If a level stays above the threshold, either each message takes over a
+// second, or some messages never leave.
 func (r *alertRules) deadLettersStuckRule() alertRule {
 	expr := r.backlogOverOneSecond(r.pendingDeadLetters(lastInWindow))
 	return r.newRule("LadderDeadLettersStuck", "warning", "10m", expr, "Messages of {{ $labels.queue }} are due and do not leave",
 		"{{ $value }} messages of {{ $labels.queue }} are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
 }
 
-// backlogOverOneSecond selects the queues with more dead letters than the broker passes on in a second.
+// backlogOverOneSecond selects the queues whose backlog exceeds the number of dead letters that the
+// whole broker confirms per second.
 func (r *alertRules) backlogOverOneSecond(backlog string) string {
 	confirmed := r.brokerMetric("rabbitmq_global_messages_dead_lettered_confirmed_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_least_once"`)
 	return fmt.Sprintf("%s > scalar(sum(rate(%s[%s])) or vector(0))", backlog, confirmed, promDuration(lookbackWindow))
 }
 
-// entryStuckRule finds a queue that takes no messages from its entry, or only a few at each retry.
+// entryStuckRule fires if messages pile up in an entry queue, which buffers due messages in front
+// of a consumer's queue. The consumer's queue then accepts no messages, or only a few each time
+// RabbitMQ retries.
 func (r *alertRules) entryStuckRule() alertRule {
 	backlog := r.entryBacklog(lastInWindow)
 	return r.newRule("LadderEntryStuck", "critical", "5m", neverFalls(backlog)+"\nor "+r.backlogOverOneSecond(backlog), "{{ $labels.queue }} does not take its messages",
@@ -227,21 +233,23 @@ func neverFalls(expr string) string {
 	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(lookbackWindow))
 }
 
-// holdingBlockedRule finds ready messages that stay in a holding queue. A busy queue always has some,
-// but their number falls now and then.
+// holdingBlockedRule fires if the number of ready messages in a holding queue never falls. In a
+// healthy but busy queue, the number falls now and then. On RabbitMQ 4.4, a message can wait in one
+// holding queue for its whole delay, instead of in the levels.
 func (r *alertRules) holdingBlockedRule() alertRule {
 	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", lastInWindow(r.readyMessages(r.holdingPattern()))))
 	return r.newRule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
 		"{{ $value }} messages of {{ $labels.queue }} wait for the first one to expire. A clock is wrong, or a publish stalled. Run `ladder realign`.")
 }
 
-// holdingStuckRule finds due messages of a holding queue that their destination does not confirm.
+// holdingStuckRule fires if a holding queue has due messages that the next queue does not confirm.
 func (r *alertRules) holdingStuckRule() alertRule {
 	return r.newRule("LadderHoldingStuck", "critical", "5m", neverFalls(r.dueBytes(lastInWindow)), "Messages of {{ $labels.queue }} are due and do not leave",
 		"{{ $value }} bytes of messages are due, but the next queue has not confirmed them. Run `ladder inspect` and look for dead-letters-stuck.")
 }
 
-// holdingMissingRule is queueMissingRule for the holding queues. A healthy ladder has all of them, or none.
+// holdingMissingRule fires if only some of the holding queues exist. A healthy ladder has all of
+// them, or none.
 func (r *alertRules) holdingMissingRule() alertRule {
 	want := len(r.ladder.HoldingQueues())
 	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d", lastInWindow(r.readyMessages(r.holdingPattern())), want)
@@ -249,8 +257,8 @@ func (r *alertRules) holdingMissingRule() alertRule {
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d holding queues. The others have no majority, or were deleted with their messages. Run `ladder inspect`.", want))
 }
 
-// atMostOnceRule covers all quorum queues of the broker, because RabbitMQ does not count dead letters
-// by queue.
+// atMostOnceRule fires if messages expire without at-least-once dead-lettering. It covers all
+// quorum queues of the broker, because RabbitMQ does not count dead letters by queue.
 func (r *alertRules) atMostOnceRule() alertRule {
 	expired := r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
 	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
@@ -258,38 +266,39 @@ func (r *alertRules) atMostOnceRule() alertRule {
 		"The queue may not belong to the ladder. If it does, a policy or a missing exchange has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 
-// publishFailsRule finds programs that cannot publish.
 func (r *alertRules) publishFailsRule() alertRule {
 	expr := fmt.Sprintf("sum by (error_type) (\n%s) > 0", r.increase(r.programMetric("messaging_client_sent_messages_total", `error_type!=""`), promDuration(lookbackWindow)))
 	return r.newRule("LadderPublishFails", "warning", "1m", expr, "Publishes to "+escapeTemplate(r.ladder.String())+" fail: {{ $labels.error_type }}",
 		"The programs got an error for each message. With the error `unknown`, the message may be in the ladder; with all others it is not. See the programs' logs.")
 }
 
-// messagesFailRule finds consumers that move messages to their failed queue.
+// messagesFailRule fires if consumers give up on messages and move them to a failed queue.
 func (r *alertRules) messagesFailRule() alertRule {
 	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.increase(r.consumedMessages(ladder.OutcomeFailed), promDuration(lookbackWindow)))
 	return r.newRule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
 		"They ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("messaging_destination_name")+"` to see why. When the cause is repaired, run `ladder failed replay "+labelArgument("messaging_destination_name")+"`.")
 }
 
-// consumersHoldingBack selects the queues with consumers that hold back. Its value is their number.
+// consumersHoldingBack counts, by queue, the consumers that hold back: they have suspended their
+// work because a handler reported that a dependency is unavailable.
 func (r *alertRules) consumersHoldingBack() string {
 	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", lastInWindow(r.programMetric("ladder_holding_back")))
 }
 
-// holdsBackRule finds an outage of a dependency that lasts. It waits for longer than a consumer with an
-// empty queue holds back, which is five minutes.
+// holdsBackRule fires on a long outage of a handler's dependency. A consumer with an empty queue
+// holds back for five minutes even after a short outage, so the rule waits longer than that.
 func (r *alertRules) holdsBackRule() alertRule {
 	return r.newRule("LadderConsumerHoldsBack", "warning", "15m", r.consumersHoldingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
 		"A handler has said for 15 minutes that its dependency is unavailable. Messages wait in {{ $labels.messaging_destination_name }} meanwhile. "+
 			"Find the error in the program's log, in the line `consumer holds back`, and repair the dependency. The consumers then continue by themselves.")
 }
 
-// lateRule finds messages whose first attempt is later than --late. Histograms only count by bucket,
-// so other values than the bounds of buckets are estimates.
+// lateRule fires if over 1% of messages get their first attempt more than --late after they were
+// due. Unless --late is the bound of a histogram bucket, the result is an estimate.
 //
-// It leaves a queue to holdsBackRule, but only while its consumers hold back. If it also excused the
-// time after that, a queue with many short holds could fall behind without any alert.
+// The rule ignores a queue while its consumers hold back, because holdsBackRule covers that case.
+// There is no grace period afterwards, or a queue with many short outages could fall behind without
+// any alert.
 func (r *alertRules) lateRule() alertRule {
 	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
 		r.increase(r.programMetric("ladder_lateness_seconds_bucket"), promDuration(lookbackWindow)), r.maxLateness.Seconds(), r.consumersHoldingBack())
@@ -297,8 +306,9 @@ func (r *alertRules) lateRule() alertRule {
 		fmt.Sprintf("More than one in a hundred messages was handled over %s late. The consumer is too slow, was down, has held back or waits for its RateLimit. Otherwise the broker is late: run `ladder canary` to test it.", formatDuration(r.maxLateness)))
 }
 
-// findingRule reports problems that only an inspection can find, such as a policy or a queue without a
-// majority. A finding is solved when a later inspection does not report it.
+// findingRule fires on errors that only an inspection of the broker can find, such as a harmful
+// policy or a queue without a majority. The alert ends when a later inspection no longer reports
+// the error.
 func (r *alertRules) findingRule() alertRule {
 	findings := r.programMetric("ladder_findings", `ladder_severity="error"`)
 	expr := fmt.Sprintf("max by (ladder_code) (\n  %s\n  or %s unless on () %s == 1\n) > 0", findings, lastInWindow(findings), r.programMetric("ladder_inspection_up"))
@@ -314,15 +324,16 @@ func (r *alertRules) inspectionFailsRule() alertRule {
 
 func maxByJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
 
-// relayGauge is a gauge of each program's relays, which all report the same value. Old values count
-// only while no relay reports, because the last value of a relay that was replaced is out of date.
+// relayGauge selects one value per job from a gauge that all timer relays of the job report alike.
+// It falls back to older samples only while no relay reports, because the last sample of a relay
+// that was replaced is out of date.
 func relayGauge(gauge string) string {
 	return fmt.Sprintf("(%s or %s)", maxByJob(gauge), maxByJob(lastInWindow(gauge)))
 }
 
-// timersOverdueRule finds timers and runs of schedules that no relay sends. If all relays of a program
-// are gone, nothing reports at all. The last line finds programs that reported within the last day
-// but not within the window.
+// timersOverdueRule fires if timers or runs of schedules are due, but no relay publishes them. If
+// all relays of a program are gone, the metric disappears. So the "or" clause also selects programs
+// that reported within the last day, but not within the lookback window.
 func (r *alertRules) timersOverdueRule() alertRule {
 	now := r.programMetric("ladder_timers_overdue_seconds")
 	expr := fmt.Sprintf("%s > 60\nor %s unless %s", relayGauge(now), maxByJob(lastOverTime(now, "1d")), maxByJob(lastInWindow(now)))
@@ -336,20 +347,20 @@ func (r *alertRules) timersUnsendableRule() alertRule {
 		"Relays have given up on {{ $value }} timers. They stay until you resend, correct or cancel them. Run `ladder timers list --unsendable` to see why.")
 }
 
-// schedulesPausedRule finds pauses that may have been forgotten.
+// schedulesPausedRule fires on paused schedules that an operator may have forgotten to resume.
 func (r *alertRules) schedulesPausedRule() alertRule {
 	return r.newRule("LadderSchedulesPaused", "warning", "60m", relayGauge(r.programMetric("ladder_timers_paused"))+" > 0", "Schedules of {{ $labels.job }} are paused",
 		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules --stopped` to see them, and `ladder timers resume` to end a pause.")
 }
 
-// runsSkippedRule finds runs that SkipLate has dropped.
+// runsSkippedRule fires if schedules have skipped runs that were later than their SkipLate allows.
 func (r *alertRules) runsSkippedRule() alertRule {
 	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_timers_skipped_total"), promDuration(lookbackWindow)))
 	return r.newRule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
 		"The runs were later than SkipLate allows, and will not be sent. See the log of {{ $labels.job }}. `ladder timers run` adds a run.")
 }
 
-// notesDroppedRule finds programs whose notes the journal does not take.
+// notesDroppedRule fires if programs drop notes that they could not write to the journal stream.
 func (r *alertRules) notesDroppedRule() alertRule {
 	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_journal_dropped_total"), promDuration(lookbackWindow)))
 	return r.newRule("LadderNotesDropped", "info", "1m", expr, "The journal lacks notes of {{ $labels.job }}",

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// bindArguments are a queue and its destinations, to bind or unbind.
+// bindArguments are the arguments of "ladder bind" and "ladder unbind".
 type bindArguments struct {
 	Queue        string   `arg:"" help:"The queue. It must exist before you bind it."`
 	Destinations []string `arg:"" help:"The destinations whose messages it gets."`
@@ -13,7 +13,6 @@ type bindArguments struct {
 
 type bindCommand struct{ bindArguments }
 
-// Help is what kong adds to the command's help.
 func (bindCommand) Help() string {
 	return `Consumers of this library bind their queues themselves. Use this command for other consumers, and for repairs.
 A queue with a length limit and reject-publish can delay other queues while it is full. If you set --management-url, the command
@@ -24,7 +23,6 @@ Examples:
   ladder bind mailer email.delivery email.digest`
 }
 
-// Run runs the command.
 func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
@@ -39,7 +37,6 @@ func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 
 type unbindCommand struct{ bindArguments }
 
-// Run runs the command.
 func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator()
 	if err != nil {

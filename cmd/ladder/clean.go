@@ -8,7 +8,6 @@ import (
 
 type cleanCommand struct{}
 
-// Help is what kong adds to the command's help.
 func (cleanCommand) Help() string {
 	return `Deletes what is left of queues that no longer exist, such as the temporary queues of stopped pods: their entry queues, their
 failed queues, and the exchanges in which ladder records their state, except for pauses.
@@ -21,7 +20,6 @@ messages stay where they are.
 It needs the management API and takes 15 seconds. Failed queues that you name in --failed-queues stay.`
 }
 
-// Run runs the command.
 func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if flags.ManagementURL == "" {
 		return fmt.Errorf("%w: --management-url is missing: AMQP does not list queues", errUsage)

@@ -8,12 +8,14 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// completeExport prints the export of --complete with the exchanges that RabbitMQ has left out.
+// completeExport reads the definitions file that --complete names, adds the internal exchanges that
+// RabbitMQ omits from exports, and prints the result.
 func (c *definitionsCommand) completeExport(stdio streams) error {
 	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || c.VHost != "/" {
 		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
 	}
-	// By default, garbage could grow as large as the file and the result together.
+	// Collect garbage more often. With the default setting, garbage could take as much memory as
+	// the input and the output together.
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	file, err := readInput(*c.Complete, stdio.in, maxExportBytes)
 	if err != nil {

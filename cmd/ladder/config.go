@@ -16,14 +16,15 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// defaultConfig is read if it exists. Any other file must exist.
+// defaultConfig is the only configuration file that may be missing without an error.
 const defaultConfig = "ladder.json"
 
-// A configFlag is the path of a file with general flags.
+// A configFlag is the value of --config: the path of a JSON file that sets the general flags, which
+// all commands share.
 type configFlag string
 
-// configCache reads a file for [configFlag]. It keeps the text, because the flag is resolved more
-// than once and a pipe can be read only once.
+// A configCache holds the contents of configuration files by path. --config is resolved more than
+// once, but it can name a pipe, which can be read only once.
 type configCache map[string][]byte
 
 func (r configCache) read(path string) (text []byte, err error) {
@@ -53,13 +54,13 @@ func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files confi
 	if file.settings, err = parseConfig(text); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	delete(file.settings, "layout") // a key of early versions; both of their layouts work without it
+	delete(file.settings, "layout") // ignore this obsolete key, so that old files stay valid
 	ctx.AddResolver(file)
 	return nil
 }
 
-// A configFile has the values of general flags, by name. Unlike kong's own resolver for JSON, it
-// refuses unknown keys, and flags of single commands such as "yes".
+// A configFile is a kong resolver that takes the values of general flags from a file. Unlike kong's
+// own JSON resolver, it rejects unknown keys and command-specific flags such as "yes".
 type configFile struct {
 	path     string
 	settings map[string]setting
@@ -91,12 +92,14 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 	}
 	s := f.settings[flag.Name]
 	if number, ok := s.value.(float64); ok {
-		s.value = s.raw // a float would change the name 1.10
+		s.value = s.raw // formatting the float would turn a name such as 1.10 into 1.1
 		if flag.Target.Type() == reflect.TypeFor[*int]() {
-			s.value = strconv.FormatFloat(number, 'f', -1, 64) // 20.0 is whole, but kong would round 20.5
+			// Pass the number as text, so that 20.0 is accepted and 20.5 is rejected. kong would
+			// round a float.
+			s.value = strconv.FormatFloat(number, 'f', -1, 64)
 		}
 	}
-	if s.value == nil || len(flag.Envs) == 0 { // Validate refuses the flags of single commands
+	if s.value == nil || len(flag.Envs) == 0 { // only general flags have variables; Validate rejects the rest
 		return nil, nil //nolint:nilnil // as above
 	}
 	if err := checkSetting(flag, s.value); err != nil {
@@ -105,8 +108,8 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 	return s.value, nil
 }
 
-// checkSetting returns an error if a flag cannot have a value. kong's error would name no line, and
-// would quote the value.
+// checkSetting returns an error if value is invalid for flag. kong checks this too, but its error
+// has no line number and quotes the value, which can be a password.
 func checkSetting(flag *kong.Flag, value any) error {
 	text, isText := value.(string)
 	if len(text) > maxSettingBytes {
@@ -119,7 +122,7 @@ func checkSetting(flag *kong.Flag, value any) error {
 		return fmt.Errorf("%q must be one of %s", flag.Name, strings.Join(flag.EnumSlice(), ", "))
 	case err == nil:
 		return nil
-	case isFile && strings.ContainsFunc(text, unicode.IsControl): // as in "C:\temp"
+	case isFile && strings.ContainsFunc(text, unicode.IsControl): // JSON reads the \t in "C:\temp" as a tab
 		return errors.New(backslashHint)
 	case isFile && isText:
 		return err

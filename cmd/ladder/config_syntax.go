@@ -16,8 +16,8 @@ import (
 // A setting is a value of the configuration file.
 type setting struct {
 	value    any
-	raw      string // the value as the file has it
-	line     int    // of its key
+	raw      string // the JSON text of the value
+	line     int    // the line number of the key
 	repeated bool   // an earlier line has the same key
 }
 
@@ -52,7 +52,7 @@ func parseConfig(file []byte) (map[string]setting, error) {
 	}
 	settings := map[string]setting{}
 	for d.More() {
-		token, _ := next() // the text is valid
+		token, _ := next() // cannot fail, because the text is valid JSON
 		key, _ := token.(string)
 		s := setting{line: line}
 		var written json.RawMessage
@@ -61,22 +61,22 @@ func parseConfig(file []byte) (map[string]setting, error) {
 		}
 		s.raw = string(written)
 		_, s.repeated = settings[key]
-		settings[key] = s // the last one wins, so that files of earlier versions stay valid
+		settings[key] = s // the last duplicate wins; an error would break existing files
 	}
 	return settings, nil
 }
 
 var (
-	// endsOutsideString matches the start of JSON that does not end inside a string.
+	// endsOutsideString matches a prefix of a JSON text in which every string is closed.
 	endsOutsideString = regexp.MustCompile(`^(?:[^"]|"(?:[^"\\]|\\.)*")*$`)
-	// endsWithKey matches the start of JSON whose last token is a key.
+	// endsWithKey matches a prefix of a JSON text whose last token is an object key.
 	endsWithKey = regexp.MustCompile(`[{,]\s*"[\w-]*"$`)
 )
 
-// findSyntaxError returns where a text stops being JSON, and why.
+// findSyntaxError returns the offset at which text stops being valid JSON, and advice for the user.
 func findSyntaxError(text string) (offset int, cause string) {
 	const otherQuotes = "'`‘’‚“”„«»"
-	// The zero makes an incomplete text fail behind its end.
+	// Append a NUL byte, so that the error for a truncated text has the offset len(text).
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))); ok {
 		offset = min(max(int(syntax.Offset)-1, 0), len(text))
 	}

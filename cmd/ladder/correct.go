@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// replayWithNewBody replays one message with the body of --body.
+// replayWithNewBody replays one failed message, and replaces its body with the file of --body.
 func (c *failedReplayCommand) replayWithNewBody(ctx context.Context, flags *ladderFlags, stdio streams, selection filter) error {
 	if len(c.MessageID) != 1 {
 		return fmt.Errorf("%w: --body needs one --message-id, because it corrects one message", errUsage)
@@ -40,7 +40,7 @@ func readNewBody(path string, in io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("must be a file, or - for the standard input: %w", err)
 	case err != nil:
 		return nil, err
-	case len(body) == 0: // as after a failed command in a pipe
+	case len(body) == 0: // for example, the previous command in a pipeline failed
 		return nil, errors.New("must not be empty, because the old body would be lost")
 	}
 	return body, nil

@@ -11,7 +11,6 @@ type dashboardCommand struct {
 	prometheusFlags
 }
 
-// Help is what kong adds to the command's help.
 func (dashboardCommand) Help() string {
 	return `The dashboard is for the virtual host of --url; the command does not connect to it. Import it into Grafana 9 or later, and choose the
 Prometheus data source there. It needs the same metrics as the rules of ladder alerts, and those of package ladderotel from your
@@ -22,7 +21,6 @@ Examples:
   ladder dashboard --selector 'cluster="eu"' --program-selector 'cluster="eu"'`
 }
 
-// Run runs the command.
 func (c *dashboardCommand) Run(flags *ladderFlags, stdio streams) error {
 	q, err := c.queries(flags)
 	if err != nil {
@@ -31,14 +29,14 @@ func (c *dashboardCommand) Run(flags *ladderFlags, stdio streams) error {
 	return writeJSON(stdio.out, q.dashboard())
 }
 
-// A dashboard has the fields of a Grafana dashboard that this one needs.
+// A dashboard is the subset of Grafana's dashboard JSON model that this command needs.
 type dashboard struct {
 	UID           string                        `json:"uid"`
 	Title         string                        `json:"title"`
 	Description   string                        `json:"description"`
 	Tags          []string                      `json:"tags"`
 	Editable      bool                          `json:"editable"`
-	GraphTooltip  int                           `json:"graphTooltip"` // 1: all panels show the same instant
+	GraphTooltip  int                           `json:"graphTooltip"` // 1 shares the crosshair between all panels
 	SchemaVersion int                           `json:"schemaVersion"`
 	Refresh       string                        `json:"refresh"`
 	Time          timeRange                     `json:"time"`
@@ -52,7 +50,7 @@ type timeRange struct {
 	To   string `json:"to"`
 }
 
-// A templateVariable is a selection at the top of the dashboard.
+// A templateVariable is a drop-down list at the top of the dashboard.
 type templateVariable struct {
 	Name  string `json:"name"`
 	Label string `json:"label"`
@@ -134,26 +132,27 @@ type property struct {
 
 var prometheusDatasource = datasource{Type: "prometheus", UID: "${datasource}"}
 
-// newTarget returns a query. The legend can have labels, such as {{level}}.
+// newTarget returns a panel's query, with expr as the format string. The legend can refer to
+// labels, such as {{level}}.
 func newTarget(legend, expr string, arguments ...any) target {
 	return target{Datasource: prometheusDatasource, LegendFormat: legend, Expr: fmt.Sprintf(expr, arguments...)}
 }
 
-// increaseInRange asks by how much a counter has risen in the time range of the dashboard.
+// increaseInRange queries how much a counter has risen in the dashboard's time range.
 func (q *queries) increaseInRange(counter string) target {
 	t := newTarget("", "sum(%s) or vector(0)", q.increase(counter, "$__range"))
 	t.Instant = true
 	return t
 }
 
-// reduceToLast reduces a series to its last value.
 var reduceToLast = map[string]any{"calcs": []string{"lastNotNull"}}
 
 func legendOptions(show bool) map[string]any {
 	return map[string]any{"displayMode": "list", "placement": "bottom", "showLegend": show, "calcs": []string{}}
 }
 
-// statPanel is a panel with one number. It is red from the value red on, unless that is 0.
+// statPanel returns a panel that shows one number. If red is positive, the number turns red when it
+// reaches that threshold.
 func statPanel(title, unit string, red float64, description string, t target) panel {
 	steps := []threshold{{Color: "green"}}
 	if red > 0 {
@@ -162,7 +161,7 @@ func statPanel(title, unit string, red float64, description string, t target) pa
 	p := panel{Type: "stat", Title: title, Description: description, Targets: []target{t}}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"thresholds"}, Thresholds: &thresholds{"absolute", steps}}
 	if unit == "short" {
-		p.FieldConfig.Defaults.Decimals = new(int) // increase() estimates
+		p.FieldConfig.Defaults.Decimals = new(int) // no decimals, because increase() extrapolates to fractions
 	}
 	p.Options = map[string]any{
 		"colorMode": "value", "graphMode": "area", "justifyMode": "auto", "textMode": "value", "wideLayout": true, "orientation": "auto",
@@ -171,7 +170,6 @@ func statPanel(title, unit string, red float64, description string, t target) pa
 	return p
 }
 
-// linePanel is a panel with a line for each series.
 func linePanel(title, unit, description string, targets ...target) panel {
 	p := panel{Type: "timeseries", Title: title, Description: description, Targets: targets}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Custom: map[string]any{"fillOpacity": 10, "showPoints": "never"}}
@@ -182,13 +180,12 @@ func linePanel(title, unit, description string, targets ...target) panel {
 	return p
 }
 
-// stacked stacks the series of a panel.
 func stacked(p panel) panel {
 	p.FieldConfig.Defaults.Custom = map[string]any{"fillOpacity": 60, "lineWidth": 0, "showPoints": "never", "stacking": map[string]any{"mode": "normal", "group": "A"}}
 	return p
 }
 
-// barPanel is a panel with a bar for the current value of each series.
+// barPanel returns a panel with a bar for the current value of each series.
 func barPanel(title, unit, description string, t target) panel {
 	p := panel{Type: "bargauge", Title: title, Description: description, Targets: []target{t}}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"continuous-blues"}}
@@ -199,7 +196,8 @@ func barPanel(title, unit, description string, t target) panel {
 	return p
 }
 
-// withLevelNames makes a panel show the wait of a level instead of its number.
+// withLevelNames labels each level's series with the level's delay, such as "8s", instead of its
+// number.
 func (q *queries) withLevelNames(p panel) panel {
 	for k := range q.ladder.Config().Levels {
 		p.FieldConfig.Overrides = append(p.FieldConfig.Overrides, override{
@@ -210,13 +208,13 @@ func (q *queries) withLevelNames(p panel) panel {
 	return p
 }
 
-// byLevel aggregates by level: the number at the end of a label's value. It pads the number to two
-// digits, so that levels sort correctly.
+// byLevel aggregates expr by level number, which it takes from the end of the given label's value.
+// It pads the number to two digits, so that levels sort correctly.
 func byLevel(aggregate, label, expr string) target {
 	return newTarget("{{level}}", `%s by (level) (label_replace(label_replace(%s, "level", "$1", "%s", ".*?([0-9]+)"), "level", "0$1", "level", "([0-9])"))`, aggregate, expr, label)
 }
 
-// quantiles asks for the median, the 95th and the 99th percentile of a histogram.
+// quantiles returns queries for the median, the 95th and the 99th percentile of a histogram.
 func (q *queries) quantiles(histogram string, labels ...string) []target {
 	var targets []target
 	for _, percent := range []float64{50, 95, 99} {

@@ -19,7 +19,6 @@ type explainCommand struct {
 	SVG         string   `help:"Also draw the way as an SVG file." name:"svg" placeholder:"FILE" type:"path"`
 }
 
-// Help is what kong adds to the command's help.
 func (explainCommand) Help() string {
 	return `Shows the levels in which a message with this delay waits, one after another. On RabbitMQ 4.4 and later, a publisher can use
 a holding queue instead. The message then waits in that one queue, and neither rounding nor slack applies.
@@ -30,7 +29,8 @@ Examples:
   ladder --levels 24 --unit 500ms explain 30d --svg way.svg`
 }
 
-// A delayPath is a delay's path through a ladder.
+// A delayPath lists the levels (queues with fixed TTLs) in which a message waits, one after
+// another, to get its delay.
 type delayPath struct {
 	Ladder  string        `json:"ladder"`
 	Asked   time.Duration `json:"asked_ns"`
@@ -38,13 +38,13 @@ type delayPath struct {
 	Units   uint64        `json:"units"`
 	Hops    int           `json:"hops"`
 	Horizon time.Duration `json:"horizon_ns"`
-	// Exchange and Key are what the message is published with.
+	// The message is published to Exchange with the routing key Key.
 	Exchange string `json:"exchange"`
 	Key      string `json:"key"`
 	Steps    []hop  `json:"steps"`
 }
 
-// A hop is one wait.
+// A hop is a message's stay in one level. From and Until count from the time of publishing.
 type hop struct {
 	Level int           `json:"level"`
 	Queue string        `json:"queue"`
@@ -74,7 +74,6 @@ func planPath(l *ladder.Ladder, delay, slack time.Duration, destination string) 
 	return w, nil
 }
 
-// Run runs the command.
 func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	l, err := flags.ladder()
 	if err != nil {
@@ -106,14 +105,15 @@ func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	return printDelayPath(stdio.out, chosen, exact, slack)
 }
 
-// parseSlack reads "1%" or "5m".
+// parseSlack parses --slack, which is a percentage of delay such as "1%", or a duration such as
+// "5m".
 func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 	if text == "" {
 		return 0, nil
 	}
 	if percent, ok := strings.CutSuffix(text, "%"); ok {
 		fraction, err := strconv.ParseFloat(percent, 64)
-		if err != nil || !(fraction >= 0 && fraction <= 100) { // not even NaN
+		if err != nil || !(fraction >= 0 && fraction <= 100) { // the negation also rejects NaN
 			return 0, fmt.Errorf("%w: --slack %s: must be from 0%% to 100%%, or a duration such as 5m", errUsage, text)
 		}
 		return time.Duration(float64(delay) * fraction / 100), nil
@@ -152,7 +152,8 @@ func pluralize(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// drawDelayPath draws all levels as boxes, longest wait first, and the way of the message through them.
+// drawDelayPath writes an SVG image with a box for each level, longest wait first, and the
+// message's path through the boxes.
 func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 	const (
 		boxWidth, boxHeight, gap = 150, 34, 10

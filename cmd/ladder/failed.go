@@ -26,7 +26,6 @@ type failedCommands struct {
 	Drop   failedDropCommand   `cmd:"" help:"Delete failed messages."`
 }
 
-// failedQueueArgument is the argument of all commands for failed messages.
 type failedQueueArgument struct {
 	Queue string `arg:"" help:"The consumer's queue, such as mailer, or its failed queue."`
 }
@@ -36,14 +35,12 @@ type failedListCommand struct {
 	listFlags
 }
 
-// Help is what kong adds to the command's help.
 func (failedListCommand) Help() string {
 	return `Examples:
   ladder failed list mailer --search '"customer": 17'
   ladder failed list mailer --since 2026-12-01 --until 2026-12-24 -o csv > failed.csv`
 }
 
-// Run runs the command.
 func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	truncated := false
 	err := queueList[*ladder.Delivery]{
@@ -62,7 +59,7 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	return err
 }
 
-// print prints a list, and reports whether it has cut a reason.
+// print prints the failed messages, and reports whether it has truncated a failure reason.
 func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (truncated bool, err error) {
 	emptyText := "There are no failed messages."
 	switch {
@@ -116,7 +113,6 @@ func newFailedJSON(d *ladder.Delivery) failedJSON {
 	return s
 }
 
-// failedSelection are the argument and the flags that choose failed messages.
 type failedSelection struct {
 	failedQueueArgument
 	filterFlags
@@ -131,7 +127,6 @@ type failedReplayCommand struct {
 	Incomplete bool `help:"Also replay messages with unreadable headers. Their handlers get them without those headers."`
 }
 
-// Help is what kong adds to the command's help.
 func (failedReplayCommand) Help() string {
 	return `If the queue has a length limit, the command fills the queue to half of that limit, and then sends only as fast as the consumers
 take messages. If the queue has a message TTL, the command lets only a few messages wait in it, so that they do not expire.
@@ -143,7 +138,6 @@ Examples:
   ladder failed replay mailer --message-id order-17 --body corrected.json`
 }
 
-// Run runs the command.
 func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
@@ -173,7 +167,8 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
 }
 
-// configureReplay is replayFlags.apply with --to, --incomplete and the intent.
+// configureReplay returns an operator that obeys the command's flags and describes them in the
+// journal. verb is "replayed", or "would replay" for a dry run.
 func (c *failedReplayCommand) configureReplay(o *ops.Operator, flags *ladderFlags, stdio streams, selection filter) (_ *ops.Operator, verb string) {
 	var details []string
 	if c.To != nil {
@@ -190,7 +185,6 @@ type failedDropCommand struct {
 	dropFlags
 }
 
-// Run runs the command.
 func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {

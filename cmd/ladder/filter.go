@@ -12,8 +12,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// filterFlags select failed or parked messages. All are lists, because kong would keep only the last
-// value of a repeated flag, and the command would then take other messages than the user meant.
+// filterFlags select failed or parked messages. Even the flags that take one value are slices, so
+// that check can reject a repeated flag. Otherwise kong would silently keep the last value, and the
+// command would select the wrong messages.
 type filterFlags struct {
 	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
 	Search    []string `sep:"none" help:"Only messages with this text in their body, headers, identifiers, destination or reason. Letter case does not matter." placeholder:"TEXT"`
@@ -26,21 +27,22 @@ func (f filterFlags) isSet() bool {
 	return len(slices.Concat(f.MessageID, f.Search, f.Except, f.Since, f.Until)) > 0
 }
 
-// A filter selects the messages that have one of the identifiers, if there are any, and pass all parts.
+// A filter selects the messages that meet all conditions. If ids is not empty, a message must also
+// have one of those IDs.
 type filter struct {
-	ids        map[string]bool
-	conditions []ops.Filter
-	// unsearchable has the messages that were not selected because their body could not be searched.
+	ids          map[string]bool
+	conditions   []ops.Filter
 	unsearchable *unsearchableMessages
 }
 
-// unsearchableMessages counts messages, and keeps the reason of the first.
+// unsearchableMessages counts the messages that a filter skipped because it could not search their
+// bodies.
 type unsearchableMessages struct {
 	count       int
 	firstReason string
 }
 
-// err returns what the user must know about the messages, or nil if there are none.
+// err returns an error that describes the skipped messages, or nil if there are none.
 func (u *unsearchableMessages) err() error {
 	if u.count == 0 {
 		return nil
@@ -50,7 +52,7 @@ func (u *unsearchableMessages) err() error {
 		pluralize(u.count, "message"), u.firstReason)
 }
 
-// withSearchErrors adds the messages that could not be searched to the errors of a result.
+// withSearchErrors adds an error to result if some messages could not be searched.
 func (f filter) withSearchErrors(result ops.Result) ops.Result {
 	if err := f.unsearchable.err(); err != nil {
 		result.Errors = append(result.Errors, err)
@@ -130,7 +132,7 @@ func (f filter) matches(id string, passes func(ops.Filter) (bool, error)) bool {
 	return searchErr == nil
 }
 
-// String returns the conditions, each after a space.
+// String describes the filter as the end of a sentence, such as ` with the text "a"`.
 func (f filter) String() string {
 	var b strings.Builder
 	if len(f.ids) > 1 {

@@ -28,9 +28,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// ladderFlags are the general flags. They can also be set in the environment or in a file. The URLs
-// of another ladder can be set in the environment. No other flag can: LADDER_YES must not have an
-// effect.
+// ladderFlags are the general flags, which all commands share. They can also be set in the
+// environment or in a file. Command-specific flags cannot, because a stray LADDER_YES must not skip
+// a confirmation. The only exceptions are the URLs in otherLadderFlags, which have variables.
 type ladderFlags struct {
 	Format    string    `help:"The ladder's format: ${enum}. The last two are those of NServiceBus and Celery, with a fixed unit and number of levels." enum:"ladder,nservicebus-v2,celery" default:"ladder" env:"LADDER_FORMAT" group:"The ladder"`
 	Name      *string   `help:"The ladder's name. With --format celery it is a prefix, by default none." placeholder:"\"ladder\"" env:"LADDER_NAME" group:"The ladder"`
@@ -41,7 +41,7 @@ type ladderFlags struct {
 
 	FailedQueues []string `help:"Failed queues that you have named yourself. Those with the default name, QUEUE.failed, are found automatically." placeholder:"QUEUE" env:"LADDER_FAILED_QUEUES" group:"The ladder"`
 
-	// Operator is not called By, because "timers move" has that flag.
+	// This flag cannot be called --by, because "timers move" already has a flag of that name.
 	Operator string `help:"Your name or that of a job, for the journal. Default: the user who ran sudo, or else your user name." placeholder:"NAME" env:"LADDER_OPERATOR" group:"The ladder"`
 
 	URL           []string      `help:"AMQP URLs of the broker or of a cluster's nodes, with user, password and virtual host." default:"amqp://guest:guest@localhost:5672/" placeholder:"URL" env:"LADDER_URL,LADDER_AMQP_URL" group:"The broker"`
@@ -58,20 +58,21 @@ type ladderFlags struct {
 
 	invocation invocation `kong:"-"`
 
-	// configured has the flags from the environment and the file. It is set if the command line
-	// names a ladder of another format.
+	// configured holds the flags as the environment and the file alone set them. It is nil unless
+	// --format on the command line differs from the configured format.
 	configured *ladderFlags `kong:"-"`
 
-	connectionHook func(*ladder.Connection) *ladder.Connection // nil except in tests
+	connectionHook func(*ladder.Connection) *ladder.Connection // lets tests redirect connections
 }
 
-// copyLadderFlags copies the flags that say which ladder it is.
+// copyLadderFlags copies the flags that identify a ladder into f.
 func (f *ladderFlags) copyLadderFlags(of ladderFlags) {
 	f.Format, f.Name, f.Unit, f.Levels, f.QueueType = of.Format, of.Name, of.Unit, of.Levels, of.QueueType
 }
 
-// dropInheritedFlags drops the configured name and shape if the command line names another format. They
-// belong to the configured ladder. What the command line itself sets stays.
+// dropInheritedFlags handles a --format on the command line that differs from the format in the
+// environment or the file. The name, unit, levels and queue type from those sources then describe a
+// different ladder, so f keeps only the values that the command line sets.
 func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladderFlags) {
 	if f.Format == configured.Format {
 		return
@@ -98,7 +99,7 @@ func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladde
 
 // ladder returns the ladder that the flags describe. Missing flags have the defaults of the format.
 func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
-	// The library would replace zero values by defaults.
+	// Reject explicit zero values, which ladder.New would silently replace with defaults.
 	switch {
 	case f.Name != nil && *f.Name == "" && ladder.Format(f.Format) == ladder.FormatLadder:
 		return nil, fmt.Errorf("%w: --name \"\": must not be empty", errUsage)
@@ -113,7 +114,6 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 	})
 }
 
-// valueOrZero returns the value of a flag, or the zero value if it was not set.
 func valueOrZero[T any](flag *T) (value T) {
 	if flag != nil {
 		value = *flag
@@ -152,17 +152,16 @@ func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
 	return config, nil
 }
 
-// readPEM reads the file of a flag.
 func readPEM(flag, path string) ([]byte, error) {
 	text, err := readFile(path, maxPEMBytes)
-	// A --ca that cannot be read has always had exit code 4.
+	// An unreadable --ca file is not a usage error, because scripts may rely on its exit code of 4.
 	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
 		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
 	}
 	return text, err
 }
 
-// operator returns an operator, for commands that need the broker. The caller must close it.
+// operator returns the client through which commands work on the broker. The caller must close it.
 func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *ladder.Ladder, error) {
 	l, err := f.ladder()
 	if err != nil {
@@ -202,7 +201,8 @@ func (f *ladderFlags) vhost() (string, error) {
 		return "", fmt.Errorf("%w: --url is empty", errUsage)
 	}
 	uri, err := amqp.ParseURI(f.URL[0])
-	// No connection shows here what an ambiguous URL means, so its host must look like one.
+	// A URL with a second @ is ambiguous: the apparent virtual host could be part of the password.
+	// There is no connection attempt to reveal that mistake, so require an obvious host name.
 	if err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled) ||
 		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !obviousHostPattern.MatchString(f.URL[0]) {
 		return "", fmt.Errorf("%w: --url is not an AMQP URL: put commas between URLs, and percent-encode special characters in the password and the virtual host", errUsage)
@@ -228,7 +228,8 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 	return c, nil
 }
 
-// brokerLocation says where the ladder is. The URLs must be valid; operator checks them.
+// brokerLocation names the virtual host and the hosts of --url, for output. Call f.operator first,
+// which validates the URLs.
 func (f *ladderFlags) brokerLocation() string {
 	if slices.ContainsFunc(f.URL, redact.Ambiguous) {
 		return "at " + redact.Address
@@ -242,7 +243,8 @@ func (f *ladderFlags) brokerLocation() string {
 	return fmt.Sprintf("in virtual host %q of %s", vhost, strings.Join(hosts, ", "))
 }
 
-// managementRequiredError is the error of commands that delete queues, without the management API.
+// managementRequiredError is returned by commands that would delete queues, but have no management
+// API to check that the queues are empty. missing names the setting that the user must add.
 func managementRequiredError(missing string) error {
 	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are held, or due but stuck, and they would be deleted", errUsage, missing)
 }
@@ -256,7 +258,7 @@ func (f *ladderFlags) wantsJSON() bool { return f.Output == "json" }
 
 func (f *ladderFlags) wantsCSV() bool { return f.Output == "csv" }
 
-// checkOutput returns an error if the command does not have the output format.
+// checkOutput returns an error if the selected command does not support the format of --output.
 func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
 	switch parsed.Selected().Target.Interface().(type) {
 	case failedListCommand, parkingListCommand, timersListCommand, timersSchedulesCommand:
@@ -269,7 +271,7 @@ func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
 	return nil
 }
 
-// otherLadderFlags describe the other ladder of a command.
+// otherLadderFlags describe a second ladder: the target of "move", or the source of "migrate".
 type otherLadderFlags struct {
 	Format        string    `help:"The other ladder's format: ladder, nservicebus-v2 or celery. This and the next flags default to those of this ladder. If the formats differ, they default to the configuration of the other format, or to its defaults." placeholder:"FORMAT"`
 	Name          *string   `help:"The other ladder's name." placeholder:"NAME"`
@@ -280,7 +282,9 @@ type otherLadderFlags struct {
 	ManagementURL string    `help:"URL of the management API of the other broker." placeholder:"URL" env:"MANAGEMENT_URL"`
 }
 
-// withDefaults returns the flags of the other ladder: those of the first, with the differences applied.
+// withDefaults returns the complete flags of the second ladder. Flags that f does not set come from
+// first, except that a ladder of another format does not inherit first's name, unit, levels or
+// queue type.
 func (f *otherLadderFlags) withDefaults(first *ladderFlags) *ladderFlags {
 	other := *first
 	switch {
@@ -303,7 +307,7 @@ func (f *otherLadderFlags) withDefaults(first *ladderFlags) *ladderFlags {
 
 var leadingZeros = regexp.MustCompile(`^([-+]?)0+(\d)`)
 
-// decimalInts makes kong read 020 as twenty. It would take that for an octal number.
+// decimalInts makes kong parse 020 as twenty. By default, a leading zero means octal.
 var decimalInts = kong.TypeMapper(reflect.TypeFor[int](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {
 	token, err := ctx.Scan.PopValue("int")
 	if err != nil {
@@ -320,7 +324,6 @@ var decimalInts = kong.TypeMapper(reflect.TypeFor[int](), kong.MapperFunc(func(c
 // A duration is a flag that also accepts days and weeks: "7d12h", "2w".
 type duration time.Duration
 
-// UnmarshalText parses a duration.
 func (d *duration) UnmarshalText(text []byte) error {
 	parsed, err := commandline.ParseDuration(string(text))
 	*d = duration(parsed)
@@ -331,10 +334,9 @@ func (d duration) String() string { return formatDuration(time.Duration(d)) }
 
 func formatDuration(d time.Duration) string { return commandline.InWords(d) }
 
-// A timeFlag is a flag that accepts a time as people type it, in this machine's zone.
+// A timeFlag accepts RFC 3339, or a time such as "2027-01-02 15:04" in this machine's zone.
 type timeFlag time.Time
 
-// UnmarshalText parses a time.
 func (m *timeFlag) UnmarshalText(text []byte) error {
 	parsed, err := time.Parse(time.RFC3339, string(text))
 	if err != nil {
@@ -344,7 +346,6 @@ func (m *timeFlag) UnmarshalText(text []byte) error {
 	return err
 }
 
-// versionFlag prints the version.
 type versionFlag bool
 
 // BeforeReset prints the version and exits, before kong checks the other flags.

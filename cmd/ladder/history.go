@@ -21,7 +21,6 @@ type historyCommand struct {
 	rowsFlag
 }
 
-// Help is what kong adds to the command's help.
 func (historyCommand) Help() string {
 	return `Lists failed and late attempts, the success after a retry, and what operators have done to a message, the oldest first.
 The journal has no note about a message that succeeds on time at its first attempt. If there are more notes than --most,
@@ -37,7 +36,6 @@ Examples:
 const noHistoryHint = `A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
 The journal keeps notes for seven days by default, and for less if it is full. Consumers without Journal: true write none.`
 
-// Run runs the command.
 func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	for _, id := range c.IDs {
 		if strings.TrimSpace(id) == "" {
@@ -73,7 +71,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	return nil
 }
 
-// describeEvent returns the kind of a note with its detail, such as "late by 3m".
+// describeEvent returns the "what happened" cell for a journal note, such as "late by 3m".
 func describeEvent(n ops.Note) string {
 	switch {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
@@ -88,9 +86,9 @@ func describeEvent(n ops.Note) string {
 	return string(n.Kind)
 }
 
-// formatElapsed returns the time between two instants, in whole seconds unless it is less than one.
+// formatElapsed formats the time between two instants. It rounds to seconds above one second.
 func formatElapsed(from, to time.Time) string {
-	d := max(to.Sub(from), 0) // a note can claim any time
+	d := max(to.Sub(from), 0) // times in journal notes are not validated, so to can precede from
 	if d > time.Second {
 		d = d.Round(time.Second)
 	}

@@ -8,22 +8,23 @@ import (
 	"slices"
 )
 
-// The most bytes of each input.
+// Size limits of the command's inputs.
 const (
 	maxConfigBytes  = 1 << 20
-	maxSettingBytes = 32 << 10 // a text in the configuration; kong splits a list in quadratic time
+	maxSettingBytes = 32 << 10 // one string in the configuration; kong splits lists in quadratic time
 	maxPEMBytes     = 16 << 20
 	maxBodyBytes    = 16 << 20 // the default limit of a publisher
 	maxExportBytes  = 256 << 20
-	maxAnswerBytes  = 4 << 10 // the longest line of a terminal
+	maxAnswerBytes  = 4 << 10 // the answer to a prompt; a terminal allows no longer line
 )
 
-// A tooLargeError has the limit that an input exceeds.
+// A tooLargeError reports that an input is too large. Its value is the limit in bytes.
 type tooLargeError int
 
 func (e tooLargeError) Error() string { return fmt.Sprintf("must have at most %d MiB", e>>20) }
 
-// readAll reads up to most bytes. It refuses a larger file without reading it.
+// readAll reads in to its end, and fails if there are more than limit bytes. It rejects an
+// oversized regular file without reading it.
 func readAll(in io.Reader, limit int) ([]byte, error) {
 	const partSize = 64 << 10
 	next := partSize
@@ -32,10 +33,10 @@ func readAll(in io.Reader, limit int) ([]byte, error) {
 			if info.Size() > int64(limit) {
 				return nil, tooLargeError(limit)
 			}
-			next += int(info.Size()) // one part takes it all, and needs no copy
+			next += int(info.Size()) // read the whole file into the first part, to avoid a copy
 		}
 	}
-	var parts [][]byte // io.ReadAll would need twice the memory for an input that is refused
+	var parts [][]byte // io.ReadAll would use twice the memory before an oversized input is rejected
 	for size := 0; size <= limit; next = partSize {
 		part := make([]byte, next)
 		n, err := io.ReadFull(in, part)
@@ -54,7 +55,6 @@ func readAll(in io.Reader, limit int) ([]byte, error) {
 	return nil, tooLargeError(limit)
 }
 
-// readFile reads a file of up to most bytes.
 func readFile(path string, limit int) ([]byte, error) {
 	file, err := os.Open(path) //nolint:gosec // G304: the user says which
 	if err != nil {
@@ -64,7 +64,7 @@ func readFile(path string, limit int) ([]byte, error) {
 	return readAll(file, limit)
 }
 
-// readInput is like readFile, but reads in if the path is "-".
+// readInput is like readFile, but the path "-" selects the reader in, which is the standard input.
 func readInput(path string, in io.Reader, limit int) ([]byte, error) {
 	if path == "-" {
 		return readAll(in, limit)

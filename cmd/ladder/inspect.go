@@ -22,7 +22,6 @@ type inspectCommand struct {
 	Every        time.Duration `help:"The interval of --watch." default:"2s"`
 }
 
-// Help is what kong adds to the command's help.
 func (inspectCommand) Help() string {
 	return `Exits with 1 if there are findings. Each names the problem and its remedy.
 
@@ -43,7 +42,6 @@ type inspection struct {
 	ParkedSchedules []parkedSchedule `json:"parked_schedules,omitempty"`
 }
 
-// Run runs the command.
 func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
 	if err != nil {
@@ -51,7 +49,7 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	}
 	defer o.Close()
 	inspect := func() (inspection, error) {
-		// Finding stuck dead letters can take twelve seconds.
+		// Allow extra time, because detecting stuck dead letters can take twelve seconds.
 		ctx, cancel := deadline.Within(ctx, flags.Timeout+30*time.Second)
 		defer cancel()
 		timers := make(chan *timersCheck, 1)
@@ -93,8 +91,8 @@ func (*inspectCommand) print(out io.Writer, flags *ladderFlags, report inspectio
 	return err
 }
 
-// inspectToText returns the text of a report or of an error. Watching continues after an error, because the
-// broker may come back.
+// inspectToText runs one inspection for --watch, and returns the report or the error as text. An
+// error does not end the watch, because the broker may come back.
 func (c *inspectCommand) inspectToText(flags *ladderFlags, inspect func() (inspection, error)) string {
 	var b strings.Builder
 	report, err := inspect()
@@ -107,7 +105,7 @@ func (c *inspectCommand) inspectToText(flags *ladderFlags, inspect func() (inspe
 	return b.String()
 }
 
-// watch prints reports until ctx ends. On a terminal, each replaces the one before.
+// watch prints reports until ctx ends. On a terminal, each report replaces the previous one.
 func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio streams, inspect func() (inspection, error)) error {
 	if c.Every < 100*time.Millisecond {
 		return fmt.Errorf("%w: --every %s: must be at least 100ms", errUsage, c.Every)
@@ -115,7 +113,7 @@ func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio st
 	for ctx.Err() == nil {
 		text := c.inspectToText(flags, inspect)
 		if ctx.Err() != nil {
-			break // the text is the error of ctx
+			break // text would only say that ctx was cancelled
 		}
 		if isTerminal(stdio.out) && !flags.wantsJSON() {
 			fmt.Fprint(unescaped(stdio.out), "\x1b[H\x1b[2J")
@@ -131,7 +129,8 @@ func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio st
 	return nil //nolint:nilerr // the user ended it
 }
 
-// printReport prints a report for people, followed by any problems of timers.
+// printReport prints a report as text. timers describes problems with timers, which are printed
+// last.
 func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	fmt.Fprintf(out, "%s in %s, RabbitMQ %s, %s\n\n", r.Ladder, r.VHost, orUnknown(r.Broker.Version), r.Taken.Format(time.DateTime))
 	t := newTable(out, "  ")
@@ -186,7 +185,8 @@ func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	return nil
 }
 
-// printEntryQueues prints the entry queues that have messages.
+// printEntryQueues prints the entry queues that have messages. An entry queue buffers due messages
+// in front of a consumer's queue.
 func printEntryQueues(out io.Writer, r *ops.Report) error {
 	if len(r.Entries) == 0 {
 		return nil
@@ -206,7 +206,8 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 	return t.Flush()
 }
 
-// printWaiting prints the holding queues, if there are any, and the totals.
+// printWaiting prints the totals of waiting and parked messages. Before that it lists any holding
+// queues, in which messages wait for their whole delay on RabbitMQ 4.4.
 func printWaiting(out io.Writer, r *ops.Report) error {
 	if len(r.Holding) > 0 {
 		fmt.Fprintln(out)
@@ -230,8 +231,9 @@ func printWaiting(out io.Writer, r *ops.Report) error {
 	return err
 }
 
-// printSamples prints some parked messages of the ladder, then the numbers and the sample of each
-// sibling.
+// printSamples prints a sample of the ladder's parked (unroutable) messages. It then prints the
+// counts and a sample for each sibling, which is a ladder with the same name but another unit or
+// number of levels.
 func printSamples(out io.Writer, r *ops.Report) (err error) {
 	if len(r.Parking.Sample) > 0 {
 		err = printParked(out, r.Parking.Sample, "  ")
@@ -245,7 +247,7 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 	return err
 }
 
-// formatLevelWait says how long messages wait in a level, and how long they should if that differs.
+// formatLevelWait formats the TTL of a level's queue, and adds the expected TTL if the two differ.
 func formatLevelWait(level ops.Level) string {
 	if level.TTL != nil && *level.TTL != level.Wait {
 		return formatDuration(*level.TTL) + ", not " + formatDuration(level.Wait)
@@ -278,7 +280,6 @@ func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
 	}
 }
 
-// hasFinding tells whether there is a finding with a code.
 func hasFinding(findings []ops.Finding, code ops.Code) bool {
 	return slices.ContainsFunc(findings, func(f ops.Finding) bool { return f.Code == code })
 }
@@ -290,7 +291,6 @@ func formatCount(n *int64) string {
 	return strconv.FormatInt(*n, 10)
 }
 
-// formatWithUnacked adds the messages that readers hold to a count.
 func formatWithUnacked(ready *int64, unacked int64) string {
 	if unacked == 0 {
 		return formatCount(ready)
@@ -310,7 +310,6 @@ type verifyCommand struct {
 	Warnings     bool     `help:"Also fail on warnings." default:"true" negatable:""`
 }
 
-// Help is what kong adds to the command's help.
 func (verifyCommand) Help() string {
 	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints the checks that it skipped, for
 example because it has no management API. Skipped checks do not change the exit code.
@@ -320,7 +319,6 @@ Examples:
   ladder verify --no-warnings`
 }
 
-// Run runs the command.
 func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
 	if err != nil {
@@ -355,7 +353,6 @@ type canaryCommand struct {
 	Tolerance time.Duration `help:"How late a message may be." default:"10s"`
 }
 
-// Run runs the command.
 func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {
@@ -381,7 +378,7 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return err
 }
 
-// printUntestedLevels says which levels a canary did not test.
+// printUntestedLevels names the levels whose TTL exceeds the longest delay that was tested.
 func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) error {
 	longest := report.Probes[len(report.Probes)-1].Delay
 	for k := range l.Config().Levels {
@@ -393,7 +390,8 @@ func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryRepo
 	return nil
 }
 
-// printCanaryPaths prints the result of each path. A failure stands out in capitals.
+// printCanaryPaths prints one result for each path that messages can take, such as the levels or
+// the parking queue. A failure stands out in capitals.
 func printCanaryPaths(out io.Writer, report *ops.CanaryReport) error {
 	var text strings.Builder
 	for _, p := range report.Paths {
@@ -407,7 +405,7 @@ func printCanaryPaths(out io.Writer, report *ops.CanaryReport) error {
 	return err
 }
 
-// printCanary prints what a canary measured, for people.
+// printCanary prints a table of the canary's test messages, and their totals.
 func printCanary(out io.Writer, report *ops.CanaryReport) error {
 	t := newTable(out, "  ")
 	t.row("delay", "level", "hops", "arrived", "lateness")

@@ -8,7 +8,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// printJournalStream prints what is known about the journal's stream, if there is one.
+// printJournalStream prints the length, retention and replicas of the journal's stream, if it
+// exists.
 func printJournalStream(out io.Writer, j *ops.JournalStream) error {
 	if j == nil {
 		return nil

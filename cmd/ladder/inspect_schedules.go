@@ -16,7 +16,8 @@ import (
 // maxParkedSchedules limits how many schedules a report names.
 const maxParkedSchedules = 10
 
-// A parkedSchedule is a schedule whose runs find no queue. Usually it has outlived its code.
+// A parkedSchedule is a recurring timer whose messages go to the parking queue, because no queue is
+// bound to their destination. Usually the consumer was removed, but the schedule was not.
 type parkedSchedule struct {
 	Destination string `json:"destination"`
 	Key         string `json:"key"`
@@ -27,8 +28,9 @@ func (s parkedSchedule) problem() string {
 		"\n  Start a consumer for them. If no program needs the schedule any more, run " + escapeControls(commandline.For("timers end", s.Destination, s.Key), "") + "."
 }
 
-// parkedSchedules returns the schedules of the parked messages that the report shows. If the
-// database is usable and the bindings are known, it adds the other schedules that have no queue.
+// parkedSchedules returns the schedules that have sent messages in the report's sample of parked
+// messages. If the database is usable and the bindings are known, it adds the other schedules whose
+// destination has no queue.
 func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
 	isBound := func(destination string) bool {
 		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
@@ -43,7 +45,8 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 			add(parkedSchedule{p.PublishedFor, key})
 		}
 	}
-	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { // made by hand; they can match any destination
+	// A binding that was made by hand, for example with wildcards, could match any destination.
+	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool {
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})
 	if valueOrZero(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
@@ -51,7 +54,7 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckTimeout))
 	defer cancel()
-	// The check of the timers reports errors of the database.
+	// Ignore database errors, because checkTimers already reports them.
 	_ = f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		destinations, err := timers.Destinations(ctx, db)
 		for _, destination := range slices.DeleteFunc(destinations, isBound) {

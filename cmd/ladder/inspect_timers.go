@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// timersCheckTimeout keeps a silent database from delaying the report about the broker.
+// timersCheckTimeout keeps an unresponsive database from delaying the report about the broker.
 const timersCheckTimeout = 3 * time.Second
 
 // A timersCheck has the status of timers and schedules, or the reason why it is unknown.

@@ -15,19 +15,23 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// This file says who acts and why, for the journal.
+// The journal is a stream that also serves as an audit log. This file supplies who ran a command,
+// on which messages or timers, and why.
 
-// noteFlag is the flag of commands whose action the journal notes. A drop has its own, which is required.
+// noteFlag adds an optional --note to commands that are recorded in the journal. The drop commands
+// define their own --note, which is required.
 type noteFlag struct {
 	Note string `help:"Why you do this, for the journal, which keeps the first 1 KiB." placeholder:"TEXT"`
 }
 
-// An invocation is what the actions of one command line have in common.
+// An invocation holds the facts about this run of the program that are needed to record its
+// actions.
 type invocation struct {
 	warnings io.Writer
-	// defaultNote explains the actions of a command that has another purpose.
+	// defaultNote is recorded for actions that are side effects of a command, such as the pauses
+	// that "ladder migrate" copies.
 	defaultNote string
-	// hasURL is false if --url has its default.
+	// hasURL is true if the user has set --url.
 	hasURL bool
 }
 
@@ -39,7 +43,8 @@ func newInvocation(parsed *kong.Context, warnings io.Writer) invocation {
 	return o
 }
 
-// intent returns the intent of an action. filter says in words what the action is about.
+// intent returns the who, what and why that the journal records with an action. filter describes
+// the affected messages or timers in words.
 func (f *ladderFlags) intent(filter, note string) ops.Intent {
 	return ops.Intent{By: f.operatorName(), Filter: filter, Note: cmp.Or(note, f.invocation.defaultNote), Unnoted: f.warnNotRecorded}
 }
@@ -55,16 +60,16 @@ func (f *ladderFlags) operatorName() string {
 	return fmt.Sprintf("user %d", os.Getuid()) // a container's user can have no name
 }
 
-// warnNotRecorded warns that the journal lacks an action.
+// warnNotRecorded warns that an action could not be recorded in the journal.
 func (f *ladderFlags) warnNotRecorded(err error) {
 	text := commandline.WithoutPrefixes(f.withSuggestedCommand(err).Error())
 	fmt.Fprintln(f.invocation.warnings, "ladder: warning:", redactPasswords(text, false))
 }
 
-// describeForJournal describes the selected messages. Unlike String, it names their identifiers. how says
-// what else the command line asks for.
+// describeForJournal describes the selected messages. Unlike String, it lists their IDs. messages
+// begins the text, as in "all messages", and details such as a rate limit end it.
 func (f filter) describeForJournal(messages string, details ...string) string {
-	const maxIDBytes = 600 // bytes for identifiers, because the journal keeps 1 KiB of the whole text
+	const maxIDBytes = 600 // the journal keeps only 1 KiB of the whole text
 	var ids strings.Builder
 	for i, id := range sortedKeys(f.ids) {
 		if i > 0 && ids.Len()+len(id) > maxIDBytes {

@@ -16,7 +16,6 @@ type isolateCommand struct {
 	noteFlag
 }
 
-// Help is what kong adds to the command's help.
 func (isolateCommand) Help() string {
 	return `Sends all messages from the ladder to a queue through its entry queue, which stands in front of it. While the queue is full
 or down, its messages wait there, and do not delay those of other queues. Programs can keep running. The command needs
@@ -31,7 +30,6 @@ Examples:
   ladder isolate --undo mailer`
 }
 
-// Run runs the command.
 func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	switch {
 	case c.All == (len(c.Queues) > 0):

@@ -19,9 +19,10 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// This file has what the commands that read the journal share.
+// This file has the code shared by the commands that read the journal. The journal is a RabbitMQ
+// stream whose records, called notes, describe attempts to handle messages and operators' actions.
 
-// noteFilterFlags are [filterFlags] for notes about messages.
+// noteFilterFlags has the fields of [filterFlags], with help texts about journal notes.
 type noteFilterFlags struct {
 	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
 	Search    []string `sep:"none" help:"Only notes with this text in their reason, identifier, queue, destination or operator. Notes have no bodies or headers. Letter case does not matter." placeholder:"TEXT"`
@@ -30,20 +31,19 @@ type noteFilterFlags struct {
 	Until     []string `sep:"none" help:"Only what was noted before this time. A date alone includes that day." placeholder:"TIME"`
 }
 
-// rowsFlag limits a list from the journal.
 type rowsFlag struct {
 	Most int `help:"The most rows to list. With -o csv, the default is all." default:"100"`
 }
 
-// A journalRequest is what a command line asks of the journal.
+// A journalRequest holds the arguments and flags that select notes from the journal.
 type journalRequest struct {
 	rowsFlag
 	filters       filterFlags
-	queue         *string // nil for all
-	readFromStart bool    // the whole stream is read, even with --since
+	queue         *string // nil selects all queues
+	readFromStart bool    // read the whole stream, even with --since
 }
 
-// A journalView is the journal, and the part of it that a command lists.
+// A journalView holds the notes that were read, with the command's query and row limit.
 type journalView struct {
 	*ops.Journal
 	query ops.Query
@@ -68,20 +68,23 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		return journalView{}, err
 	}
 	defer o.Close()
-	// Consumers repeat every minute that they hold back, so a reading that includes the present has all holds.
+	// Start reading no later than now, even if --since is in the future. That suffices to find all
+	// consumers that currently hold back from their queue, because they repeat their note every
+	// minute.
 	since := slices.MinFunc([]time.Time{filter.since(), time.Now()}, time.Time.Compare)
 	if r.readFromStart {
 		since = time.Time{}
 	}
 	if os.Getenv("GOGC") == "" {
-		// Go would let garbage double the memory of the notes. They have few pointers, so collecting is cheap.
+		// With the default setting, garbage could double the memory that the notes need. Notes have
+		// few pointers, so collecting more often is cheap.
 		debug.SetGCPercent(25)
 	}
 	j, err := o.JournalReader(since).Read(ctx)
 	return journalView{j, ops.Query{Queue: valueOrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit}, err
 }
 
-// emptyText returns the line of an empty list.
+// emptyText chooses the text for an empty list, depending on whether the request has a filter.
 func (r journalRequest) emptyText(unfiltered, filtered string) string {
 	if r.queue != nil || r.filters.isSet() {
 		return filtered
@@ -89,7 +92,7 @@ func (r journalRequest) emptyText(unfiltered, filtered string) string {
 	return unfiltered
 }
 
-// countOverdue counts the overdue retries among those that the query selects.
+// countOverdue counts the overdue retries that match the query.
 func (r journalView) countOverdue() (count int) {
 	for n := range r.Retries(r.query) {
 		if n.Next.After(r.At) {
@@ -102,7 +105,7 @@ func (r journalView) countOverdue() (count int) {
 	return count
 }
 
-// reportGaps says why an answer may be incomplete.
+// reportGaps prints a warning for each sign that notes are missing from the output.
 func (r journalView) reportGaps(out io.Writer, overdue int) {
 	if !r.From.IsZero() {
 		fmt.Fprintf(out, "This may be incomplete: the journal begins at %s, because it has deleted older notes.\n", r.From.Local().Format(time.DateTime))
@@ -128,8 +131,8 @@ func reportOmittedRows(out io.Writer, rows int, what string) {
 	}
 }
 
-// lastN returns the last values of a list, and the number of those before them. It goes through
-// the list twice, so that it need not keep any.
+// lastN returns the last limit values of list, and the number of earlier values. It iterates over
+// list twice, to avoid buffering the values.
 func lastN[T any](list iter.Seq[T], limit int) (_ iter.Seq[T], earlier int) {
 	if limit == math.MaxInt {
 		return list, 0
@@ -149,7 +152,7 @@ func lastN[T any](list iter.Seq[T], limit int) (_ iter.Seq[T], earlier int) {
 	}, earlier
 }
 
-// A listFormat says how a list from the journal looks as CSV and as text.
+// A listFormat describes how to print a list from the journal as CSV and as a table.
 type listFormat[T any] struct {
 	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
 	emptyText    string
@@ -180,10 +183,9 @@ func (f listFormat[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]
 	return rows, err
 }
 
-// formatLocalTime returns a time in this machine's zone.
 func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
-// excerpt returns the first 200 characters of a text. JSON and CSV have all of it.
+// excerpt truncates text to 200 characters for a table. JSON and CSV output is not truncated.
 func excerpt(text string) string {
 	const limit = 200
 	if utf8.RuneCountInString(text) > limit {

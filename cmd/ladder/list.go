@@ -25,7 +25,8 @@ type listFlags struct {
 	Most int `help:"The most messages to list. With -o csv, the default is all." default:"20"`
 }
 
-// rowLimit returns the most rows of a list. CSV has no limit unless the command line sets one.
+// rowLimit validates the value of --most and returns the maximum number of rows. CSV has no limit
+// unless the command line sets --most.
 func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) {
 	if limit < 1 {
 		return 0, fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
@@ -36,7 +37,8 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 	return limit, nil
 }
 
-// A queueList lists the messages of a queue that match.
+// A queueList scans a failed queue or the parking queue, and prints the messages that match the
+// flags.
 type queueList[T any] struct {
 	listFlags
 	scan    func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
@@ -59,7 +61,7 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 	}
 	defer o.Close()
 	if !l.isSet() && limit < math.MaxInt {
-		o = o.First(limit) // or it would take more messages than it lists
+		o = o.First(limit) // do not fetch more messages than will be listed
 	}
 	var seen ops.Scan
 	listed := 0
@@ -80,7 +82,7 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 	if err := filter.unsearchable.err(); err != nil {
 		fmt.Fprintln(stdio.err, err)
 	}
-	if flags.wantsCSV() && (seen.Shared || filter.unsearchable.count > 0) { // it must not pass for complete
+	if flags.wantsCSV() && (seen.Shared || filter.unsearchable.count > 0) { // an incomplete export must not exit with 0
 		return errors.Join(errFindings, errReported)
 	}
 	return nil
@@ -100,8 +102,9 @@ func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
 	}
 }
 
-// listBufferSize is how much output waits for the end of its list. A pager can block the output for
-// hours, and messages are hidden from others until the list ends.
+// listBufferSize is how many bytes of output are buffered while a queue is scanned. Scanned
+// messages stay unacknowledged, and so hidden from other readers, until the scan ends. Without the
+// buffer, a pager could block the scan for hours.
 const listBufferSize = 8 << 20
 
 // printList prints the values that read yields. After an error, it drops the buffered output.
@@ -109,7 +112,8 @@ func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, r
 	buffer := bufio.NewWriterSize(unescaped(out), listBufferSize)
 	var readErr error
 	writeErr := write(escapingWriter{abortableWriter{buffer, &readErr}}, func(yield func(T) bool) {
-		// A closed pipe would end the process before it has put the messages back in order.
+		// Catch SIGPIPE. Otherwise a closed pipe would kill the process before it has requeued the
+		// messages in their original order.
 		broken := make(chan os.Signal, 1)
 		signal.Notify(broken, syscall.SIGPIPE)
 		defer signal.Stop(broken)
@@ -120,13 +124,14 @@ func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, r
 		err = buffer.Flush()
 	}
 	if readErr == nil && errors.Is(err, syscall.EPIPE) {
-		return errors.Join(err, errReported) // as after `| head`
+		return errors.Join(err, errReported) // a closed pipe, as with `| head`, needs no error message
 	}
 	return err
 }
 
-// An abortableWriter writes nothing once there is an error, so that a sorted part of a list cannot pass
-// for the whole. It also hides a bufio.Writer, which package csv would adopt and flush.
+// An abortableWriter fails all writes once *err is set, so that a list that was only partly read is
+// not printed as if it were complete. It also hides the underlying bufio.Writer, which encoding/csv
+// would otherwise use directly and flush too early.
 type abortableWriter struct {
 	out io.Writer
 	err *error
@@ -156,9 +161,9 @@ func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) S
 	return err
 }
 
-// writeTable writes a list as a table, or the line none if it is empty.
+// writeTable writes list as a table. If list is empty, it writes emptyText instead.
 func writeTable[T any](t table, list iter.Seq[T], emptyText string, heading []any, row func(T) []any) error {
-	const rowsPerFlush = 10_000 // rows at a time, because a table keeps them in memory
+	const rowsPerFlush = 10_000 // a table keeps its rows in memory until it is flushed
 	rows := 0
 	for value := range list {
 		if rows == 0 {

@@ -27,7 +27,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The exit codes.
 const (
 	exitOK          = 0
 	exitFindings    = 1 // something is wrong with the ladder
@@ -55,7 +54,8 @@ type generalFlags struct {
 	ladderFlags
 }
 
-// A commandLine is the grammar of the command line, for kong.
+// A commandLine is the grammar of the command line, for kong. kong calls the Run method of the
+// selected command, and adds the result of its Help method to the output of --help.
 type commandLine struct {
 	generalFlags
 
@@ -94,7 +94,7 @@ type commandLine struct {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal ends at once
+	context.AfterFunc(ctx, stop) // a second signal kills the process at once
 	line := commandLine{environment: os.Environ()}
 	os.Exit(line.run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
 }
@@ -120,7 +120,8 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		return exitFailed
 	}
 	defer func() {
-		// kong ends the program for --help and --version. That is the panic of kong.Exit above.
+		// kong calls its exit function after --help and --version. The function that is set above
+		// panics, so that run can return the exit code instead of exiting.
 		switch value := recover().(type) {
 		case nil:
 		case exitPanic:
@@ -155,8 +156,9 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 	return code
 }
 
-// applyFormatOverride keeps the name and shape of the configured ladder from applying to a ladder of another
-// format that the command line names.
+// applyFormatOverride parses the environment and the configuration file again, without the
+// arguments. If the arguments select a different --format, the configured name, unit, levels and
+// queue type describe another ladder, and are dropped.
 func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configCache) error {
 	var configured generalFlags
 	parser, err := kong.New(&configured, kong.Bind(files), decimalInts)
@@ -170,6 +172,7 @@ func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configC
 	return nil
 }
 
+// An exitPanic carries an exit code from kong's exit function to run.
 type exitPanic int
 
 // errFindings ends a command with exit code 1, errUsage with 2. errReported means that the command
@@ -196,8 +199,9 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
-// withSuggestedCommand adds the command that helps to an error about an object of the ladder, unless the
-// error names one. An operator's permissions and declarations do not cover other objects.
+// withSuggestedCommand adds a command that can fix err, such as `ladder declare`, unless err
+// already suggests one. It does so only for errors about the ladder's own queues and exchanges,
+// because the suggested commands do not affect other objects.
 func (f *ladderFlags) withSuggestedCommand(err error) error {
 	l, invalid := f.ladder()
 	if invalid != nil || strings.Contains(err.Error(), "`ladder ") || !strings.Contains(err.Error(), l.String()+".") {
@@ -206,7 +210,6 @@ func (f *ladderFlags) withSuggestedCommand(err error) error {
 	return suggest.Program{Flags: commandline.Flags(l), Role: suggest.Operator}.Explain(err)
 }
 
-// writeJSON writes a value as indented JSON.
 func writeJSON(w io.Writer, value any) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
@@ -215,8 +218,8 @@ func writeJSON(w io.Writer, value any) error {
 
 type completionCommand struct{}
 
-// BeforeApply prints the lines for the user's shell and ends the command.
+// BeforeApply prints the completion script for the user's shell and ends the command.
 func (completionCommand) BeforeApply(ctx *kong.Context) error {
-	// Not embedded, because that would add its flag --uninstall, which does nothing.
+	// Embedding InstallCompletions instead would add its --uninstall flag, which does nothing.
 	return new(kongplete.InstallCompletions).BeforeApply(ctx)
 }

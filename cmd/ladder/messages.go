@@ -20,7 +20,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// isPrintable tells whether a body is printable text.
 func isPrintable(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
@@ -42,8 +41,8 @@ func bodyPreview(contentType, encoding string, body []byte) string {
 
 type bodyJSON struct {
 	Encoding string `json:"content_encoding,omitempty"`
-	Text     string `json:"text,omitempty"` // decoded
-	Body     []byte `json:"body,omitempty"` // as in the message, if that differs from Text
+	Text     string `json:"text,omitempty"` // the decoded body, if it is printable
+	Body     []byte `json:"body,omitempty"` // the raw body, if it differs from Text
 }
 
 func newBodyJSON(contentType, encoding string, body []byte) bodyJSON {
@@ -57,14 +56,13 @@ func newBodyJSON(contentType, encoding string, body []byte) bodyJSON {
 	return shown
 }
 
-// replayFlags are the flags of commands that replay messages.
 type replayFlags struct {
 	Rate   *float64 `help:"The most messages to send in a second, such as 50 or 0.5. By default, the command sends as fast as their queue has room." placeholder:"N"`
 	DryRun bool     `help:"Only count the messages, and check their queue. They stay where they are."`
 	noteFlag
 }
 
-// apply returns an operator that replays as the flags say, and the verb for its result.
+// apply returns an operator that obeys --rate and --dry-run, and the verb for the summary line.
 func (f replayFlags) apply(o *ops.Operator, stdio streams) (_ *ops.Operator, verb string) {
 	o = o.OnUnseen(func(line string) { fmt.Fprintln(stdio.err, "ladder:", escapeControls(line, "")) })
 	if f.Rate != nil {
@@ -76,7 +74,7 @@ func (f replayFlags) apply(o *ops.Operator, stdio streams) (_ *ops.Operator, ver
 	return o, "replayed"
 }
 
-// appendRate describes --rate for the journal, after the other conditions.
+// appendRate adds --rate, if it is set, to the details that the journal records about a replay.
 func (f replayFlags) appendRate(others ...string) []string {
 	if f.Rate != nil {
 		return append(others, fmt.Sprintf("at most %v a second", *f.Rate))
@@ -84,7 +82,7 @@ func (f replayFlags) appendRate(others ...string) []string {
 	return others
 }
 
-// check refuses a rate of 0, which means no limit to an operator.
+// check rejects a rate that is not positive. ops.Operator would treat 0 as unlimited.
 func (f replayFlags) check() error {
 	if f.Rate != nil && (*f.Rate <= 0 || math.IsNaN(*f.Rate)) {
 		return fmt.Errorf("%w: --rate %v: must be positive", errUsage, *f.Rate)
@@ -92,21 +90,21 @@ func (f replayFlags) check() error {
 	return nil
 }
 
-// dropFlags are the flags of commands that delete messages.
 type dropFlags struct {
 	Note string `help:"Why you delete them, for the log and the journal." required:""`
 	Yes  bool   `help:"Skip the confirmation."`
 }
 
-// confirmAndDrop asks for confirmation and deletes messages, but no more than the question counted.
+// confirmAndDrop asks for confirmation and deletes the matching messages. It deletes at most as
+// many as the prompt showed, even if more have arrived since.
 func confirmAndDrop[T any](
 	ctx context.Context, flags *ladderFlags, stdio streams, c dropFlags, what, kind string, selection filter, matches func(T) bool,
 	o *ops.Operator, drop func(ctx context.Context, o *ops.Operator, note string, choose func(T) bool) (ops.Result, error),
 ) error {
-	limit := math.MaxInt // without a question
+	limit := math.MaxInt // stays unlimited if --yes skips the prompt
 	prompt := confirmPrompt{action: what, answer: "drop", skip: c.Yes, summarize: func(ctx context.Context) (string, error) {
 		limit = 0
-		// The journal does not note a dry run.
+		// Count the messages with a dry run, which is not recorded in the journal.
 		counted, err := drop(ctx, o.DryRun(), "none is dropped", func(message T) bool {
 			if matches(message) {
 				limit++
@@ -118,7 +116,7 @@ func confirmAndDrop[T any](
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	*selection.unsearchable = unsearchableMessages{} // the question has counted them too
+	*selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
 	result, err := drop(ctx, o, c.Note, func(message T) bool {
 		if !matches(message) || limit == 0 {
 			return false
@@ -129,7 +127,8 @@ func confirmAndDrop[T any](
 	return reportResult(stdio, flags, "dropped", selection.withSearchErrors(result), err)
 }
 
-// reportResult prints the result of an operation, unless it failed before the first message.
+// reportResult prints how many messages an operation has processed, and returns the command's
+// error. It prints nothing if the operation failed before the first message.
 func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Result, err error) error {
 	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
@@ -158,8 +157,8 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 	return err
 }
 
-// startProgress returns a function that shows how many items are done, and one that ends the display.
-// It is a bar on a terminal, and otherwise at most one line a second.
+// startProgress returns a function that shows how many items are done, and a function that ends the
+// display. A terminal gets a progress bar, and other outputs get at most one line a second.
 func startProgress(out io.Writer, verb string) (show func(done int), end func()) {
 	if isTerminal(out) {
 		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(unescaped(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())

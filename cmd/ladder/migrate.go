@@ -21,7 +21,6 @@ type migrateCommand struct {
 	Yes      bool             `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (migrateCommand) Help() string {
 	return `Replaces an old ladder with the one that the general flags describe. The first call declares and tests
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
@@ -39,10 +38,9 @@ Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s --switched`
 }
 
-// Run runs the command.
 func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	otherLadder := c.From.withDefaults(flags)
-	otherLadder.Journal = false // the broker says whether the old ladder has one
+	otherLadder.Journal = false // --journal describes the new ladder; hasJournal checks the old one
 	from, old, err := otherLadder.operator()
 	if err != nil {
 		return fmt.Errorf("the old ladder: %w", err)
@@ -91,8 +89,9 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	return prepareMigration(ctx, to, report, flags, stdio)
 }
 
-// declareJournal declares a journal for the new ladder. Messages must move without one too, for example
-// to a broker that has no streams, so a failure is only a warning.
+// declareJournal declares the journal stream of the new ladder. A failure is only a warning,
+// because the migration must also work without a journal, for example to a broker that has no
+// streams.
 func declareJournal(ctx context.Context, to *ops.Operator, stdio streams) (declared bool) {
 	config := to.Ladder().Config()
 	config.Journal = true
@@ -112,9 +111,9 @@ func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 	var all []string
 	for _, d := range report.Destinations {
 		if d.Destination == old.RetryDestination(d.Target) {
-			d.Destination = l.RetryDestination(d.Target) // its form depends on the format
+			d.Destination = l.RetryDestination(d.Target) // the name depends on the ladder's format
 		}
-		_, err := l.BindingKey(d.Destination) // fails for a pattern
+		_, err := l.BindingKey(d.Destination) // fails for a destination with wildcards
 		if err == nil && !strings.HasPrefix(d.Destination, "ladder-canary.") {
 			all = append(all, d.Destination)
 		}
@@ -123,7 +122,8 @@ func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 	return slices.Compact(all)
 }
 
-// prepareMigration declares and tests the new ladder, and says what to do next.
+// prepareMigration is the step without --switched. It declares and tests the new ladder, and prints
+// what to do next.
 func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladderFlags, stdio streams) error {
 	if err := to.Declare(ctx); err != nil {
 		return err
@@ -147,7 +147,8 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 		if err := copyIsolation(ctx, to, old, report, stdio); err != nil {
 			return err
 		}
-		// Operators repeat this command, so it does not wait half a minute for five levels.
+		// Keep the test short, because operators run this command repeatedly. With the default
+		// delay, the canary would take half a minute.
 		short := max(to.Ladder().Config().Unit, min(10*time.Second, to.Ladder().Horizon()))
 		if canary, err = to.Canary(ctx, ops.CanaryConfig{MaxDelay: short}); err != nil {
 			return err
@@ -181,8 +182,10 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 	return err
 }
 
-// copyIsolation isolates the queues that are isolated only in the old ladder. A queue also works
-// without that, so other consumers and missing permissions do not stop the migration.
+// copyIsolation isolates those queues in the new ladder that are isolated in the old one. An
+// isolated queue gets its messages through a buffer queue (its entry queue), so that it cannot
+// block others. Isolation is optional, so unknown consumers or missing permissions cause only a
+// warning.
 func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, stdio streams) error {
 	l, pending := to.Ladder(), map[string]bool{}
 	for _, d := range old.Destinations {
@@ -206,8 +209,8 @@ func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, 
 	return nil
 }
 
-// isolateEach isolates queues together. One that cannot be isolated stops all others, so it then
-// tries each half.
+// isolateEach isolates as many of the queues as possible. Isolate fails as a whole if one queue is
+// refused, so isolateEach then splits the list and retries each half.
 func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old string, stdio streams) error {
 	if len(queues) == 0 {
 		return nil
@@ -240,8 +243,7 @@ func (c *migrateCommand) finish(
 	if otherLadder.ManagementURL == "" {
 		return managementRequiredError("the management URL of " + old.String())
 	}
-	// Check the new ladder again: moved messages must arrive, and so must those that publishers
-	// send to it.
+	// Check the new ladder again, because it must deliver both the moved messages and new ones.
 	now, err := to.Survey(ctx)
 	if err != nil {
 		return err
@@ -263,16 +265,19 @@ func (c *migrateCommand) finish(
 		return err
 	}
 	warnOfOldPauses(report, now, stdio)
-	// Move needs all levels, and an interrupted removal may have deleted some.
+	// Declare the old ladder again. Move needs all its level queues, and an interrupted run of this
+	// command may have deleted some.
 	if err := from.Declare(ctx); err != nil {
 		return err
 	}
-	if journal { // the old ladder may have got its journal after the first step
+	if journal { // the old ladder's journal may have been added after prepareMigration
 		declareJournal(ctx, to, stdio)
 	}
 	result, err := moveWithParked(ctx, from, to, stdio)
 	err = reportResult(stdio, otherLadder, "moved", result, err)
-	if journal && ctx.Err() == nil { // also if the old ladder stays, because some retries have moved
+	// Copy the journal even after an incomplete move, because some of the retries that it describes
+	// are now in the new ladder.
+	if journal && ctx.Err() == nil {
 		if failure := copyJournal(ctx, from, to, stdio); failure != nil {
 			return failure
 		}
@@ -295,7 +300,7 @@ func (c *migrateCommand) finish(
 	return printRemoved(stdio.out, old, report, journal)
 }
 
-// copyJournal copies the notes of the old ladder, and says what to do if that fails.
+// copyJournal copies the old ladder's journal into the new one, and prints advice if that fails.
 func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) error {
 	old := from.Ladder()
 	if _, err := from.CopyJournal(ctx, to); err != nil {
@@ -307,11 +312,14 @@ func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) err
 	return nil
 }
 
-// moveWithParked moves the waiting messages, then the parked ones. The parking queues of other
-// formats are not part of their ladders, and stay as they are.
+// moveWithParked moves the waiting messages, then the parked (unroutable) ones. If either ladder
+// has the format of NServiceBus or Celery, parked messages stay, because the parking queue is not
+// part of such a ladder.
 func moveWithParked(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
 	result, err := moveAll(ctx, from, to, stdio)
-	failed := err != nil && result.Holding == 0 // parked messages need not wait for held ones
+	// Messages that remain in holding queues also cause an error, but the parked messages can still
+	// be moved in that case.
+	failed := err != nil && result.Holding == 0
 	if failed || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
 		return result, err
 	}

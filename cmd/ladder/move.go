@@ -15,7 +15,6 @@ type moveCommand struct {
 	Yes bool             `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (moveCommand) Help() string {
 	return `Moves all waiting messages to another ladder, each with the rest of its delay. Before that, declare the other ladder, bind its queues
 and stop the publishers of this one. Messages stay here if no queue is bound to their destination in the other ladder. If you
@@ -29,7 +28,6 @@ Examples:
   LADDER_TO_URL=amqp://user:password@other-host/vhost ladder move`
 }
 
-// Run runs the command.
 func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	from, l, err := flags.operator()
 	if err != nil {
@@ -64,7 +62,7 @@ func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Re
 	return result, err
 }
 
-// notMovedError replaces the text of a NotEmptyError, which is about removing a ladder.
+// A notMovedError rewords a NotEmptyError for a move. The original text is about removing a ladder.
 type notMovedError struct{ cause *ladder.NotEmptyError }
 
 func (e notMovedError) Error() string {
@@ -79,7 +77,6 @@ func (e notMovedError) Unwrap() error { return e.cause }
 
 type realignCommand struct{ noteFlag }
 
-// Help is what kong adds to the command's help.
 func (realignCommand) Help() string {
 	return `A message waits in several queues, one after another. If the broker is down when it should change queues, it is late by up to the length
 of the outage, even if it is due much later. This command publishes each waiting message again, with the rest of its delay. Publishers
@@ -92,7 +89,6 @@ Example:
   ladder realign`
 }
 
-// Run runs the command.
 func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {

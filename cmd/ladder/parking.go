@@ -24,7 +24,8 @@ type parkingCommands struct {
 	Policy parkingPolicyCommand `cmd:"" help:"Add a parking queue to a ladder of NServiceBus or Celery."`
 }
 
-// parkedSelection are the flags that choose parked messages.
+// A parkedSelection has the flags that select parked messages. A message is parked if no queue is
+// bound to its destination when it is due.
 type parkedSelection struct {
 	Destination string `help:"Only messages for this destination."`
 	filterFlags
@@ -46,7 +47,6 @@ func (c parkedSelection) String() string {
 
 type parkingListCommand struct{ listFlags }
 
-// Run runs the command.
 func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	return queueList[ops.Parked]{
 		listFlags: c.listFlags, matches: filter.matchesParked,
@@ -76,7 +76,6 @@ type parkedJSON struct {
 	bodyJSON
 }
 
-// printParked prints parked messages as a table.
 func printParked(out io.Writer, listed []ops.Parked, indent string) error {
 	t := newTable(out, indent)
 	t.row(parkedHeading...)
@@ -102,7 +101,6 @@ type parkingReplayCommand struct {
 	To string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
 }
 
-// Help is what kong adds to the command's help.
 func (parkingReplayCommand) Help() string {
 	return `The broker confirms each message before it leaves the parking queue. If you interrupt the command, no message is lost, but some
 can be duplicated. With --management-url, it respects the length limits of queues as "ladder failed replay" does.
@@ -115,7 +113,6 @@ Examples:
   ladder parking replay --destination email.delivry --to email.delivery`
 }
 
-// Run runs the command.
 func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
@@ -154,7 +151,8 @@ type parkingDropCommand struct {
 	dropFlags
 }
 
-// Validate is called by kong. An unset shell variable must not delete all messages.
+// Validate rejects an empty --destination, so that an unset shell variable does not delete all
+// messages. kong calls it after parsing.
 func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
 	if c.Destination == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
 		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)
@@ -162,7 +160,6 @@ func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
 	return nil
 }
 
-// Run runs the command.
 func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	filter, err := c.filter()
 	if err != nil {
@@ -187,7 +184,6 @@ type parkingPolicyCommand struct {
 	Yes    bool `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (parkingPolicyCommand) Help() string {
 	return `Ladders of NServiceBus and Celery have no parking queue. If no queue is bound to the destination of a message, it stays in the last
 level that it waited in. 32 such messages block that level for all destinations.
@@ -200,7 +196,6 @@ Examples:
   ladder --format celery parking policy --apply`
 }
 
-// Run runs the command.
 func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator()
 	if err != nil {

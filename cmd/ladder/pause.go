@@ -19,7 +19,6 @@ type pauseCommand struct {
 	Note  string        `help:"Why you do this. The pause and the journal keep the first 1 KiB." placeholder:"TEXT"`
 }
 
-// Help is what kong adds to the command's help.
 func (pauseCommand) Help() string {
 	return `Tells all consumers of a queue to take no more messages. They notice it within 20 seconds, and finish the
 messages that they have. Due messages and retries wait in the queue. The pause survives restarts of programs
@@ -45,7 +44,6 @@ type pauseResult struct {
 	Queue     string    `json:"queue"`
 }
 
-// Run runs the command.
 func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if c.Wait < 0 {
 		return fmt.Errorf("%w: --wait %s: must not be negative", errUsage, c.Wait)
@@ -95,7 +93,6 @@ type resumeCommand struct {
 	noteFlag
 }
 
-// Run runs the command.
 func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, _, err := flags.operator()
 	if err != nil {
@@ -119,8 +116,8 @@ func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return nil
 }
 
-// copyPauses pauses in the new ladder the queues that are paused in the old one. Consumers look only
-// at the ladder that they are deployed with.
+// copyPauses copies the pauses of queues from the old ladder to the new one, because a consumer
+// sees only the pauses of the ladder that it is configured with.
 func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
 	if old.Queues == nil {
 		fmt.Fprintf(stdio.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
@@ -141,8 +138,8 @@ func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio st
 	return nil
 }
 
-// copyPause repeats a pause with its note and its end. It never shortens a pause that the new ladder
-// has already. If the end cannot be set there, the pause has none.
+// copyPause pauses q in the new ladder, with the same note and end time. It never shortens an
+// existing pause there. If the new ladder rejects the end time, the queue is paused indefinitely.
 func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error {
 	to = to.With(ops.Intent{By: q.PausedBy, Note: q.PauseNote})
 	if q.PausedUntil.IsZero() {
@@ -159,8 +156,8 @@ func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error
 	return err
 }
 
-// warnOfOldPauses names the pauses that end with the old ladder. The consumers use the new one by
-// now, and may have been resumed there, so pausing them again could be wrong.
+// warnOfOldPauses warns of queues that are paused only in the old ladder. It does not copy these
+// pauses, because an operator may have resumed the queues in the new ladder on purpose.
 func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 	for _, q := range old.Queues {
 		if q.Paused && !slices.ContainsFunc(now.Queues, func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }) {

@@ -17,7 +17,7 @@ type prometheusFlags struct {
 	ProgramSelector string `help:"Label matchers that select the metrics of the programs that use this ladder. Only needed if other programs use a ladder of the same name." placeholder:"NAME=\"VALUE\",..."`
 }
 
-// labelMatchersPattern is the syntax of label matchers between the braces of a selector.
+// labelMatchersPattern matches the text between the braces of a PromQL selector.
 var labelMatchersPattern = func() *regexp.Regexp {
 	const matcher = `\s*[a-zA-Z_][a-zA-Z0-9_]*\s*(=|!=|=~|!~)\s*("([^"\\\n]|\\.)*"|'([^'\\\n]|\\.)*')\s*`
 	return regexp.MustCompile("^" + matcher + "(," + matcher + ")*$")
@@ -44,11 +44,11 @@ func (f *prometheusFlags) queries(flags *ladderFlags) (*queries, error) {
 	return q, nil
 }
 
-// queries writes Prometheus queries about a ladder.
+// queries builds PromQL expressions about a ladder.
 type queries struct {
 	ladder          *ladder.Ladder
 	vhost           string
-	prefix          string // of the names of RabbitMQ's metrics of queues
+	prefix          string // the name prefix of RabbitMQ's per-queue metrics
 	selector        string // label matchers for RabbitMQ's metrics; can be empty
 	programSelector string // label matchers for metrics of package ladderotel; can be empty
 }
@@ -60,34 +60,31 @@ func seriesSelector(metric, selector string, labels []string) string {
 	return metric + "{" + strings.Join(labels, ",") + "}"
 }
 
-// brokerMetric selects a metric of RabbitMQ.
 func (q *queries) brokerMetric(metric string, labels ...string) string {
 	return seriesSelector(metric, q.selector, labels)
 }
 
-// programMetric selects a metric of package ladderotel. Its name is the one that OpenTelemetry gives it in
-// Prometheus.
+// programMetric selects a metric that programs export through package ladderotel. metric is the
+// name in Prometheus, not the name in OpenTelemetry.
 func (q *queries) programMetric(metric string, labels ...string) string {
 	return seriesSelector(metric, q.programSelector, append([]string{fmt.Sprintf("ladder=%q", q.ladder)}, labels...))
 }
 
-// consumedMessages selects the handled messages with an outcome.
 func (q *queries) consumedMessages(outcome ladder.Outcome) string {
 	return q.programMetric("messaging_client_consumed_messages_total", fmt.Sprintf("ladder_outcome=%q", outcome))
 }
 
-// lastOverTime is the last value of each series within a time, so that a failed scrape changes
-// nothing.
+// lastOverTime selects the last value of each series within a period, which bridges failed scrapes.
 func lastOverTime(series, within string) string {
 	return fmt.Sprintf("last_over_time(%s[%s])", series, within)
 }
 
-// increase is by how much counters have risen within a time. For series that existed when the time
-// began, increase is enough. For the others there are two cases:
-//   - The series is new, because a program creates it with the first failure of a kind. It has
-//     risen from 0, which increase misses.
-//   - Scrapes failed when the time began. The series continues from its value in the hour before.
-//     In this case ladder_connections of the same program was missing, too.
+// increase computes how much counters have risen within a period. PromQL's increase() is correct
+// only for series that had a value at the start of the period. A series can lack one in two cases:
+//   - The series is new, because programs create it at the first failure of a kind. The rise then
+//     counts from 0.
+//   - Scrapes were failing, in which case the program's ladder_connections is missing too. The rise
+//     then counts from the last value in the hour before the period.
 func (q *queries) increase(counter, within string) string {
 	const counterLabels = "error_type, ladder_held, ladder_level, ladder_outcome, le, messaging_destination_name, messaging_operation_name"
 	now := lastOverTime(counter, within)
@@ -95,8 +92,8 @@ func (q *queries) increase(counter, within string) string {
 		now, counter, within, counterLabels, q.programMetric("ladder_connections"), within, now, now, counter, within, counter, within)
 }
 
-// maxLatenessBucket is the upper bound of the last bucket of ladder.lateness. Above it, Prometheus cannot
-// tell values apart.
+// maxLatenessBucket is the upper bound of the last bucket of the histogram ladder.lateness.
+// Prometheus cannot distinguish larger values.
 const maxLatenessBucket = time.Hour
 
 // queueMetric selects a metric of the queues whose names match a regular expression. After a queue's
@@ -113,28 +110,30 @@ func (q *queries) readyMessages(queues string) string {
 	return q.queueMetric("queue_messages_ready", "vhost", queues)
 }
 
-// pendingDeadLetters is the number of messages of a level that are due but not confirmed by the next queue. They
-// are with the dead-letter worker, or wait for it. value is applied to each series.
+// pendingDeadLetters counts, for each level queue, the expired messages that the next queue has not
+// confirmed. RabbitMQ includes them in the total, but neither as ready nor as unacknowledged. wrap
+// is applied to each series selector.
 func (q *queries) pendingDeadLetters(wrap func(series string) string) string {
 	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)",
 		wrap(q.totalMessages(q.levelsPattern(0))), wrap(q.readyMessages(q.levelsPattern(0))), wrap(q.queueMetric("queue_messages_unacked", "vhost", q.levelsPattern(0))))
 }
 
-// dueBytes is the size of the messages of a holding queue that are due but not confirmed by their
-// destination. RabbitMQ exports no number that tells them from delayed messages, but it counts the
-// size of delayed messages as ready. value is applied to each series.
+// dueBytes is like pendingDeadLetters for holding queues, but measures bytes. RabbitMQ's message
+// counts do not distinguish due messages from delayed ones. Its byte counts do, because they
+// include delayed messages as ready.
 func (q *queries) dueBytes(wrap func(series string) string) string {
 	of := func(metric string) string { return wrap(q.queueMetric(metric, "vhost", q.holdingPattern())) }
 	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)", of("queue_messages_bytes"), of("queue_messages_ready_bytes"), of("queue_messages_unacked_bytes"))
 }
 
-// supportsHoldingQueues tells whether the ladder can have holding queues.
+// supportsHoldingQueues reports whether the ladder can have holding queues, in which a message
+// waits for its whole delay on RabbitMQ 4.4.
 func (q *queries) supportsHoldingQueues() bool { return len(q.ladder.HoldingQueues()) > 0 }
 
-// holdingPattern matches the holding queues. It requires supportsHoldingQueues.
+// holdingPattern matches the names of the holding queues. It panics unless supportsHoldingQueues.
 func (q *queries) holdingPattern() string { return anyOf(q.ladder.HoldingQueues()...) }
 
-// waitingPattern matches all queues in which messages wait.
+// waitingPattern matches the names of all queues in which messages wait for delivery.
 func (q *queries) waitingPattern() string {
 	queues := q.levelsPattern(0)
 	if q.supportsHoldingQueues() {
@@ -146,18 +145,21 @@ func (q *queries) waitingPattern() string {
 	return queues
 }
 
+// supportsEntryQueues reports whether the ladder can have entry queues, which buffer due messages
+// in front of a consumer's queue.
 func (q *queries) supportsEntryQueues() bool { return q.ladder.EntryQueue("any") != "" }
 
 func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String() + entry.Infix) }
 
-// entryBacklog is the number of messages in front of each queue. The label queue has that queue's
-// name, or its entry's if that has only a hash. value is applied to each series.
+// entryBacklog counts the messages in each entry queue. It sets the label "queue" to the name of
+// the consumer's queue, unless the entry queue's name contains only a hash of that name. wrap is
+// applied to the series selector.
 func (q *queries) entryBacklog(wrap func(series string) string) string {
 	return fmt.Sprintf(`max by (queue) (label_replace(%s, "queue", "$1", "queue", %q))`,
 		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`)
 }
 
-// levelsPattern matches the queues of a level and of all higher ones.
+// levelsPattern matches the queue names of all levels whose number is at least from.
 func (q *queries) levelsPattern(from int) string {
 	var names []string
 	for k := from; k < q.ladder.Config().Levels; k++ {
@@ -166,8 +168,8 @@ func (q *queries) levelsPattern(from int) string {
 	return anyOf(names...)
 }
 
-// anyOf returns a regular expression that matches these names. It cuts their common prefix
-// bytewise, which is safe because names of one ladder differ only in ASCII.
+// anyOf returns a regular expression that matches these names. It factors out their common prefix
+// byte by byte. This cannot split a character, because a ladder's names differ only in ASCII.
 func anyOf(names ...string) string {
 	common := names[0]
 	for _, name := range names {

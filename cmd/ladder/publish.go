@@ -26,7 +26,6 @@ type publishCommand struct {
 	Declare     bool              `help:"Declare the ladder first. Adds only missing objects."`
 }
 
-// Help is what kong adds to the command's help.
 func (publishCommand) Help() string {
 	return `Exits with 0 once the broker has confirmed the message. The ladder must exist, unless you pass --declare. Take care with --declare:
 with a wrong --levels it declares another ladder, in which no queue is bound. The message normally waits in the levels, even
@@ -37,7 +36,6 @@ Examples:
   ladder publish billing 7d --content-type application/json < invoice.json`
 }
 
-// Run runs the command.
 func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	l, err := flags.ladder()
 	if err != nil {
@@ -52,7 +50,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	}
 	message := amqp.Publishing{MessageId: c.MessageID, ContentType: c.ContentType, Headers: amqp.Table{}}
 	for name, value := range c.Header {
-		if name != strings.TrimLeft(name, " ") { // as in "inline; filename=a"
+		if name != strings.TrimLeft(name, " ") { // kong has split a value such as "inline; filename=a"
 			return fmt.Errorf(`%w: --header %.100q: a name must not begin with a space: write a semicolon in a value as \;`, errUsage, name)
 		}
 		message.Headers[name] = value
@@ -88,7 +86,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	return err
 }
 
-// withMissingLadderHint adds the likely cause to an error about a missing object.
+// withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
 func withMissingLadderHint(l *ladder.Ladder, err error) error {
 	if !errors.Is(err, ladder.ErrTopologyMissing) {
 		return err
@@ -96,7 +94,7 @@ func withMissingLadderHint(l *ladder.Ladder, err error) error {
 	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels: %w", l, err)
 }
 
-// checkDelay returns an error for a delay that is negative or longer than the ladder's horizon.
+// checkDelay returns an error if delay is negative or exceeds the ladder's longest delay.
 func checkDelay(l *ladder.Ladder, delay duration) error {
 	if delay < 0 {
 		return fmt.Errorf("%w: the delay %s is negative", errUsage, delay)

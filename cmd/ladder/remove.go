@@ -15,7 +15,6 @@ type removeCommand struct {
 	Yes   bool `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (removeCommand) Help() string {
 	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url, because AMQP does not
 show messages in holding queues, or messages that are due but stuck. The check takes 15 seconds, or 30 with entry queues.
@@ -24,7 +23,6 @@ show messages in holding queues, or messages that are due but stuck. The check t
 deletes it with all its notes, even without --journal.`
 }
 
-// Run runs the command.
 func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	o, l, err := flags.operator(logTo(stdio.err))
 	if err != nil {
@@ -69,30 +67,32 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return printRemoved(stdio.out, l, report, journal)
 }
 
-// hasJournal tells whether a ladder is known to have a journal. A user who may not look for it
-// cannot copy or delete it either.
+// hasJournal reports whether the ladder is known to have a journal stream. It ignores errors,
+// because a user who may not check for the stream cannot copy or delete it either.
 func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 	if report.Journal != nil {
 		return true
 	}
-	exists, _ := o.HasJournal(ctx) // without the management API, a report can lack it
+	exists, _ := o.HasJournal(ctx) // without the management API, the report can miss the journal
 	return exists
 }
 
-// isGone tells whether no queue is left of a ladder, not even its holding or entry queues. It
-// ignores the journal.
+// isGone reports whether all queues of the ladder are deleted, including the optional holding
+// queues and entry queues. It ignores the journal stream.
 func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
 	if !hasFinding(report.Findings, ops.LadderMissing) {
 		return false, nil
 	}
 	left, err := o.HasHolding(ctx)
 	if err == nil && !left {
-		left, _ = o.HasEntries(ctx) // without the management API, they cannot be removed either
+		// Ignore the error: without the management API, entry queues can be neither listed nor
+		// removed.
+		left, _ = o.HasEntries(ctx)
 	}
 	return !left, err
 }
 
-// printRemoved says that a ladder is removed, and what stays of it.
+// printRemoved confirms the removal of a ladder, and names any objects that remain.
 func printRemoved(out io.Writer, l *ladder.Ladder, report *ops.Report, journal bool) error {
 	_, err := fmt.Fprintf(out, "%s is removed\n", l)
 	if journal {
@@ -104,7 +104,6 @@ func printRemoved(out io.Writer, l *ladder.Ladder, report *ops.Report, journal b
 	return err
 }
 
-// fetchMessageSummary says how many messages are in a ladder.
 func fetchMessageSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	report, err := o.Survey(ctx)
 	if err != nil {
@@ -113,7 +112,7 @@ func fetchMessageSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	return messageSummary(report), nil
 }
 
-// fetchRemovalSummary says what a removal would delete.
+// fetchRemovalSummary describes the messages and the journal that removing the ladder would delete.
 func fetchRemovalSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	report, err := o.Survey(ctx)
 	if err != nil {

@@ -26,10 +26,8 @@ journal keeps them for seven days by default. Times are in this machine's zone.`
 
 const retriesAreFixedHelp = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
 
-// Help is what kong adds to the command's help.
 func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retriesAreFixedHelp }
 
-// optionalQueueArgument is the optional argument of the commands for retries.
 type optionalQueueArgument struct {
 	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer. Default: all queues."`
 }
@@ -40,7 +38,6 @@ type retriesListCommand struct {
 	rowsFlag
 }
 
-// Help is what kong adds to the command's help.
 func (retriesListCommand) Help() string {
 	return `Lists the last attempt of each message that waits, with the next retry first. The filters apply to the note of that attempt.
 A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesAreFixedHelp + `
@@ -52,7 +49,6 @@ Examples:
   ladder retries list webhooks --search shop.example -o csv > retries.csv`
 }
 
-// Run runs the command.
 func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filterFlags(c.noteFilterFlags), queue: c.Queue}
 	r, err := request.read(ctx, flags, parsed)
@@ -92,7 +88,8 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 	return nil
 }
 
-// printRetriesTotal ends the list with its total, and with the queues that hold back.
+// printRetriesTotal prints the total below the list. It also names the queues whose consumers hold
+// back, because a handler has reported an unavailable dependency.
 func printRetriesTotal(out io.Writer, r journalView, total, overdue int) {
 	switch {
 	case overdue > 0:
@@ -113,7 +110,6 @@ type retriesCountCommand struct {
 	rowsFlag
 }
 
-// Help is what kong adds to the command's help.
 func (retriesCountCommand) Help() string {
 	return `Errors that differ only in details, such as numbers, count as one cause, in which "…" stands for these details. The columns show
 what happened after the attempt: the message was retried, was postponed without counting the attempt, or went to the failed
@@ -126,7 +122,6 @@ Examples:
   ladder retries count webhooks --per 1h --since 1d`
 }
 
-// Run runs the command.
 func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	period := time.Duration(valueOrZero(c.Per))
 	if c.Per != nil && period < time.Minute {
@@ -139,7 +134,7 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	firstColumn := 0
 	if c.Per == nil {
-		firstColumn = 1 // without the column of periods
+		firstColumn = 1 // omit the column "from"
 	}
 	all := r.Failures(r.query, period, time.Local)
 	rows, err := listFormat[ops.Failures]{
@@ -157,8 +152,9 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	return nil
 }
 
-// latestPeriods returns the whole periods at the end that fit into most rows. If not even the last
-// period fits, it returns the first rows of that, which have the most attempts.
+// latestPeriods cuts all down to at most limit rows by dropping whole periods, the oldest first. If
+// even the last period has too many rows, it keeps that period's first rows, which have the most
+// attempts.
 func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 	start := 0
 	for i := 1; i < len(all) && len(all)-start > limit; i++ {
@@ -178,7 +174,6 @@ type retriesHoldsCommand struct {
 	rowsFlag
 }
 
-// Help is what kong adds to the command's help.
 func (retriesHoldsCommand) Help() string {
 	return `A consumer holds back after its handler has returned ladder.Unavailable. If its program is killed during that time,
 the queue stays in this list for up to three more minutes.
@@ -186,7 +181,6 @@ the queue stays in this list for up to three more minutes.
 ` + needsJournalHelp
 }
 
-// Run runs the command.
 func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	filters := filterFlags{Search: c.Search, Except: c.Except, Since: c.Since, Until: c.Until}
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filters, queue: c.Queue, readFromStart: true}

@@ -20,7 +20,8 @@ func (a *scheduleArguments) name() string {
 	return fmt.Sprintf("schedule %q for %s", a.Key, a.Destination)
 }
 
-// A scheduleChange is a method of Timers that changes a schedule, and reports whether it exists.
+// A scheduleChange is a method of Timers, such as PauseRepeat. It takes a destination and a key,
+// and reports whether that schedule exists.
 type scheduleChange func(*timer.Timers, context.Context, timer.DB, string, string) (bool, error)
 
 func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, stdio streams, kind ops.ActionKind, change scheduleChange, done string) error {
@@ -45,7 +46,6 @@ type timersRunCommand struct {
 	Yes bool `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (timersRunCommand) Help() string {
 	return `Sends one extra run, also for a paused schedule. The regular runs stay as they are. Exits with 1 if there is no such schedule.
 
@@ -56,7 +56,6 @@ Examples:
   ladder timers run reports digest:42`
 }
 
-// Run runs the command.
 func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	prompt := confirmPrompt{action: fmt.Sprintf("Send an extra run of the %s now", c.name()), answer: "run", skip: c.Yes}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
@@ -67,7 +66,6 @@ func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, stdio st
 
 type timersPauseCommand struct{ scheduleArguments }
 
-// Help is what kong adds to the command's help.
 func (timersPauseCommand) Help() string {
 	return `The pause lasts until "ladder timers resume", even if a program calls Repeat. Runs that are already on their way still arrive.
 Exits with 1 if there is no such schedule.
@@ -76,7 +74,6 @@ Examples:
   ladder timers pause reports digest:42`
 }
 
-// Run runs the command.
 func (c *timersPauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	return c.apply(ctx, flags, stdio, "pause schedule", (*timer.Timers).PauseRepeat, `The schedule is paused until "ladder timers resume". Runs that are already on their way still arrive.`)
 }
@@ -85,7 +82,6 @@ type timersResumeCommand struct{ scheduleArguments }
 
 const missedRunsHint = "If it has missed runs, one run comes at once for all of them, unless SkipLate drops it."
 
-// Help is what kong adds to the command's help.
 func (timersResumeCommand) Help() string {
 	return `The schedule runs again. ` + missedRunsHint + `
 Exits with 1 if there is no such schedule.
@@ -94,7 +90,6 @@ Examples:
   ladder timers resume reports digest:42`
 }
 
-// Run runs the command.
 func (c *timersResumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	return c.apply(ctx, flags, stdio, "resume schedule", (*timer.Timers).ResumeRepeat, "The schedule is active. "+missedRunsHint)
 }
@@ -106,7 +101,6 @@ type timersEndCommand struct {
 
 const recreatedHint = "A program that calls Repeat at its start creates it again."
 
-// Help is what kong adds to the command's help.
 func (timersEndCommand) Help() string {
 	return `The schedule and its unsendable runs are deleted. ` + recreatedHint + `
 Use "ladder timers pause" to stop such a schedule. Runs that are already on their way still arrive.
@@ -116,7 +110,6 @@ Examples:
   ladder timers end reports digest:42`
 }
 
-// Run runs the command.
 func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	prompt := confirmPrompt{action: "Delete the " + c.name() + " and its unsendable runs", answer: "end", skip: c.Yes}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {

@@ -19,7 +19,6 @@ type timersExplainCommand struct {
 	Most  int      `help:"How many runs to show, up to 1000." default:"10"`
 }
 
-// Help is what kong adds to the command's help.
 func (timersExplainCommand) Help() string {
 	return `It needs no broker and no database, and stores nothing. Exits with 2 if the expression is refused.
 
@@ -36,7 +35,6 @@ type explainedSchedule struct {
 	Next []time.Time `json:"next"`
 }
 
-// Run runs the command.
 func (c *timersExplainCommand) Run(flags *ladderFlags, stdio streams) error {
 	e, err := c.explain()
 	if err != nil {
@@ -72,11 +70,11 @@ func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
 			return e, err
 		}
 	}
-	runs = slices.DeleteFunc(runs, func(run time.Time) bool { return run.Year() > 9999 }) // JSON cannot hold them
+	runs = slices.DeleteFunc(runs, func(run time.Time) bool { return run.Year() > 9999 }) // Time.MarshalJSON rejects such years
 	return explainedSchedule{schedule.Cron, zone.String(), runs}, nil
 }
 
-// print shows the time between runs, which reveals uneven steps and skipped months.
+// print lists the runs with the time between them, which reveals uneven steps and skipped months.
 func (e explainedSchedule) print(out io.Writer) error {
 	t := newTable(out, "")
 	t.row("run ("+e.Zone+")", "in UTC", "after the previous")

@@ -27,7 +27,6 @@ type timersSchedulesCommand struct {
 	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100"`
 }
 
-// Help is what kong adds to the command's help.
 func (timersSchedulesCommand) Help() string {
 	return `Programs create schedules with Repeat. The column "zone" shows the time zone of the cron expression, but the next runs
 are shown in this machine's zone. A schedule is active, paused, overdue (a run has been due for over a minute) or unreadable
@@ -62,7 +61,6 @@ func newListedSchedule(destination string, e timer.ScheduleEntry) listedSchedule
 	return listedSchedule{destination, e, state}
 }
 
-// Run runs the command.
 func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	limit, err := rowLimit(c.Most, flags, parsed)
 	if err := cmp.Or(err, checkNotBlank("search", c.Search)); err != nil {
@@ -105,7 +103,6 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.tableRow)
 }
 
-// csvRecord returns the fields for CSV.
 func (s listedSchedule) csvRecord() []string {
 	record := []string{s.Destination, s.Key, s.Cron, s.Zone, strconv.FormatFloat(s.SkipLate.Seconds(), 'f', -1, 64), s.State, s.Error}
 	var runs [3]time.Time
@@ -117,8 +114,7 @@ func (s listedSchedule) csvRecord() []string {
 	return record
 }
 
-// tableRow returns the cells for a table. Each time names its zone, because clocks can change between
-// two runs.
+// tableRow names the zone with each time, because daylight saving time can change between two runs.
 func (s listedSchedule) tableRow() []any {
 	layout := "2006-01-02 15:04 MST"
 	if slices.ContainsFunc(s.Next, func(at time.Time) bool { return at.Second() != 0 }) {
@@ -136,8 +132,9 @@ func (s listedSchedule) tableRow() []any {
 	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, runs[0], commandline.FromNow(time.Until(s.Next[0])), then, errorCell(s.Error)}
 }
 
-// printSchedulesHint tells the user of a command for timers about schedules that match. It ignores
-// errors, because these commands also work without the table of schedules.
+// printSchedulesHint prints a hint if schedules match options, because the commands for single
+// timers ignore schedules. It ignores errors, because those commands must also work in a database
+// without the table of schedules.
 func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, destination string, options timer.ListOptions) {
 	options.Limit = 1
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/term"
 )
 
-// A escapingWriter escapes control characters, so that the text of messages cannot control the terminal. It
-// writes them as JSON does: \u001b. It also escapes characters that change the direction of text.
+// An escapingWriter escapes control characters as JSON does (\u001b), so that the text of a message
+// cannot control the terminal. It also escapes characters that change the direction of text.
 type escapingWriter struct{ out io.Writer }
 
 func (s escapingWriter) Write(text []byte) (int, error) {
-	const limit = 64 << 10 // harmless copies its text, which can have hundreds of megabytes
+	const limit = 64 << 10 // escapeControls copies its input, and text can have hundreds of megabytes
 	for rest := text; len(rest) > 0; {
 		size := min(len(rest), limit)
 		for size < len(rest) && !utf8.RuneStart(rest[size]) {
@@ -49,7 +49,8 @@ func escapeControls(text, allowed string) string {
 	return b.String()
 }
 
-// unescaped returns the stream behind a shield, for output that controls the terminal itself.
+// unescaped returns the writer behind an escapingWriter, for output that must not be altered, such
+// as CSV or a progress bar.
 func unescaped(out io.Writer) io.Writer {
 	if s, ok := out.(escapingWriter); ok {
 		return s.out
@@ -95,16 +96,16 @@ func printFirstLines(out io.Writer, lines []string) {
 	}
 }
 
-// A confirmPrompt asks for confirmation before a command deletes or moves messages.
+// A confirmPrompt asks the user to confirm before a command deletes or moves messages.
 type confirmPrompt struct {
 	action    string                                // what the command is about to do
 	summarize func(context.Context) (string, error) // describes the affected messages; can be nil
-	location  string                                // defaults to the broker
-	answer    string                                // the answer that confirms
-	skip      bool                                  // the flag --yes: do not ask
+	location  string                                // where the action happens; defaults to the broker
+	answer    string                                // the word that the user must type
+	skip      bool                                  // set by --yes
 }
 
-// ask returns an error unless the answer is the word.
+// ask shows the prompt, and returns an error unless the user confirms.
 func (q confirmPrompt) ask(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if q.skip {
 		return nil
@@ -136,13 +137,15 @@ func (q confirmPrompt) ask(ctx context.Context, flags *ladderFlags, stdio stream
 var (
 	credentialsInURL      = regexp.MustCompile(`\w://\S*@`)
 	credentialsInArgument = regexp.MustCompile(`(?s)[^\s:"]*:\S.*@|://[^\s"]+`)
-	// A shell splits a URL or a database's settings at spaces, and kong names the piece that is left.
+	// A shell splits an unquoted URL or connection string at spaces, and kong's error then quotes
+	// the leftover fragment.
 	credentialsInFragment = regexp.MustCompile(`(?s)(unexpected argument |unknown flag ).*@`)
 	passwordInSetting     = regexp.MustCompile(`(?is)(?:password|pwd)\s*=.*`)
 )
 
-// redactPasswords removes the credentials of URLs from an error. In errors of the command line, a
-// URL can be malformed. There it removes everything that looks like credentials.
+// redactPasswords removes the credentials of URLs from the text of an error. An error from parsing
+// the command line can quote a malformed URL, so with isParseError it removes everything that looks
+// like credentials.
 func redactPasswords(text string, isParseError bool) string {
 	if isParseError {
 		for _, credentials := range []*regexp.Regexp{credentialsInFragment, credentialsInArgument, passwordInSetting} {
@@ -153,13 +156,14 @@ func redactPasswords(text string, isParseError bool) string {
 	return credentialsInURL.ReplaceAllStringFunc(text, func(found string) string {
 		scheme, user, _ := strings.Cut(found, "://")
 		if user == "user:password@" {
-			return found // an example in an error message
+			return found // a placeholder in one of our own error messages
 		}
 		return scheme + "://***@"
 	})
 }
 
-// shortenLongLines drops the middle of very long lines of an error, which quote a wrong argument.
+// shortenLongLines drops the middle of very long lines. They occur when an error quotes a huge
+// argument.
 func shortenLongLines(text string) string {
 	const maxLength, edgeLength = 2000, 300
 	lines := strings.Split(text, "\n")

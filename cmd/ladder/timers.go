@@ -33,7 +33,6 @@ type timersCommands struct {
 	End       timersEndCommand       `cmd:"" help:"Delete a schedule and its unsendable runs."`
 }
 
-// Help is what kong adds to the command's help.
 func (timersCommands) Help() string {
 	return `A timer is a message that a program keeps in PostgreSQL until it is due. A schedule sends a message again and again, and each of
 these messages is a run. Set the URL of the database, then list them:
@@ -61,15 +60,15 @@ func (f *ladderFlags) databaseConfig() (*pgx.ConnConfig, error) {
 	if strings.TrimSpace(f.Database) == "" {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)
 	}
-	pool, err := pgxpool.ParseConfig(f.Database) // a program's URL can have settings for its pool
+	pool, err := pgxpool.ParseConfig(f.Database) // unlike pgx.ParseConfig, this understands pool settings in the URL
 	if err != nil || isMisparsed(pool.ConnConfig) {
 		return nil, fmt.Errorf("%w: --database: must be a URL such as postgres://user:password@host/database, with / in a password written as %%2F and @ as %%40", errUsage)
 	}
 	return pool.ConnConfig, nil
 }
 
-// isMisparsed reports whether pgx has misread a URL. For example, it takes a URL in quotes or of
-// another scheme for a setting, and would use its default server.
+// isMisparsed reports whether pgx has misread a URL. For example, pgx parses a URL that has quotes
+// around it or an unknown scheme as a key=value setting, and would connect to its default server.
 func isMisparsed(c *pgx.ConnConfig) bool {
 	hosts := []string{c.Host}
 	for _, fallback := range c.Fallbacks {
@@ -78,7 +77,6 @@ func isMisparsed(c *pgx.ConnConfig) bool {
 	return redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams)
 }
 
-// timersLocation says where the timers are.
 func (f *ladderFlags) timersLocation(in *pgx.ConnConfig) string {
 	return fmt.Sprintf("in schema %q of database %q of %s", f.Schema, in.Database, net.JoinHostPort(in.Host, strconv.Itoa(int(in.Port))))
 }
@@ -114,7 +112,7 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	case ok && answer.Code == duplicateStatement:
 		return fmt.Errorf("%w: behind a pooler such as PgBouncer, add default_query_exec_mode=exec to --database", answer)
 	case ok && answer.Code == undefinedTable:
-		if _, err := timers.Destinations(ctx, conn); err == nil { // it works with all versions of the tables
+		if _, err := timers.Destinations(ctx, conn); err == nil { // if this query works, only the newer tables are missing
 			return fmt.Errorf("%w: the timer tables %s are too old for schedules: call Migrate of package timer as their owner", errUsage, f.timersLocation(config))
 		}
 		return fmt.Errorf("%w: there are no timer tables %s: check --schema and --database", errUsage, f.timersLocation(config))
@@ -122,8 +120,9 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	return err
 }
 
-// changeTimers calls do in a transaction, and an error says whether the change may have taken
-// effect. Without one, a statement that waits for a lock could do so after the command has ended.
+// changeTimers calls do in a transaction. Without the transaction, a statement that waits for a
+// lock could still take effect after the command has exited. The text of an error says whether the
+// change may have been committed.
 func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context, *timer.Timers, timer.DB) error) error {
 	var committing bool
 	err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, conn *pgx.Conn) error {
@@ -139,7 +138,7 @@ func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context,
 	return withNothingChanged(err)
 }
 
-// withNothingChanged adds to an error that it has had no effect. For wrong usage, that goes without saying.
+// withNothingChanged appends "nothing has changed" to err, unless err is nil or a usage error.
 func withNothingChanged(err error) error {
 	if err == nil || exitCode(err) == exitUsage {
 		return err
@@ -147,7 +146,7 @@ func withNothingChanged(err error) error {
 	return fmt.Errorf("%w: nothing has changed", err)
 }
 
-// askAboutTimers asks a question that names the database in place of the broker.
+// askAboutTimers is like ask, but the prompt names the database instead of the broker.
 func (q confirmPrompt) askAboutTimers(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	database, err := flags.databaseConfig()
 	if err != nil {
@@ -157,7 +156,7 @@ func (q confirmPrompt) askAboutTimers(ctx context.Context, flags *ladderFlags, s
 	return withNothingChanged(q.ask(ctx, flags, stdio))
 }
 
-// A timersOutcome is the outcome of a command that changes timers or schedules.
+// A timersOutcome is the output of a command that changes timers or schedules, as text and as JSON.
 type timersOutcome struct {
 	text   string
 	json   any

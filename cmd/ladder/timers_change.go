@@ -14,7 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// A timerSelection is one timer, or all timers with a prefix.
+// A timerSelection selects one timer by its key, or all timers whose keys have a prefix.
 type timerSelection struct {
 	Destination string  `arg:"" help:"The destination of the timer."`
 	Key         *string `arg:"" optional:"" help:"The key of the timer."`
@@ -32,17 +32,15 @@ func (s *timerSelection) check() error {
 	return checkNotBlank("prefix", s.Prefix)
 }
 
-// describePrefix describes the timers with the prefix.
 func (s *timerSelection) describePrefix() string {
 	return fmt.Sprintf("the timers for %s whose keys begin with %q", s.Destination, *s.Prefix)
 }
 
-// describeKey describes the timer with the key.
 func (s *timerSelection) describeKey() string {
 	return fmt.Sprintf("the timer %q for %s", *s.Key, s.Destination)
 }
 
-// countFunc returns the function that counts the timers with the prefix for a question.
+// countFunc returns a function that counts the timers with the prefix, for a confirmation prompt.
 func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		var n int
@@ -54,15 +52,15 @@ func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (st
 	}
 }
 
-// listByKey returns the timers with the key. One can wait, and older ones can be on their way or
-// unsendable.
+// listByKey returns all timers with the key. At most one of them is still waiting. The others are
+// older timers that are being sent, or are unsendable because the relays have given up on them.
 func (s *timerSelection) listByKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
 	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
 }
 
-// countUnsendable counts the unsendable timers with the prefix. Of those, retried have had an earlier
-// attempt, which may have delivered them.
+// countUnsendable counts the unsendable timers with the prefix. retried is how many of them had
+// more than one attempt, so that an earlier attempt may have delivered the message.
 func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
 	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPageSize}
 	for {
@@ -82,7 +80,8 @@ func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Time
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// reportVerdict prints the outcome for one timer. It returns an error if the timer was not changed.
+// reportVerdict prints the outcome of changing one timer, with done as the text for success. It
+// returns an error if the timer was not changed.
 func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, done string) error {
 	outcome := timersOutcome{text: done, json: map[string]any{"verdict": verdict}}
 	switch verdict {
@@ -96,15 +95,15 @@ func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, 
 	return outcome.print(flags, stdio)
 }
 
-// unsendableVerdictJSON is the JSON for an unsendable timer that has the verdict "too late".
+// unsendableVerdictJSON returns the JSON output for an unsendable timer whose change was too late.
 func unsendableVerdictJSON() map[string]any {
 	return map[string]any{"verdict": timer.TooLate, "unsendable": true}
 }
 
-// prefixChanges is the outcome for the timers with a prefix.
+// prefixChanges counts the results of changing all timers with a prefix.
 type prefixChanges struct {
 	timer.Changes
-	Unsendable int `json:"unsendable"` // the part of TooLate that is not being sent
+	Unsendable int `json:"unsendable"` // how many of the timers in TooLate are unsendable
 }
 
 // outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
@@ -128,7 +127,6 @@ type timersCancelCommand struct {
 	Yes bool `help:"Skip the confirmation."`
 }
 
-// Help is what kong adds to the command's help.
 func (timersCancelCommand) Help() string {
 	return `Exits with 1 if there is no such timer, or if a message is already being sent. If a program has scheduled a new timer with the same
 key in the meantime, the command cancels the new one, but still reports that it is too late.
@@ -141,7 +139,6 @@ Examples:
   ladder timers cancel reminders --prefix order:42:`
 }
 
-// Run runs the command.
 func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if err := c.check(); err != nil {
 		return err
@@ -154,7 +151,7 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 		return err
 	}
 	var verdict timer.Verdict
-	var deleted bool // although it is too late
+	var deleted bool // Cancel deleted an unsendable timer, although its verdict is TooLate
 	var before []timer.Entry
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		if before, err = c.listByKey(ctx, timers, db); err != nil {
@@ -171,7 +168,8 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if err != nil {
 		return err
 	}
-	// Even if it is too late for one timer, Cancel deletes a waiting or unsendable one with its key.
+	// Several timers can share the key. Even if the verdict is TooLate, Cancel has deleted those
+	// that were waiting or unsendable, so the journal must record the action.
 	hadIdleTimer := slices.ContainsFunc(before, func(e timer.Entry) bool { return e.Attempts == 0 || e.Unsendable })
 	if verdict == timer.Cancelled || verdict == timer.TooLate && hadIdleTimer {
 		defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describeKey(), c.Note, 1})
@@ -214,7 +212,6 @@ type timersMoveCommand struct {
 	Yes   bool            `help:"Skip the confirmation of --prefix."`
 }
 
-// A signedDuration is a flag for a duration that can be negative.
 type signedDuration time.Duration
 
 // Decode takes the next argument, even if it begins with a hyphen.
@@ -224,7 +221,6 @@ func (s *signedDuration) Decode(ctx *kong.DecodeContext) error {
 	return err
 }
 
-// Help is what kong adds to the command's help.
 func (timersMoveCommand) Help() string {
 	return `Exits with 1 if there is no such timer, or if a message is already being sent, is unsendable or was resent.
 
@@ -236,7 +232,6 @@ Examples:
   ladder timers move reminders --prefix webinar:7: --by 3h`
 }
 
-// Run runs the command.
 func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	now := time.Now()
 	due := time.Time(c.At)
@@ -319,7 +314,6 @@ type timersResendCommand struct {
 	noteFlag
 }
 
-// Help is what kong adds to the command's help.
 func (timersResendCommand) Help() string {
 	return `Remove the cause first, for example by raising a limit. "ladder timers list --unsendable" shows it. The messages keep their
 identifiers. Exits with 1 if there are no such unsendable timers.
@@ -329,7 +323,6 @@ Examples:
   ladder timers resend reminders --prefix order:42:`
 }
 
-// Run runs the command.
 func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if err := checkNotBlank("prefix", c.Prefix); err != nil {
 		return err

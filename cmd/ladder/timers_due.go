@@ -26,7 +26,8 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 	return filter, nil
 }
 
-// readDue is pagedList.read for timers by due time.
+// readDue yields up to limit timers in order of due time, and reports whether there are more. Each
+// page has its own connection and --timeout.
 func readDue(ctx context.Context, flags *ladderFlags, filter timer.Filter, limit int, yield func(timer.DueEntry) bool) (more bool, err error) {
 	var options timer.DueOptions
 	for left := limit; ; {

@@ -28,7 +28,6 @@ type timersListCommand struct {
 	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100"`
 }
 
-// Help is what kong adds to the command's help.
 func (timersListCommand) Help() string {
 	return `Timers are sorted by key. With --since or --until they are sorted by due time, and the command also prints their total. CSV is always sorted by
 due time. Unlike in other commands, a duration counts from now into the future: write "2h ago" for the past.
@@ -56,7 +55,6 @@ func unsendableHint(destinations []string) string {
 		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`."
 }
 
-// Run runs the command.
 func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	limit, err := rowLimit(c.Most, flags, parsed)
 	filter, filterErr := c.filter()
@@ -69,8 +67,8 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	default:
 		return listDestinations(ctx, flags, stdio)
 	}
-	var zones []string      // of the listed times; clocks can change between two timers
-	var unsendable []string // destinations
+	var zones []string      // the zones of the listed times, such as CET and CEST
+	var unsendable []string // the destinations that have unsendable timers
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: valueOrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
 		pluralNoun: "timers", destination: c.Destination, options: options, limit: limit,
@@ -121,7 +119,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
 		}), list)
 	}
-	emptyText, firstColumn := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // without the column of destinations
+	emptyText, firstColumn := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // omit the column "destination"
 	if c.Destination == "" {
 		emptyText, firstColumn = "There are no such timers.", 0
 	}

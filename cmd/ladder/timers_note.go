@@ -15,7 +15,7 @@ import (
 
 // A timersAction is a change to timers or schedules, for the journal.
 type timersAction struct {
-	kind         ops.ActionKind // the verb of the command, then "timers" or "schedule"
+	kind         ops.ActionKind // such as "cancel timers" or "pause schedule"
 	filter, note string
 	count        int
 }
@@ -29,8 +29,9 @@ func hasURL(parsed *kong.Context) bool {
 	return slices.ContainsFunc(parsed.Flags(), inEnvironment) || slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return isURL(p.Flag) })
 }
 
-// recordTimersAction notes an action if it has changed something. The commands for timers need no broker, so
-// it contacts one only if the flags name a broker or a journal. A failure is only a warning.
+// recordTimersAction records an action in the journal, unless it has changed nothing. The commands
+// for timers work without a broker, so it connects only if --url or --journal is set. A failure is
+// only a warning.
 func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersAction) {
 	namesBroker := f.invocation.hasURL && len(f.URL) > 0
 	if action.count == 0 || !f.Journal && !namesBroker {
@@ -47,10 +48,11 @@ func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersActio
 	}
 }
 
-// detectJournal looks for a journal that the flags do not promise. It warns if the broker cannot be
-// reached, because nothing else in these commands would show that.
+// detectJournal asks the broker whether the ladder has a journal, for use without --journal. It
+// warns if the broker is unreachable, because the commands for timers would not show that
+// otherwise.
 func (f *ladderFlags) detectJournal(ctx context.Context, o *ops.Operator) bool {
-	const timeout = 5 * time.Second // as long as an operator looks
+	const timeout = 5 * time.Second // the same as package ops allows for this check
 	ctx, cancel := deadline.Within(deadline.Detach(ctx), timeout)
 	defer cancel()
 	exists, err := o.HasJournal(ctx)

@@ -13,16 +13,17 @@ import (
 
 const (
 	timersPageSize = 10_000
-	// destinationsPerPage limits the queries that share one --timeout.
+	// destinationsPerPage limits how many queries, one per destination, must fit into one
+	// --timeout.
 	destinationsPerPage = 50
-	// maxDestinations is the limit of timer.Timers.Destinations.
+	// maxDestinations is the largest number of results that timer.Timers.Destinations returns.
 	maxDestinations = 1000
 )
 
 // A pagedList lists timers or schedules. It reads entries of type E, and prints rows of type Row.
 type pagedList[E, Row any] struct {
-	pluralNoun  string // the plural
-	destination string // empty for all
+	pluralNoun  string // "timers" or "schedules"
+	destination string // empty selects all destinations
 	options     timer.ListOptions
 	limit       int
 	fetchPage   func(*timer.Timers, context.Context, timer.DB, string, timer.ListOptions) ([]E, error)
@@ -38,7 +39,8 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, stdio st
 		if err != nil {
 			return err
 		}
-		// Without destinations, any name will do to find out that a table or a grant is missing.
+		// If there are no destinations, query a dummy one, so that a missing table or permission is
+		// still reported.
 		destinations = all
 		if len(all) == 0 {
 			destinations = []string{"any"}
@@ -64,8 +66,8 @@ func (l pagedList[E, Row]) show(stdio streams, read func(yield func(Row) bool) (
 	return err
 }
 
-// read yields up to l.most rows. Each page has its own connection and --timeout, so that the output
-// can block.
+// read yields up to l.limit rows. Each page has its own connection and --timeout, so that blocked
+// output, as with a pager, does not cause a timeout.
 func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destinations []string, yield func(Row) bool) (more bool, err error) {
 	left, cursor := l.limit, &listCursor{destinations: destinations}
 	for len(cursor.destinations) > 0 {
@@ -87,7 +89,7 @@ func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destina
 	return false, nil
 }
 
-// A listCursor has the destinations that remain, and the last key that was read of the first.
+// A listCursor is the start of the next page: the entry after afterKey in destinations[0].
 type listCursor struct {
 	destinations []string
 	afterKey     string
@@ -98,7 +100,7 @@ type destinationEntry[E any] struct {
 	entry       E
 }
 
-// nextPage reads one destination after another until it has size entries, and advances at.
+// nextPage reads one destination after another until it has size entries, and advances the cursor.
 func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, cursor *listCursor, size int) (page []destinationEntry[E], err error) {
 	options := l.options
 	for _, destination := range cursor.destinations[:min(len(cursor.destinations), destinationsPerPage)] {
@@ -131,7 +133,7 @@ func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (
 	return destinations, err
 }
 
-// errorCell returns the cell of a table for an error, which can be empty.
+// errorCell formats an error text for a table.
 func errorCell(failure string) string {
 	if failure == "" {
 		return "-"

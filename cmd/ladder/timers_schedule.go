@@ -23,7 +23,6 @@ type timersScheduleCommand struct {
 	noteFlag
 }
 
-// Help is what kong adds to the command's help.
 func (timersScheduleCommand) Help() string {
 	return `Each line is a timer. It needs a key, and either "at" or "delay":
 
@@ -45,10 +44,9 @@ Examples:
   ladder timers schedule reminders --if-absent < timers.jsonl`
 }
 
-// maxTimersInputBytes is the most bytes of input. It is also the limit of ScheduleMany.
+// maxTimersInputBytes matches the size limit of ScheduleMany.
 const maxTimersInputBytes = 64 << 20
 
-// Run runs the command.
 func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if info, err := os.Stat(c.Destination); c.File == nil && err == nil && !info.IsDir() {
 		fmt.Fprintf(stdio.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
@@ -99,8 +97,9 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, stdio)
 }
 
-// warnOfNewDestination prints a note unless the destination has schedules. It ignores errors, because
-// the timers are already stored.
+// warnOfNewDestination is called for a destination that had no timers. If the destination has no
+// schedules either, it warns of a possible typo. It ignores errors, because the new timers are
+// already stored.
 func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags *ladderFlags, stdio streams) {
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})
@@ -146,8 +145,8 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 	return all, err
 }
 
-// checkTimer applies the library's rules to a timer. ScheduleMany does that too, but its error
-// cannot name the line.
+// checkTimer validates a timer by scheduling it in a noopDB. ScheduleMany validates timers too, but
+// its error cannot name the line of the input.
 func checkTimer(ctx context.Context, checker *timer.Timers, t timer.Timer) error {
 	if _, err := checker.Schedule(ctx, noopDB{}, t); err != nil {
 		return errors.New(strings.TrimPrefix(err.Error(), "ladder: "))

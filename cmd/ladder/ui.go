@@ -15,7 +15,6 @@ type uiCommand struct {
 	ReadOnly bool `help:"Allow no changes."`
 }
 
-// Help is what kong adds to the command's help.
 func (uiCommand) Help() string {
 	return `The page shows what is wrong, the backlogs of queues, and why messages fail. It can pause queues, and search, replay,
 correct, export and drop messages. With a journal it shows waiting retries and their history.
@@ -27,7 +26,6 @@ To use it from another machine, forward the port:
   ssh -L 8090:127.0.0.1:8090 host ladder ui --port 8090`
 }
 
-// Run runs the command.
 func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if c.Port < 0 || c.Port > 65535 {
 		return fmt.Errorf("%w: --port %d: must be from 0 to 65535", errUsage, c.Port)

@@ -12,11 +12,11 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// This file finds input that has no effect, or another one than it seems to have. Earlier versions
-// accepted it, so it gets a warning instead of an error. No warning has the value of a flag,
-// because that can be a password.
+// This file finds flags, variables and settings that have no effect, or a surprising one. They
+// cause warnings instead of errors, so that existing scripts keep working. No warning quotes the
+// value of a flag, because the value can be a password.
 
-// warnings returns the warnings about a command line, its file and its environment.
+// warnings checks the arguments, the configuration file and the environment.
 func (line *commandLine) warnings(parsed *kong.Context, files configCache) []string {
 	variables := map[string]string{}
 	for _, variable := range line.environment {
@@ -28,7 +28,7 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 	}
 	path := string(line.Config)
 	text, exists := files[path]
-	settings, _ := parseConfig(text) // an existing file is valid, or parsing would have failed
+	settings, _ := parseConfig(text) // an invalid file would already have ended the command
 	all := slices.Concat(unknownVariableWarnings(parsed, variables), variableWarnings(parsed, variables, settings), flagWarnings(parsed))
 	isConfig := func(flag *kong.Flag) bool { return flag.Name == "config" }
 	if !exists && (variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(explicitFlags(parsed), isConfig)) {
@@ -43,7 +43,7 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 			all = append(all, fmt.Sprintf("%s: line %d: %q %s", path, s.line, key, quotedOrPaddedWarning))
 		}
 	}
-	// Package time falls back to UTC.
+	// Package time silently falls back to UTC if TZ is invalid.
 	if zone := variables["TZ"]; time.Local.String() == "UTC" && !utcZonePattern.MatchString(zone) {
 		all = append(all, fmt.Sprintf("TZ %.100q is not a time zone such as Europe/Berlin, so times are in UTC", zone))
 	}
@@ -52,20 +52,22 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 
 var (
 	utcZonePattern = regexp.MustCompile(`(?i)^:?(UTC|GMT|/etc/localtime)?[-+]?0*$`)
-	// kubernetesVariablePattern matches the variables that each pod gets for a service such as ladder or ladder-ui.
+	// kubernetesVariablePattern matches the variables that Kubernetes sets in each pod for a
+	// service. They begin with LADDER_ if the service is called ladder or ladder-ui.
 	kubernetesVariablePattern = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)$`)
-	// quotedOrPaddedPattern matches a text or an item of a list that has quotes or white space around it.
+	// quotedOrPaddedPattern matches a value or a list item that has quotes or white space around
+	// it.
 	quotedOrPaddedPattern = regexp.MustCompile(`(^|,)[\s"'“”]|[\s"'“”](,|$)`)
 )
 
 const quotedOrPaddedWarning = "has quotes or white space around a value, which count as part of it"
 
-// isQuotedOrPadded leaves out --database, where password='a b' is valid.
+// isQuotedOrPadded is always false for --database, where password='a b' is valid.
 func isQuotedOrPadded(flag, value string) bool {
 	return flag != "database" && quotedOrPaddedPattern.MatchString(value)
 }
 
-// unknownVariableWarnings warns of variables that look like ours, but that no command reads.
+// unknownVariableWarnings warns of LADDER_ variables that no command reads.
 func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) (all []string) {
 	var known []string
 	_ = kong.Visit(parsed.Model, func(node kong.Visitable, next kong.Next) error {
@@ -82,8 +84,8 @@ func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) 
 	return all
 }
 
-// variableWarnings warns of variables that hide another setting by mistake, or that have the quotes or
-// the line end of a file such as .env.
+// variableWarnings warns of environment variables that override another setting by mistake, or that
+// contain stray quotes or a line ending, typically from a .env file.
 func variableWarnings(parsed *kong.Context, variables map[string]string, settings map[string]setting) (all []string) {
 	explicit := explicitFlags(parsed)
 	for _, flag := range parsed.Flags() {
@@ -103,14 +105,15 @@ func variableWarnings(parsed *kong.Context, variables map[string]string, setting
 	return all
 }
 
-// flagWarnings warns of flags that are repeated in vain, or are empty, as after an unset shell
-// variable. Both are ways to override a general flag, so those get no such warning.
+// flagWarnings warns of single-value flags that are repeated, and of empty flags, which often come
+// from an unset shell variable. The flags that all commands share are exempt, because users repeat
+// or empty them on purpose to override a setting.
 func flagWarnings(parsed *kong.Context) (all []string) {
 	explicit := explicitFlags(parsed)
 	for _, flag := range parsed.Flags() {
 		first := slices.Index(explicit, flag)
 		switch {
-		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero(): // the library has the same defaults
+		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero(): // the library replaces zero with the same default
 			all = append(all, fmt.Sprintf("--%s is empty or zero, so it has its default, %s", flag.Name, flag.Default))
 		case first < 0 || slices.Contains(parsed.Model.Flags, flag):
 		case isEmpty(flag) && !flag.HasDefault && !flag.Required:
@@ -122,7 +125,7 @@ func flagWarnings(parsed *kong.Context) (all []string) {
 	return all
 }
 
-// explicitFlags returns the flags of the command line, as often as each occurs.
+// explicitFlags returns the flags in the command's arguments, once for each occurrence.
 func explicitFlags(parsed *kong.Context) (all []*kong.Flag) {
 	for _, path := range parsed.Path {
 		if path.Flag != nil && !path.Resolved {
@@ -132,7 +135,7 @@ func explicitFlags(parsed *kong.Context) (all []*kong.Flag) {
 	return all
 }
 
-// isEmpty reports whether a text or a list is as if its flag were missing.
+// isEmpty reports whether the flag's value is an empty string or an empty list.
 func isEmpty(flag *kong.Flag) bool {
 	kind := flag.Target.Kind()
 	return (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
