@@ -145,13 +145,6 @@ func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) erro
 	return nil
 }
 
-func pluralize(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
 // drawDelayPath writes an SVG image with a box for each level, longest wait first, and the
 // message's path through the boxes.
 func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {

@@ -14,25 +14,12 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
 	"github.com/willabides/kongplete"
 
-	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
-	"github.com/rabbitladder/ladder/internal/suggest"
-	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops"
-)
-
-const (
-	exitOK          = 0
-	exitFindings    = 1 // something is wrong with the ladder
-	exitUsage       = 2 // something is wrong with the command line or the configuration
-	exitUnreachable = 3 // the broker or the database cannot be reached
-	exitFailed      = 4 // anything else went wrong
 )
 
 const description = `Operate ladders: delayed messages, retries and timers on RabbitMQ.
@@ -174,41 +161,6 @@ func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configC
 
 // An exitPanic carries an exit code from kong's exit function to run.
 type exitPanic int
-
-// errFindings ends a command with exit code 1, errUsage with 2. errReported means that the command
-// has printed the reason.
-var (
-	errFindings = errors.New("there are findings")
-	errUsage    = errors.New("wrong usage")
-	errReported = errors.New("reported")
-)
-
-func exitCode(err error) int {
-	var notEmpty *ladder.NotEmptyError
-	switch {
-	case err == nil:
-		return exitOK
-	case errors.Is(err, errFindings) || errors.As(err, &notEmpty) || errors.Is(err, ops.ErrOtherConsumers):
-		return exitFindings
-	case errors.Is(err, errUsage) || errors.Is(err, ladder.ErrInvalidConfig) || errors.Is(err, ladder.ErrInvalidDestination) || errors.Is(err, ladder.ErrDelayTooLong) ||
-		errors.Is(err, ops.ErrNoJournal):
-		return exitUsage
-	case errors.Is(err, ladder.ErrNotConnected) || errors.Is(err, errDatabaseUnreachable) || isTimeout(err):
-		return exitUnreachable
-	}
-	return exitFailed
-}
-
-// withSuggestedCommand adds a command that can fix err, such as `ladder declare`, unless err
-// already suggests one. It does so only for errors about the ladder's own queues and exchanges,
-// because the suggested commands do not affect other objects.
-func (f *ladderFlags) withSuggestedCommand(err error) error {
-	l, invalid := f.ladder()
-	if invalid != nil || strings.Contains(err.Error(), "`ladder ") || !strings.Contains(err.Error(), l.String()+".") {
-		return err
-	}
-	return suggest.Program{Flags: commandline.Flags(l), Role: suggest.Operator}.Explain(err)
-}
 
 func writeJSON(w io.Writer, value any) error {
 	e := json.NewEncoder(w)

@@ -5,16 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
-
-	"github.com/schollz/progressbar/v3"
 
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops"
@@ -155,20 +151,4 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 		return errors.Join(errFindings, errReported)
 	}
 	return err
-}
-
-// startProgress returns a function that shows how many items are done, and a function that ends the
-// display. A terminal gets a progress bar, and other outputs get at most one line a second.
-func startProgress(out io.Writer, verb string) (show func(done int), end func()) {
-	if isTerminal(out) {
-		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(unescaped(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
-		return func(done int) { _ = bar.Set(done) }, func() { _ = bar.Finish() }
-	}
-	var last time.Time
-	return func(done int) {
-		if time.Since(last) > time.Second {
-			last = time.Now()
-			fmt.Fprintln(out, verb, done)
-		}
-	}, func() {}
 }

@@ -182,6 +182,56 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 	return err
 }
 
+// copyPauses copies the pauses of queues from the old ladder to the new one, because a consumer
+// sees only the pauses of the ladder that it is configured with.
+func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
+	if old.Queues == nil {
+		fmt.Fprintf(stdio.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
+	}
+	for _, q := range old.Queues {
+		if !q.Paused {
+			continue
+		}
+		switch err := copyPause(ctx, to, q); {
+		case errors.Is(err, ladder.ErrTopologyMissing), errors.Is(err, ladder.ErrInvalidConfig):
+			fmt.Fprintf(stdio.err, "%s is paused only in %s: %v\n", q.Queue, old.Ladder, err)
+		case err != nil:
+			return err
+		default:
+			fmt.Fprintf(stdio.err, "%s is paused in %s, too. To end the pause, resume it in both ladders.\n", q.Queue, to.Ladder())
+		}
+	}
+	return nil
+}
+
+// copyPause pauses q in the new ladder, with the same note and end time. It never shortens an
+// existing pause there. If the new ladder rejects the end time, the queue is paused indefinitely.
+func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error {
+	to = to.With(ops.Intent{By: q.PausedBy, Note: q.PauseNote})
+	if q.PausedUntil.IsZero() {
+		return to.Pause(ctx, q.Queue)
+	}
+	if paused, err := to.IsPaused(ctx, q.Queue); paused || err != nil {
+		return err
+	}
+	left := max(time.Until(q.PausedUntil), 0).Truncate(time.Second) + time.Second
+	err := to.PauseFor(ctx, q.Queue, left)
+	if errors.Is(err, ladder.ErrInvalidConfig) {
+		return to.Pause(ctx, q.Queue)
+	}
+	return err
+}
+
+// warnOfOldPauses warns of queues that are paused only in the old ladder. It does not copy these
+// pauses, because an operator may have resumed the queues in the new ladder on purpose.
+func warnOfOldPauses(old, now *ops.Report, stdio streams) {
+	for _, q := range old.Queues {
+		if q.Paused && !slices.ContainsFunc(now.Queues, func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }) {
+			fmt.Fprintf(stdio.err, "%s is paused only in %s. Consumers of %s take its messages.\n", q.Queue, old.Ladder, now.Ladder)
+		}
+	}
+}
+
 // copyIsolation isolates those queues in the new ladder that are isolated in the old one. An
 // isolated queue gets its messages through a buffer queue (its entry queue), so that it cannot
 // block others. Isolation is optional, so unknown consumers or missing permissions cause only a

@@ -86,14 +86,6 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	return err
 }
 
-// withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
-func withMissingLadderHint(l *ladder.Ladder, err error) error {
-	if !errors.Is(err, ladder.ErrTopologyMissing) {
-		return err
-	}
-	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels: %w", l, err)
-}
-
 // checkDelay returns an error if delay is negative or exceeds the ladder's longest delay.
 func checkDelay(l *ladder.Ladder, delay duration) error {
 	if delay < 0 {

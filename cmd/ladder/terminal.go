@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"strings"
 	"text/tabwriter"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 )
 
@@ -96,6 +97,29 @@ func printFirstLines(out io.Writer, lines []string) {
 	}
 }
 
+func pluralize(n int, what string) string {
+	if n == 1 {
+		return "1 " + what
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}
+
+// startProgress returns a function that shows how many items are done, and a function that ends the
+// display. A terminal gets a progress bar, and other outputs get at most one line a second.
+func startProgress(out io.Writer, verb string) (show func(done int), end func()) {
+	if isTerminal(out) {
+		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(unescaped(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
+		return func(done int) { _ = bar.Set(done) }, func() { _ = bar.Finish() }
+	}
+	var last time.Time
+	return func(done int) {
+		if time.Since(last) > time.Second {
+			last = time.Now()
+			fmt.Fprintln(out, verb, done)
+		}
+	}, func() {}
+}
+
 // A confirmPrompt asks the user to confirm before a command deletes or moves messages.
 type confirmPrompt struct {
 	action    string                                // what the command is about to do
@@ -132,45 +156,4 @@ func (q confirmPrompt) ask(ctx context.Context, flags *ladderFlags, stdio stream
 		return fmt.Errorf("%w: nothing was changed", errUsage)
 	}
 	return nil
-}
-
-var (
-	credentialsInURL      = regexp.MustCompile(`\w://\S*@`)
-	credentialsInArgument = regexp.MustCompile(`(?s)[^\s:"]*:\S.*@|://[^\s"]+`)
-	// A shell splits an unquoted URL or connection string at spaces, and kong's error then quotes
-	// the leftover fragment.
-	credentialsInFragment = regexp.MustCompile(`(?s)(unexpected argument |unknown flag ).*@`)
-	passwordInSetting     = regexp.MustCompile(`(?is)(?:password|pwd)\s*=.*`)
-)
-
-// redactPasswords removes the credentials of URLs from the text of an error. An error from parsing
-// the command line can quote a malformed URL, so with isParseError it removes everything that looks
-// like credentials.
-func redactPasswords(text string, isParseError bool) string {
-	if isParseError {
-		for _, credentials := range []*regexp.Regexp{credentialsInFragment, credentialsInArgument, passwordInSetting} {
-			text = credentials.ReplaceAllString(text, "$1***")
-		}
-		return text
-	}
-	return credentialsInURL.ReplaceAllStringFunc(text, func(found string) string {
-		scheme, user, _ := strings.Cut(found, "://")
-		if user == "user:password@" {
-			return found // a placeholder in one of our own error messages
-		}
-		return scheme + "://***@"
-	})
-}
-
-// shortenLongLines drops the middle of very long lines. They occur when an error quotes a huge
-// argument.
-func shortenLongLines(text string) string {
-	const maxLength, edgeLength = 2000, 300
-	lines := strings.Split(text, "\n")
-	for i, line := range lines {
-		if len(line) > maxLength {
-			lines[i] = strings.ToValidUTF8(line[:edgeLength]+" [...] "+line[len(line)-edgeLength:], "")
-		}
-	}
-	return strings.Join(lines, "\n")
 }

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type definitionsCommand struct {
+	Complete *string        `help:"Read a definitions file that RabbitMQ has exported, add the internal exchanges of all its ladders, and print it. The limit is 256 MiB. Use - for the standard input." placeholder:"FILE"`
+	VHost    string         `help:"The virtual host. Leave it empty to import the file through /api/definitions/VHOST." name:"vhost" default:"/"`
+	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
+	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`
+	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
+	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to any destinations. Can be repeated." placeholder:"QUEUE[=DESTINATION,...]"`
+}
+
+func (definitionsCommand) Help() string {
+	return `Use --isolate only for queues that are new or already isolated. An import never removes a binding, so each message arrives
+twice if a queue is isolated in the file but not on the broker, or the other way round. "ladder isolate" repairs that.
+
+Use --complete for backups. RabbitMQ exports the bindings of internal exchanges, but not the exchanges. The import then fails with
+"resources_missing", and a node with load_definitions does not start. The command also drops the bindings of transient objects
+that the export lacks, such as the queue of an echo, and the parameter exchange-delete-in-progress.
+It exits with 1 if other objects are still missing.
+
+Examples:
+  ladder definitions > definitions.json && rabbitmqctl import_definitions definitions.json
+  ladder definitions --vhost shop --consumer mailer=email.delivery,email.digest
+  ladder definitions --complete export.json > backup.json`
+}
+
+func (c *definitionsCommand) Run(flags *ladderFlags, stdio streams) error {
+	if c.Complete != nil {
+		return c.completeExport(stdio)
+	}
+	l, err := flags.ladder()
+	if err != nil {
+		return err
+	}
+	text, err := ops.Definitions(l, ops.DefinitionsConfig{
+		VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects(), Entries: true, Isolated: c.Isolate,
+	})
+	if err != nil {
+		return err
+	}
+	_, err = stdio.out.Write(text)
+	return err
+}
+
+// completeExport reads the definitions file that --complete names, adds the internal exchanges that
+// RabbitMQ omits from exports, and prints the result.
+func (c *definitionsCommand) completeExport(stdio streams) error {
+	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || c.VHost != "/" {
+		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
+	}
+	// Collect garbage more often. With the default setting, garbage could take as much memory as
+	// the input and the output together.
+	defer debug.SetGCPercent(debug.SetGCPercent(20))
+	file, err := readInput(*c.Complete, stdio.in, maxExportBytes)
+	if err != nil {
+		return fmt.Errorf("%w: --complete: %w", errUsage, err)
+	}
+	completed, err := ops.CompleteDefinitions(file)
+	if err != nil {
+		return err
+	}
+	if _, err := stdio.out.Write(completed.Definitions); err != nil {
+		return err
+	}
+	fmt.Fprintf(stdio.err, "Added %s.\n", pluralize(len(completed.Added), "internal exchange"))
+	if len(completed.Dropped) > 0 {
+		fmt.Fprintln(stdio.err, "Dropped the bindings of these transient objects, which the export lacks:")
+		printFirstLines(stdio.err, completed.Dropped)
+	}
+	if len(completed.Missing) == 0 {
+		return nil
+	}
+	fmt.Fprintln(stdio.err, "These have bindings but are still missing. Add them or remove their bindings, or the import fails:")
+	for _, missing := range completed.Missing {
+		fmt.Fprintln(stdio.err, " ", missing)
+	}
+	return errors.Join(errFindings, errReported)
+}

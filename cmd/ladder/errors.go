@@ -1,0 +1,141 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+const (
+	exitOK          = 0
+	exitFindings    = 1 // something is wrong with the ladder
+	exitUsage       = 2 // something is wrong with the command line or the configuration
+	exitUnreachable = 3 // the broker or the database cannot be reached
+	exitFailed      = 4 // anything else went wrong
+)
+
+// errFindings ends a command with exit code 1, errUsage with 2. errReported means that the command
+// has printed the reason.
+var (
+	errFindings = errors.New("there are findings")
+	errUsage    = errors.New("wrong usage")
+	errReported = errors.New("reported")
+)
+
+func exitCode(err error) int {
+	var notEmpty *ladder.NotEmptyError
+	switch {
+	case err == nil:
+		return exitOK
+	case errors.Is(err, errFindings) || errors.As(err, &notEmpty) || errors.Is(err, ops.ErrOtherConsumers):
+		return exitFindings
+	case errors.Is(err, errUsage) || errors.Is(err, ladder.ErrInvalidConfig) || errors.Is(err, ladder.ErrInvalidDestination) || errors.Is(err, ladder.ErrDelayTooLong) ||
+		errors.Is(err, ops.ErrNoJournal):
+		return exitUsage
+	case errors.Is(err, ladder.ErrNotConnected) || errors.Is(err, errDatabaseUnreachable) || isTimeout(err):
+		return exitUnreachable
+	}
+	return exitFailed
+}
+
+// withSuggestedCommand adds a command that can fix err, such as `ladder declare`, unless err
+// already suggests one. It does so only for errors about the ladder's own queues and exchanges,
+// because the suggested commands do not affect other objects.
+func (f *ladderFlags) withSuggestedCommand(err error) error {
+	l, invalid := f.ladder()
+	if invalid != nil || strings.Contains(err.Error(), "`ladder ") || !strings.Contains(err.Error(), l.String()+".") {
+		return err
+	}
+	return suggest.Program{Flags: commandline.Flags(l), Role: suggest.Operator}.Explain(err)
+}
+
+// isTimeout reports whether err is any kind of timeout. A context, a dial and a socket can share a
+// deadline, and the error depends on which of them notices it first.
+func isTimeout(err error) bool {
+	return errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// describeError returns the text to print for err. If the broker or its management API is
+// unreachable, the text says which of the two.
+func (f *ladderFlags) describeError(err error) string {
+	const noBroker = "the broker cannot be reached: "
+	why := strings.TrimPrefix(err.Error(), "ladder: ") // the prefix of the library's errors
+	switch {
+	case exitCode(err) != exitUnreachable || errors.Is(err, errDatabaseUnreachable):
+		return why
+	case !isTimeout(err):
+		return noBroker + why
+	case errors.Is(err, management.ErrUnreachable):
+		noAPI := management.ErrUnreachable.Error() + ": "
+		return noAPI + f.describeTimeout(err) + ": " + strings.Replace(why, noAPI, "", 1)
+	}
+	return noBroker + f.describeTimeout(err) + ": " + why
+}
+
+// describeTimeout says how long the command has waited for an answer.
+func (f *ladderFlags) describeTimeout(err error) string {
+	if limit, ok := errors.AsType[deadline.Error](err); ok && time.Duration(limit) != f.Timeout {
+		return fmt.Sprintf("it has not answered within %s (--timeout is %s)", time.Duration(limit), f.Timeout)
+	}
+	return fmt.Sprintf("it has not answered within %s (--timeout)", f.Timeout)
+}
+
+// withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
+func withMissingLadderHint(l *ladder.Ladder, err error) error {
+	if !errors.Is(err, ladder.ErrTopologyMissing) {
+		return err
+	}
+	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels: %w", l, err)
+}
+
+var (
+	credentialsInURL      = regexp.MustCompile(`\w://\S*@`)
+	credentialsInArgument = regexp.MustCompile(`(?s)[^\s:"]*:\S.*@|://[^\s"]+`)
+	// A shell splits an unquoted URL or connection string at spaces, and kong's error then quotes
+	// the leftover fragment.
+	credentialsInFragment = regexp.MustCompile(`(?s)(unexpected argument |unknown flag ).*@`)
+	passwordInSetting     = regexp.MustCompile(`(?is)(?:password|pwd)\s*=.*`)
+)
+
+// redactPasswords removes the credentials of URLs from the text of an error. An error from parsing
+// the command line can quote a malformed URL, so with isParseError it removes everything that looks
+// like credentials.
+func redactPasswords(text string, isParseError bool) string {
+	if isParseError {
+		for _, credentials := range []*regexp.Regexp{credentialsInFragment, credentialsInArgument, passwordInSetting} {
+			text = credentials.ReplaceAllString(text, "$1***")
+		}
+		return text
+	}
+	return credentialsInURL.ReplaceAllStringFunc(text, func(found string) string {
+		scheme, user, _ := strings.Cut(found, "://")
+		if user == "user:password@" {
+			return found // a placeholder in one of our own error messages
+		}
+		return scheme + "://***@"
+	})
+}
+
+// shortenLongLines drops the middle of very long lines. They occur when an error quotes a huge
+// argument.
+func shortenLongLines(text string) string {
+	const maxLength, edgeLength = 2000, 300
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if len(line) > maxLength {
+			lines[i] = strings.ToValidUTF8(line[:edgeLength]+" [...] "+line[len(line)-edgeLength:], "")
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type permissionsCommand struct {
+	Role    string   `arg:"" help:"The role: ${enum}." enum:"publisher,consumer,operator,reader"`
+	Queue   []string `help:"The queues that a consumer's user consumes, or that an operator looks after."`
+	Passive bool     `help:"For a passive publisher or consumer, which declares nothing."`
+	User    string   `help:"Print the rabbitmqctl command for this user." placeholder:"USER"`
+	VHost   string   `help:"The virtual host of --user. Default: that of --url." name:"vhost"`
+}
+
+func (permissionsCommand) Help() string {
+	return `Examples:
+  ladder permissions publisher --passive
+  ladder permissions consumer --queue mailer --user shop
+  ladder permissions reader --user support
+
+The rabbitmqctl command replaces all permissions that the user has in the virtual host. An operator's user also needs the tag
+monitoring, for the management API. With --queue, the operator can also declare and isolate those queues, and list and replay their
+failed messages. A reader can only read the journal. Add --journal for a consumer that writes to it.
+
+If a pattern exceeds the 1,024 bytes that RabbitMQ accepts from 4.2.8 and 4.3.2, the command warns. It still prints the pattern,
+because older versions accept it.`
+}
+
+func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
+	l, err := flags.ladder()
+	if err != nil {
+		return err
+	}
+	var p ops.Permissions
+	switch {
+	case c.Role == "publisher":
+		p = ops.PublisherPermissions(l, c.Passive)
+	case c.Role == "operator":
+		p = ops.OperatorPermissionsFor(l, c.Queue)
+	case c.Role == "reader":
+		p = ops.JournalReaderPermissions(l)
+	case len(c.Queue) == 0:
+		return fmt.Errorf("%w: a consumer needs --queue", errUsage)
+	default:
+		p = ops.ConsumerPermissions(l, c.Queue, c.Passive)
+	}
+	switch {
+	case flags.wantsJSON():
+		err = writeJSON(stdio.out, p)
+	case c.User != "":
+		vhost := c.VHost
+		if vhost == "" {
+			if vhost, err = flags.vhost(); err != nil {
+				return err
+			}
+		}
+		err = printPermissions(stdio.out, vhost, c.User, p)
+	default:
+		_, err = fmt.Fprintf(stdio.out, "configure  %s\nwrite      %s\nread       %s\n", p.Configure, p.Write, p.Read)
+	}
+	warnIfTooLong(stdio, "", p)
+	return err
+}
+
+// printPermissions prints the rabbitmqctl command that sets a user's permissions.
+func printPermissions(out io.Writer, vhost, user string, p ops.Permissions) error {
+	_, err := fmt.Fprintf(out, "rabbitmqctl set_permissions %s%s\n", suggest.VHost("-p", vhost), suggest.Arguments(suggest.Quote, user, p.Configure, p.Write, p.Read))
+	return err
+}
+
+// warnIfTooLong warns if a permission pattern is too long for recent versions of RabbitMQ. This is
+// not an error, because older versions accept the pattern.
+func warnIfTooLong(stdio streams, whose string, p ops.Permissions) {
+	if err := p.Validate(); err != nil {
+		fmt.Fprintf(stdio.err, "Warning%s: %v\n", whose, err)
+	}
+}
