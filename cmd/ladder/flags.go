@@ -192,7 +192,7 @@ func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
 }
 
-// obviousHostPattern matches a URL with a password, whose host has a port or a dot, or is localhost.
+// obviousHostPattern matches a URL with a password whose host is localhost, or has a port or a dot.
 var obviousHostPattern = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
 
 // vhost returns the virtual host of --url, for commands that do not connect.

@@ -105,8 +105,8 @@ func declareJournal(ctx context.Context, to *ops.Operator, stdio streams) (decla
 	return err == nil
 }
 
-// destinationsToBind returns the destinations that are bound in the old ladder, with the names that they have
-// in the new one.
+// destinationsToBind returns the destinations that are bound in the old ladder, under the names
+// that they have in the new ladder.
 func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 	var all []string
 	for _, d := range report.Destinations {

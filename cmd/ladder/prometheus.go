@@ -96,8 +96,8 @@ func (q *queries) increase(counter, within string) string {
 // Prometheus cannot distinguish larger values.
 const maxLatenessBucket = time.Hour
 
-// queueMetric selects a metric of the queues whose names match a regular expression. After a queue's
-// leader has moved, two nodes can report the queue for a while, so queries use the maximum.
+// queueMetric selects a metric of the queues whose names match a regular expression. After a
+// queue's leader has moved, two nodes can report the queue for a while, so callers use the maximum.
 func (q *queries) queueMetric(name, vhostLabel, queues string) string {
 	return q.brokerMetric(q.prefix+name, fmt.Sprintf("%s=%q", vhostLabel, q.vhost), fmt.Sprintf("queue=~%q", queues))
 }
