@@ -14,38 +14,38 @@ import (
 type Group struct {
 	renewals stagger.Schedule
 
-	mu      sync.Mutex
-	ladders map[string]*expectation
+	mu    sync.Mutex
+	marks map[string]*markState
 }
 
-// An expectation is the last answer about a mark. The broker logs an error for each look that expects
+// An markState is the last answer about a mark. The broker logs an error for each look that expects
 // the wrong one, so all others wait for the first look.
-type expectation struct {
-	first sync.Once
-	set   atomic.Bool
+type markState struct {
+	firstCheck sync.Once
+	exists     atomic.Bool
 }
 
 // allIsolated reports whether the new queues of a ladder are isolated from the start.
 func (g *Group) allIsolated(ctx context.Context, on *session.Session, ladder string) (all bool, err error) {
-	e := g.expectation(ladder)
-	look := sync.OnceFunc(func() {
-		if all, err = entry.AllIsolated(ladder).Exists(ctx, on, e.set.Load()); err == nil {
-			e.set.Store(all)
+	mark := g.markStateOf(ladder)
+	check := sync.OnceFunc(func() {
+		if all, err = entry.AllIsolated(ladder).Exists(ctx, on, mark.exists.Load()); err == nil {
+			mark.exists.Store(all)
 		}
 	})
-	e.first.Do(look)
-	look()
+	mark.firstCheck.Do(check)
+	check()
 	return all, err
 }
 
-func (g *Group) expectation(ladder string) *expectation {
+func (g *Group) markStateOf(ladder string) *markState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ladders == nil {
-		g.ladders = map[string]*expectation{}
+	if g.marks == nil {
+		g.marks = map[string]*markState{}
 	}
-	if g.ladders[ladder] == nil {
-		g.ladders[ladder] = new(expectation)
+	if g.marks[ladder] == nil {
+		g.marks[ladder] = new(markState)
 	}
-	return g.ladders[ladder]
+	return g.marks[ladder]
 }

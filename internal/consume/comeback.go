@@ -12,53 +12,53 @@ import (
 // This file brings a consumer from its own connection back to the shared one. It subscribes there
 // first, so a failure disturbs no message, and a temporary queue is never without a consumer.
 
-// errDue ends work when the consumer may come back. The subscription is still open.
-var errDue = errors.New("it is time to come back to the shared connection")
+// errRejoinDue ends work when the consumer may come back. The subscription is still open.
+var errRejoinDue = errors.New("it is time to come back to the shared connection")
 
-// workAndComeBack is work, but replaces a stint on the consumer's own connection after a while.
-func (c *Subscriber) workAndComeBack(ctx context.Context, via *connpool.Consumer, st *stint, start <-chan struct{}) (*subscription, error) {
+// runAndRejoin is work, but replaces a stint on the consumer's own connection after a while.
+func (c *Subscriber) runAndRejoin(ctx context.Context, conn *connpool.Consumer, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	for {
-		staying, end := context.WithCancel(ctx)
-		approached := make(chan *session.Session, 1)
+		untilRejoin, end := context.WithCancel(ctx)
+		rejoined := make(chan *session.Session, 1)
 		go func() {
 			defer end()
-			approached <- via.Approach(staying)
+			rejoined <- conn.BeginRejoin(untilRejoin)
 		}()
-		s, err := c.work(ctx, staying, st, start)
+		s, err := c.runEpoch(ctx, untilRejoin, ep, start)
 		end()
-		shared := <-approached
-		if !errors.Is(err, errDue) {
+		shared := <-rejoined
+		if !errors.Is(err, errRejoinDue) {
 			if shared != nil {
-				via.StayAway(ctx)
+				conn.PostponeRejoin(ctx)
 			}
 			return s, err
 		}
-		next, err := c.start(ctx, shared)
+		next, err := c.startEpoch(ctx, shared)
 		if err != nil {
-			via.StayAway(ctx)
-			st.first = s
+			conn.PostponeRejoin(ctx)
+			ep.initial = s
 			continue
 		}
 		if s != nil {
-			c.handOver(ctx, s)
+			c.drainForRejoin(ctx, s)
 		}
-		via.ComeBack(ctx)
+		conn.CompleteRejoin(ctx)
 		c.config.Logger.Info("ladder: consumer is back on the shared connection", "queue", c.config.Queue)
-		st = next
+		ep = next
 	}
 }
 
-// handOver starts the messages that a subscription has, and ends it in the background.
-func (c *Subscriber) handOver(ctx context.Context, s *subscription) {
-	s.held.hold()
-	patient, cancel := context.WithTimeout(ctx, s.patience)
+// drainForRejoin starts the messages that a subscription has, and ends it in the background.
+func (c *Subscriber) drainForRejoin(ctx context.Context, s *subscription) {
+	s.delayedAcks.enable()
+	limited, cancel := context.WithTimeout(ctx, s.maxPermitWait)
 	defer cancel()
-	err := c.takeLast(patient, s)
-	c.dismiss(ctx, s, s.takesTurns && !errors.Is(err, errUnsuited))
+	err := c.drain(limited, s)
+	c.endInBackground(ctx, s, s.maybeSingleActive && !errors.Is(err, errResubscribe))
 }
 
 // FirstStay returns how long the consumer keeps its first connection of its own.
-func (c *Subscriber) FirstStay() time.Duration { return c.firstStay }
+func (c *Subscriber) FirstStay() time.Duration { return c.rejoinDelay }
 
 // SetFirstStay changes that time. Tests call it before the consumer runs.
-func (c *Subscriber) SetFirstStay(d time.Duration) { c.firstStay = d }
+func (c *Subscriber) SetFirstStay(d time.Duration) { c.rejoinDelay = d }

@@ -10,24 +10,24 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A stint lasts from the declaration of the queue to the next failure or change of a pause. It has
+// A epoch lasts from the declaration of the queue to the next failure or change of a pause. It has
 // one subscription, unless the gate needs others.
-type stint struct {
-	on     *session.Session
-	facts  declare.Facts
-	paused bool
-	first  *subscription // nil if the queue is paused, or the gate has no turn soon
+type epoch struct {
+	session   *session.Session
+	queueInfo declare.Facts
+	paused    bool
+	initial   *subscription // nil if the queue is paused, or the gate has no turn soon
 }
 
-func (st *stint) close() {
-	if st.first != nil {
-		st.first.close()
+func (ep *epoch) close() {
+	if ep.initial != nil {
+		ep.initial.close()
 	}
 }
 
-// within returns the result of a call to the broker, or an error if ctx ends first. It then passes
+// callOrDiscard returns the result of a call to the broker, or an error if ctx ends first. It then passes
 // a later result to discard.
-func within[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
+func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", session.ErrNotConnected, ctx.Err())
 	}
@@ -53,89 +53,89 @@ func within[T any](ctx context.Context, call func() (*T, error), discard func(*T
 	}
 }
 
-// start begins a stint when the session has time for it.
-func (c *Subscriber) start(ctx context.Context, on *session.Session) (*stint, error) {
-	st, err := within(ctx, func() (*stint, error) {
+// startEpoch begins a stint when the session has time for it.
+func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
+	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
 		done, err := on.Admit(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer done()
-		return c.begin(ctx, on)
-	}, (*stint).close)
-	return st, c.awaited(err)
+		return c.declareAndSubscribe(ctx, on)
+	}, (*epoch).close)
+	return ep, c.replaceTransientRefusal(err)
 }
 
-// begin declares and binds what the consumer needs, and subscribes to its queue.
-func (c *Subscriber) begin(ctx context.Context, on *session.Session) (st *stint, err error) {
+// declareAndSubscribe declares and binds what the consumer needs, and subscribes to its queue.
+func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session) (ep *epoch, err error) {
 	setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 	defer cancel()
-	facts, err := c.config.Declare(setup, on)
+	info, err := c.config.Declare(setup, on)
 	if err != nil {
 		return nil, err
 	}
-	st = &stint{on: on, facts: facts}
+	ep = &epoch{session: on, queueInfo: info}
 	state := c.config.Gate.State()
-	if state.Pace > 0 && !c.WasReady() {
-		if err := c.roster.check(setup, on); err != nil {
+	if state.PermitInterval > 0 && !c.WasReady() {
+		if err := c.peers.checkAccess(setup, on); err != nil {
 			return nil, err
 		}
 	}
-	if !st.facts.Temporary {
-		if st.paused, err = c.startsPaused(setup, on); st.paused || err != nil || state.Wait > lead && !c.mustStay(st) {
-			return st, err
+	if !ep.queueInfo.Temporary {
+		if ep.paused, err = c.startsPaused(setup, on); ep.paused || err != nil || state.Wait > subscribeLeadTime && !c.mayAutoDelete(ep) {
+			return ep, err
 		}
 	}
-	st.first, err = c.open(ctx, setup, st)
-	return st, err
+	ep.initial, err = c.openSubscription(ctx, setup, ep)
+	return ep, err
 }
 
 // subscribe returns a further subscription of a stint.
-func (c *Subscriber) subscribe(ctx context.Context, st *stint) (*subscription, error) {
-	s, err := within(ctx, func() (*subscription, error) {
+func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
+	s, err := callOrDiscard(ctx, func() (*subscription, error) {
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 		defer cancel()
-		return c.open(ctx, setup, st)
+		return c.openSubscription(ctx, setup, ep)
 	}, (*subscription).close)
-	return s, c.awaited(err)
+	return s, c.replaceTransientRefusal(err)
 }
 
-// open returns a subscription that suits the gate. setup limits the calls to the broker.
-func (c *Subscriber) open(ctx, setup context.Context, st *stint) (*subscription, error) {
-	s := newSubscription(st.facts, st.on.Version())
-	s.kept = c.mustStay(st)
-	s.ordered = s.singleActive || s.takesTurns && c.config.Concurrency == 1
-	c.size(s)
+// openSubscription returns a subscription that suits the gate. setup limits the calls to the broker.
+func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*subscription, error) {
+	s := newSubscription(ep.queueInfo, ep.session.Version())
+	s.mayAutoDelete = c.mayAutoDelete(ep)
+	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
+	c.choosePrefetch(s)
 	if c.config.RespectsMarks() {
-		s.tag = entry.ConsumerTag
+		s.consumerTag = entry.ConsumerTag
 	}
-	if err := st.on.Call(setup, func() error { return s.open(ctx, st.on, &c.config) }); err != nil {
+	if err := ep.session.Call(setup, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {
 		return nil, session.Explain(err)
 	}
 	return s, nil
 }
 
-// mustStay reports whether the broker could delete the queue while it has no consumer. A passive
+// mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A passive
 // consumer cannot see that. It assumes so for a classic queue, because only those can be auto-delete.
-func (c *Subscriber) mustStay(st *stint) bool {
-	return st.facts.Temporary || c.config.Passive && st.facts.Classic
+func (c *Subscriber) mayAutoDelete(ep *epoch) bool {
+	return ep.queueInfo.Temporary || c.config.Passive && ep.queueInfo.Classic
 }
 
-// work goes through a stint, but starts no handler before start is closed. It returns the last
-// subscription, if there is one. If staying ends before ctx, the error can be errDue.
-func (c *Subscriber) work(ctx, staying context.Context, st *stint, start <-chan struct{}) (*subscription, error) {
-	lasting, end := context.WithCancel(ctx)
+// runEpoch goes through a stint, but starts no handler before start is closed. It returns the last
+// subscription, if there is one. If staying ends before ctx, the error can be errRejoinDue.
+func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start <-chan struct{}) (*subscription, error) {
+	epochCtx, end := context.WithCancel(ctx)
 	defer end()
 	if !c.config.Passive {
-		go c.config.KeepBound(lasting, st.on)
+		go c.config.KeepBound(epochCtx, ep.session)
 	}
 	switch {
 	case !await.Signal(ctx, start):
-		return st.first, nil
-	case st.paused:
-		return nil, c.rest(ctx, staying, st.on)
-	case c.config.Gate.State().Pace > 0:
-		go c.roster.keep(lasting, st.on)
+		return ep.initial, nil
+	case ep.paused:
+		return nil, c.awaitResume(ctx, untilRejoin, ep.session)
+	case c.config.Gate.State().PermitInterval > 0:
+		go c.peers.run(epochCtx, ep.session)
 	}
-	return c.serve(ctx, staying, st)
+	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
 }

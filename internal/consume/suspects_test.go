@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSuspectsTakeTurns(t *testing.T) {
+func TestPoisonCandidatesStartOneAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		returned := func(id string, times int64) amqp.Delivery {
 			return amqp.Delivery{MessageId: id, Headers: amqp.Table{"x-delivery-count": times}}
 		}
-		s := suspects{from: 3}
+		s := poisonCandidates{minDeliveryCount: 3}
 		assert.False(t, s.add(amqp.Delivery{}))
 		assert.False(t, s.add(returned("innocent", 2)))
 		for _, raw := range []amqp.Delivery{returned("a", 4), returned("b", 4), returned("c", 3), returned("d", 3)} {
@@ -28,9 +28,9 @@ func TestSuspectsTakeTurns(t *testing.T) {
 		for _, want := range []struct {
 			id    string
 			after time.Duration
-		}{{"d", time.Second}, {"c", ackTime}, {"a", maxTurn}, {"b", ackTime}} {
+		}{{"d", time.Second}, {"c", ackGracePeriod}, {"a", candidateTimeout}, {"b", ackGracePeriod}} {
 			began := time.Now()
-			<-s.next
+			<-s.ready
 			assert.Equal(t, want.after, time.Since(began), want.id)
 			raw, settled, ok := s.take()
 			require.True(t, ok)
@@ -41,6 +41,6 @@ func TestSuspectsTakeTurns(t *testing.T) {
 		}
 		_, _, ok := s.take()
 		assert.False(t, ok)
-		assert.Nil(t, s.next)
+		assert.Nil(t, s.ready)
 	})
 }

@@ -14,8 +14,8 @@ import (
 // Some refusals end when another program acts. The errors in this file replace them, so that they
 // neither end a Subscriber nor suggest a repair.
 
-// awaited returns the reason to wait if a refusal is one, and otherwise err.
-func (c *Subscriber) awaited(err error) error {
+// replaceTransientRefusal returns the reason to wait if a refusal is one, and otherwise err.
+func (c *Subscriber) replaceTransientRefusal(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
 	case !ok:
@@ -23,10 +23,10 @@ func (c *Subscriber) awaited(err error) error {
 	// The text ends with "in exclusive use", unless the broker has cut it. A refusal for lack of
 	// permission has "access to" before the queue.
 	case refused.Code == amqp.AccessRefused && strings.HasPrefix(refused.Reason, "ACCESS_REFUSED - queue '"):
-		c.noteBound()
+		c.closeBound()
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)
 	case errors.Is(err, session.ErrMissing) && strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue") && c.config.IsForeign():
-		return declare.Gone(c.config.Queue)
+		return declare.QueueGoneError(c.config.Queue)
 	}
 	return err
 }

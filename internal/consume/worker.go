@@ -17,7 +17,7 @@ type Worker struct {
 // Handle handles one message in the gate's next turn, which must be due. It settles the message with
 // its Acknowledger.
 func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) {
-	turn, _ := w.Gate.Take()
-	defer turn.Abandon()
-	w.Handler(Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, turn, func() {})
+	permit, _ := w.Gate.Take()
+	defer permit.Abandon()
+	w.Handler(Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, permit, func() {})
 }

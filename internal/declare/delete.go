@@ -34,14 +34,14 @@ func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
 
 // CheckUnbound returns bound if one of the exchanges has a binding. It deletes each "if unused",
 // which succeeds for a missing exchange. A passive declaration would close the channel.
-func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, bound error) error {
+func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, errBound error) error {
 	var steps []Step
 	for _, name := range exchanges {
 		steps = append(steps, Named("delete exchange "+name, func() error { return ch.ExchangeDelete(name, true, false) }))
 	}
 	err := Run(ctx, steps)
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Code == amqp.PreconditionFailed {
-		return bound
+		return errBound
 	}
 	return err
 }

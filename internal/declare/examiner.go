@@ -15,10 +15,10 @@ type Examiner struct {
 	queue     string
 	arguments map[string]any
 
-	mu      sync.Mutex
-	foreign bool   // the queue has differed from arguments
-	last    *guess // the one that was right, or nil
-	mute    bool   // the broker does not tell the arguments
+	mu           sync.Mutex
+	foreign      bool   // the queue has differed from arguments
+	lastAccepted *guess // the one that was right, or nil
+	undisclosed  bool   // the broker does not tell the arguments
 }
 
 // NewExaminer returns the examiner of a queue that the consumer would declare with the arguments.
@@ -38,35 +38,35 @@ func (e *Examiner) IsForeign() bool {
 // error is then that of Gone.
 func (e *Examiner) Examine(ctx context.Context, on *session.Session) (Facts, error) {
 	e.mu.Lock()
-	foreign, mute, g := e.foreign, e.mute, guess{arguments: e.arguments}
-	if e.last != nil {
-		g = *e.last
+	foreign, undisclosed, g := e.foreign, e.undisclosed, guess{arguments: e.arguments}
+	if e.lastAccepted != nil {
+		g = *e.lastAccepted
 	}
 	e.mu.Unlock()
 	g.arguments = maps.Clone(g.arguments)
 
-	try := missing
+	try := ensureQueue
 	if foreign {
-		try = existing
+		try = compareExisting
 	}
 	found, err := try(ctx, on, e.queue, g)
 	switch {
 	case err != nil:
 		return Facts{}, err
 	case found.Ours:
-		return g.facts(), nil
+		return g.queueInfo(), nil
 	}
-	var facts Facts
-	if !mute && !errors.Is(found.refusal, session.ErrGarbled) {
-		facts, mute = g.learn(ctx, on, e.queue, found.refusal)
+	var info Facts
+	if !undisclosed && !errors.Is(found.refusal, session.ErrGarbled) {
+		info, undisclosed = g.discover(ctx, on, e.queue, found.refusal)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.foreign, e.mute, e.last = true, mute, nil
-	if facts.Arguments != nil {
-		e.last = &g
+	e.foreign, e.undisclosed, e.lastAccepted = true, undisclosed, nil
+	if info.Arguments != nil {
+		e.lastAccepted = &g
 	} else {
-		facts.Temporary = facts.Temporary || found.Temporary
+		info.Temporary = info.Temporary || found.Temporary
 	}
-	return facts, nil
+	return info, nil
 }

@@ -29,12 +29,12 @@ const SingleActive = "x-single-active-consumer"
 //
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.
-func Learn(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (facts Facts, mute bool) {
+func Learn(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info Facts, undisclosed bool) {
 	if !isASCII(queue) {
-		return facts, false
+		return info, false
 	}
 	g := guess{arguments: arguments}
-	return g.learn(ctx, on, queue, on.Pipeline(ctx, g.comparison(queue)))
+	return g.discover(ctx, on, queue, on.Pipeline(ctx, g.compareRequest(queue)))
 }
 
 // A guess is what a queue may have been declared with.
@@ -43,28 +43,28 @@ type guess struct {
 	transient, autoDelete bool
 }
 
-// learn corrects the guess until the broker accepts it. answer is its answer to the guess so far.
-func (g *guess) learn(ctx context.Context, on *session.Session, queue string, answer error) (_ Facts, mute bool) {
+// discover corrects the guess until the broker accepts it. answer is its answer to the guess so far.
+func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ Facts, undisclosed bool) {
 	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
 	if !isASCII(queue) {
 		return Facts{}, false
 	}
-	told := map[string]any{} // the values that the broker has named
-	for range 32 {           // a queue has fewer arguments
-		if answer == nil {
-			return g.facts(), false
+	reported := map[string]any{} // the values that the broker has named
+	for range 32 {               // a queue has fewer arguments
+		if reply == nil {
+			return g.queueInfo(), false
 		}
-		argument, _, got, ok := Difference(answer)
-		if mute = !ok; mute || !g.correct(argument, got, told) {
+		argument, _, got, ok := Difference(reply)
+		if undisclosed = !ok; undisclosed || !g.correct(argument, got, reported) {
 			break // whatever it was, the consumer can do without
 		}
-		answer = on.Pipeline(ctx, g.comparison(queue))
+		reply = on.Pipeline(ctx, g.compareRequest(queue))
 	}
-	return Facts{Temporary: g.transient || g.autoDelete}, mute
+	return Facts{Temporary: g.transient || g.autoDelete}, undisclosed
 }
 
 // correct takes the broker's value of an argument or property. It returns false if that is of no use.
-func (g *guess) correct(argument, got string, told map[string]any) bool {
+func (g *guess) correct(argument, got string, reported map[string]any) bool {
 	switch {
 	case argument == "durable":
 		g.transient = !g.transient
@@ -74,20 +74,20 @@ func (g *guess) correct(argument, got string, told map[string]any) bool {
 		return false
 	default:
 		if argument == "x-queue-type" {
-			g.arguments = maps.Clone(told) // the other arguments may be invalid for this type
+			g.arguments = maps.Clone(reported) // the other arguments may be invalid for this type
 		}
 		if got == "none" {
 			delete(g.arguments, argument)
 		} else {
-			told[argument] = valueOf(argument, got)
-			g.arguments[argument] = told[argument]
+			reported[argument] = parseArgumentValue(argument, got)
+			g.arguments[argument] = reported[argument]
 		}
 	}
 	return true
 }
 
-// facts returns those of a queue for which the guess is right.
-func (g *guess) facts() Facts {
+// queueInfo returns those of a queue for which the guess is right.
+func (g *guess) queueInfo() Facts {
 	return Facts{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
 }
 
@@ -95,34 +95,34 @@ func (g *guess) temporary() bool {
 	return g.transient || g.autoDelete || g.arguments["x-expires"] != nil
 }
 
-// declaration returns the request that declares a queue.
-func (g *guess) declaration(queue string) session.Request {
+// declareRequest returns the request that declares a queue.
+func (g *guess) declareRequest(queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		_, err := ch.QueueDeclare(queue, !g.transient, g.autoDelete, false, noWait, g.arguments)
 		return err
 	}
 }
 
-// comparison returns a declaration that cannot create the queue.
-func (g *guess) comparison(queue string) session.Request {
+// compareRequest returns a declaration that cannot create the queue.
+func (g *guess) compareRequest(queue string) session.Request {
 	invalid := *g
 	invalid.arguments = map[string]any{}
 	maps.Copy(invalid.arguments, g.arguments)
-	invalid.arguments[onlyForStreams] = true
-	return invalid.declaration(queue)
+	invalid.arguments[noCreateArgument] = true
+	return invalid.declareRequest(queue)
 }
 
 func isASCII(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII })
 }
 
-// onlyForStreams is an argument that RabbitMQ does not compare if the queue exists. If it does not,
+// noCreateArgument is an argument that RabbitMQ does not compare if the queue exists. If it does not,
 // its value is invalid, and so learning never creates a queue.
-const onlyForStreams = "x-max-age"
+const noCreateArgument = "x-max-age"
 
-// valueOf returns the value on the broker with its type. got shows an empty text as two quotation
+// parseArgumentValue returns the value on the broker with its type. got shows an empty text as two quotation
 // marks.
-func valueOf(argument, got string) any {
+func parseArgumentValue(argument, got string) any {
 	number, err := strconv.ParseInt(got, 10, 64)
 	switch {
 	case strings.HasPrefix(argument, "x-dead-letter-"): // text, even if it looks like a number

@@ -12,10 +12,10 @@ import (
 
 // Together makes requests in one round trip. If the broker refuses one, it calls apart, which does
 // the same step by step, so that its error can name the object. what names the whole.
-func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, apart func() error) error {
+func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
-		return apart()
+		return oneByOne()
 	}
 	return During(what, err)
 }

@@ -20,9 +20,9 @@ type Mark string
 // AMQP answers questions by refusing a call. A passive declaration is refused for a missing
 // exchange, and a deletion "if unused" for one that has a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	exists, err := m.ask(ctx, on.Pipeline, expected)
+	exists, err := m.check(ctx, on.Pipeline, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {
-		return m.ask(ctx, on.Pipeline, true) // that needs no configure permission
+		return m.check(ctx, on.Pipeline, true) // that needs no configure permission
 	}
 	return exists, err
 }
@@ -30,7 +30,7 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 // Peek is like Exists, but waits for a slow broker instead of ending the session. Unless the mark
 // is expected, it needs configure permission.
 func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
-	return m.ask(ctx, on.PipelineBestEffort, expected)
+	return m.check(ctx, on.PipelineBestEffort, expected)
 }
 
 // Is returns the request that the broker refuses unless the mark is as expected.
@@ -54,18 +54,18 @@ func (m Mark) Refuses(err error, expected bool) bool {
 	return ok && strings.HasPrefix(refused.Reason, start+string(m)+"'")
 }
 
-func (m Mark) ask(ctx context.Context, ask func(context.Context, ...session.Request) error, expected bool) (bool, error) {
+func (m Mark) check(ctx context.Context, ask func(context.Context, ...session.Request) error, expected bool) (bool, error) {
 	err := ask(ctx, m.Is(expected))
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
 		return !expected, nil
 	}
-	return expected && err == nil, m.explain("look for", err)
+	return expected && err == nil, m.wrapError("look for", err)
 }
 
 // Set sets the mark.
 func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
 	for range 10 {
-		err = m.explain("declare", on.Do(ctx, func(ch *amqp.Channel) error {
+		err = m.wrapError("declare", on.Do(ctx, func(ch *amqp.Channel) error {
 			if err := ch.ExchangeDeclare(string(m), "fanout", true, false, true, false, nil); err != nil {
 				return err
 			}
@@ -80,7 +80,7 @@ func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
 
 // Clear removes the mark, if it exists.
 func (m Mark) Clear(ctx context.Context, on *session.Session) error {
-	return m.explain("delete", on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(string(m), false, false) }))
+	return m.wrapError("delete", on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(string(m), false, false) }))
 }
 
 // Store sets or clears the mark.
@@ -91,7 +91,7 @@ func (m Mark) Store(ctx context.Context, on *session.Session, set bool) error {
 	return m.Clear(ctx, on)
 }
 
-func (m Mark) explain(verb string, err error) error {
+func (m Mark) wrapError(verb string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -20,8 +20,8 @@ const (
 )
 
 var (
-	ofPaused  = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + anyID + `$`)
-	ofAnyMark = regexp.MustCompile(`^(.+?)\.(?:level|echo)-paused` + anyID + `$`)
+	pausedMarkRegexp   = regexp.MustCompile(`^` + regexp.QuoteMeta(pausedInfix) + idPattern + `$`)
+	pausedOrHintRegexp = regexp.MustCompile(`^(.+?)\.(?:level|echo)-paused` + idPattern + `$`)
 )
 
 // Paused exists while the queue's consumers must take no messages.
@@ -42,7 +42,7 @@ func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
 
 // TimerOfMark returns the [Names.PauseTimer] that belongs to either mark of a pause, in any ladder.
 func TimerOfMark(exchange string) (timer string, ok bool) {
-	if found := ofAnyMark.FindStringSubmatch(exchange); found != nil {
+	if found := pausedOrHintRegexp.FindStringSubmatch(exchange); found != nil {
 		return Names{found[1], found[2]}.PauseTimer(), true
 	}
 	return "", false
@@ -51,7 +51,7 @@ func TimerOfMark(exchange string) (timer string, ok bool) {
 // ParsePaused is the inverse of [Names.Paused].
 func ParsePaused(ladder, exchange string) (Names, bool) {
 	rest, ok := strings.CutPrefix(exchange, ladder)
-	if found := ofPaused.FindStringSubmatch(rest); ok && found != nil {
+	if found := pausedMarkRegexp.FindStringSubmatch(rest); ok && found != nil {
 		return Names{ladder, found[1]}, true
 	}
 	return Names{}, false

@@ -21,23 +21,23 @@ type Config struct {
 
 // A Gate gives turns to the handlers of one consumer. It is safe for concurrent use.
 type Gate struct {
-	config Config
-	used   chan struct{} // holds a token after a turn under a rate
+	config      Config
+	permitTaken chan struct{} // holds a token after a turn under a rate
 
-	mu      sync.Mutex
-	rate    rate
-	hold    hold
-	probes  uint64        // counts them, so that a Turn knows whether it is the current one
-	blocked time.Time     // until when messages have waited on purpose
-	changed chan struct{} // nil until somebody waits
-	idle    *time.Timer   // ends a hold that has nothing to try
-	stopped bool
-	reports []func() // calls of Began and Ended that have not returned; the first one runs
+	mu           sync.Mutex
+	limiter      rateLimiter
+	breaker      breaker
+	lastProbeID  uint64        // counts them, so that a Turn knows whether it is the current one
+	delayedUntil time.Time     // until when messages have waited on purpose
+	changed      chan struct{} // nil until somebody waits
+	idleTimer    *time.Timer   // ends a hold that has nothing to try
+	stopped      bool
+	callbacks    []func() // calls of Began and Ended that have not returned; the first one runs
 }
 
 // New returns an open gate. Its first turn is free.
 func New(config Config) *Gate {
-	return &Gate{config: config, rate: newRate(config.Interval, config.Alone), used: make(chan struct{}, 1)}
+	return &Gate{config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1)}
 }
 
 // Unknown is the Wait of a gate that depends on a probe's result, or on the next call of Share.
@@ -47,8 +47,8 @@ const Unknown time.Duration = 1<<63 - 1
 type State struct {
 	// Wait is the time until then, or Unknown. Waits of days are capped, so ask again afterwards.
 	Wait time.Duration
-	// Pace is the time between two turns of this consumer under the rate, or 0.
-	Pace time.Duration
+	// PermitInterval is the time between two turns of this consumer under the rate, or 0.
+	PermitInterval time.Duration
 	// Tripped is true while the consumer holds back.
 	Tripped bool
 	// Changed is closed when the state may have changed for another reason than time.
@@ -66,19 +66,21 @@ func (g *Gate) state(now time.Time) State {
 	if g.changed == nil {
 		g.changed = make(chan struct{})
 	}
-	s := State{Wait: g.wait(now), Pace: g.rate.pace(), Tripped: g.hold.closed(), Changed: g.changed}
+	s := State{Wait: g.waitTime(now), PermitInterval: g.limiter.permitInterval(), Tripped: g.breaker.tripped(), Changed: g.changed}
 	switch {
 	case s.Wait == Unknown:
-		g.blocked = now
+		g.delayedUntil = now
 	case s.Wait > 0:
-		g.blocked = now.Add(s.Wait)
+		g.delayedUntil = now.Add(s.Wait)
 	}
 	return s
 }
 
-func (g *Gate) wait(now time.Time) time.Duration { return max(g.rate.wait(now), g.hold.wait(now)) }
+func (g *Gate) waitTime(now time.Time) time.Duration {
+	return max(g.limiter.waitTime(now), g.breaker.waitTime(now))
+}
 
-func (g *Gate) announce() {
+func (g *Gate) notifyChanged() {
 	if g.changed != nil {
 		close(g.changed)
 		g.changed = nil
@@ -89,24 +91,24 @@ func (g *Gate) announce() {
 func (g *Gate) Take() (Permit, State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.config.Interval == 0 && !g.hold.closed() {
+	if g.config.Interval == 0 && !g.breaker.tripped() {
 		return Permit{gate: g}, State{}
 	}
 	now := time.Now()
-	if g.wait(now) > 0 {
+	if g.waitTime(now) > 0 {
 		return Permit{}, g.state(now)
 	}
-	g.rate.spend(now)
+	g.limiter.charge(now)
 	select {
-	case g.used <- struct{}{}:
+	case g.permitTaken <- struct{}{}:
 	default:
 	}
-	if !g.hold.closed() {
+	if !g.breaker.tripped() {
 		return Permit{gate: g}, State{}
 	}
-	g.probes++
-	g.hold.probe = g.probes
-	return Permit{gate: g, probe: g.probes}, State{}
+	g.lastProbeID++
+	g.breaker.runningProbeID = g.lastProbeID
+	return Permit{gate: g, probeID: g.lastProbeID}, State{}
 }
 
 // CausedDelay reports whether the gate is to blame if a message with this due time is late. The backlog
@@ -114,17 +116,17 @@ func (g *Gate) Take() (Permit, State) {
 func (g *Gate) CausedDelay(due time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.hold.closed() && due.After(g.blocked) {
+	if !g.breaker.tripped() && due.After(g.delayedUntil) {
 		return false
 	}
-	g.blocked = time.Now()
+	g.delayedUntil = time.Now()
 	return true
 }
 
 // Stop ends a hold, and allows no further one.
 func (g *Gate) Stop() {
 	g.update(func(time.Time) {
-		g.stopped, g.hold = true, hold{ended: "the consumer stops"}
+		g.stopped, g.breaker = true, breaker{resetReason: "the consumer stops"}
 	})
 }
 
@@ -132,56 +134,56 @@ func (g *Gate) Stop() {
 func (g *Gate) update(change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, before := time.Now(), g.hold
+	now, before := time.Now(), g.breaker
 	change(now)
-	g.announce()
-	after := g.hold
-	if after.closed() == before.closed() {
+	g.notifyChanged()
+	after := g.breaker
+	if after.tripped() == before.tripped() {
 		return
 	}
-	g.blocked = now
-	g.watchIdle(after.closed())
-	if after.closed() {
-		g.report(func() { g.config.Began(after.cause) })
+	g.delayedUntil = now
+	g.setIdleTimer(after.tripped())
+	if after.tripped() {
+		g.runCallback(func() { g.config.Began(after.cause) })
 	} else {
-		g.report(func() { g.config.Ended(before.cause, now.Sub(before.since), after.ended) })
+		g.runCallback(func() { g.config.Ended(before.cause, now.Sub(before.trippedAt), after.resetReason) })
 	}
 }
 
-// report makes a call without the lock, after the earlier ones. If one of those is still running,
+// runCallback makes a call without the lock, after the earlier ones. If one of those is still running,
 // its goroutine makes this one too.
-func (g *Gate) report(call func()) {
-	if g.reports = append(g.reports, call); len(g.reports) > 1 {
+func (g *Gate) runCallback(call func()) {
+	if g.callbacks = append(g.callbacks, call); len(g.callbacks) > 1 {
 		return
 	}
-	for len(g.reports) > 0 {
-		next := g.reports[0]
+	for len(g.callbacks) > 0 {
+		next := g.callbacks[0]
 		func() {
 			g.mu.Unlock()
 			defer g.mu.Lock()
 			next()
 		}()
-		g.reports = g.reports[1:]
+		g.callbacks = g.callbacks[1:]
 	}
 }
 
-// idleTime is how long a probe's turn stays unused before the hold ends. The queue is then empty,
+// idleTimeout is how long a probe's turn stays unused before the hold ends. The queue is then empty,
 // and nothing would tell a consumer of a quiet queue that its dependency is back.
-const idleTime = 5 * time.Minute
+const idleTimeout = 5 * time.Minute
 
-func (g *Gate) watchIdle(on bool) {
-	if g.idle != nil {
-		g.idle.Stop()
+func (g *Gate) setIdleTimer(on bool) {
+	if g.idleTimer != nil {
+		g.idleTimer.Stop()
 	}
 	if on {
-		g.idle = time.AfterFunc(idleTime/10, func() { g.update(g.endIfIdle) })
+		g.idleTimer = time.AfterFunc(idleTimeout/10, func() { g.update(g.resetIfIdle) })
 	}
 }
 
-func (g *Gate) endIfIdle(now time.Time) {
-	if g.wait(now) == 0 && now.Sub(g.hold.next) >= idleTime && now.Sub(g.rate.lastOwed) >= idleTime {
+func (g *Gate) resetIfIdle(now time.Time) {
+	if g.waitTime(now) == 0 && now.Sub(g.breaker.nextProbeAt) >= idleTimeout && now.Sub(g.limiter.lastInDebt) >= idleTimeout {
 		// With the streak, it closes again at once if the outage goes on.
-		g.hold = hold{streak: g.hold.streak, ended: "no message to probe with"}
+		g.breaker = breaker{failures: g.breaker.failures, resetReason: "no message to probe with"}
 	}
-	g.watchIdle(g.hold.closed())
+	g.setIdleTimer(g.breaker.tripped())
 }

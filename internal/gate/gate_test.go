@@ -29,12 +29,12 @@ func newGate(interval time.Duration, events *[]string) *Gate {
 
 func take(t *testing.T, g *Gate) Permit {
 	t.Helper()
-	turn, state := g.Take()
-	require.True(t, turn.Granted(), state)
-	return turn
+	permit, state := g.Take()
+	require.True(t, permit.Granted(), state)
+	return permit
 }
 
-func TestResultsFromBeforeTheHold(t *testing.T) {
+func TestResultsFromBeforeTheBreakerTripped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var events []string
@@ -52,7 +52,7 @@ func TestResultsFromBeforeTheHold(t *testing.T) {
 	})
 }
 
-func TestReportsKeepTheirOrder(t *testing.T) {
+func TestCallbacksKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		events := make(chan string)
@@ -60,15 +60,15 @@ func TestReportsKeepTheirOrder(t *testing.T) {
 			Began: func(error) { events <- "began" },
 			Ended: func(error, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
 		})
-		turn := take(t, g)
-		go turn.Unavailable("a", time.Second, errDown)
+		permit := take(t, g)
+		go permit.Unavailable("a", time.Second, errDown)
 		assert.Equal(t, "began", <-events)
 		time.Sleep(time.Second)
-		turn = take(t, g)
-		go turn.Available()
+		permit = take(t, g)
+		go permit.Available()
 		synctest.Wait()
-		turn = take(t, g)
-		go turn.Unavailable("b", time.Second, errDown)
+		permit = take(t, g)
+		go permit.Unavailable("b", time.Second, errDown)
 		assert.Equal(t, []string{"ended", "began"}, []string{<-events, <-events})
 	})
 }
@@ -95,7 +95,7 @@ func TestOneProbeAtATime(t *testing.T) {
 	})
 }
 
-func TestNoTurnsAreEarnedWithoutAShare(t *testing.T) {
+func TestNoPermitsAreEarnedWithoutAShare(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate(time.Second, nil)
@@ -103,11 +103,11 @@ func TestNoTurnsAreEarnedWithoutAShare(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Equal(t, Unknown, g.State().Wait)
 		now := time.Now()
-		g.Share(2, now.Add(3*time.Second), now.Add(4*time.Second))
+		g.SetShare(2, now.Add(3*time.Second), now.Add(4*time.Second))
 		assert.Equal(t, 5010*time.Millisecond, g.State().Wait)
 		time.Sleep(time.Hour)
 		require.Equal(t, Unknown, g.State().Wait)
-		g.Share(1, now, time.Now().Add(time.Hour))
+		g.SetShare(1, now, time.Now().Add(time.Hour))
 		assert.Equal(t, 505*time.Millisecond, g.State().Wait, "it has paid for one second, at half the speed")
 	})
 }
@@ -118,16 +118,16 @@ func TestConsumersStayWithinTheirRate(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		perSecond, consumers := rapid.IntRange(1, 300).Draw(r, "rate"), rapid.IntRange(1, 5).Draw(r, "consumers")
 		lateness := rapid.SliceOfN(rapid.IntRange(0, 50), 1, 20).Draw(r, "lateness in ms")
-		var turns []time.Duration
+		var permits []time.Duration
 		synctest.Test(t, func(*testing.T) {
 			start, done := time.Now(), make(chan []time.Duration)
 			for range consumers {
 				go func() {
 					g := newGate(time.Second/time.Duration(perSecond)+1, nil)
-					g.Share(consumers, start, start.Add(time.Hour))
+					g.SetShare(consumers, start, start.Add(time.Hour))
 					var own []time.Duration
-					for time.Since(start) < 3*window {
-						if turn, state := g.Take(); turn.Granted() {
+					for time.Since(start) < 3*rateWindow {
+						if permit, state := g.Take(); permit.Granted() {
 							own = append(own, time.Since(start))
 						} else {
 							time.Sleep(state.Wait + time.Duration(lateness[len(own)%len(lateness)])*time.Millisecond)
@@ -137,16 +137,16 @@ func TestConsumersStayWithinTheirRate(t *testing.T) {
 				}()
 			}
 			for range consumers {
-				turns = append(turns, <-done...)
+				permits = append(permits, <-done...)
 			}
 		})
-		slices.Sort(turns)
-		for i, at := range turns {
-			end, _ := slices.BinarySearch(turns, at+window)
+		slices.Sort(permits)
+		for i, at := range permits {
+			end, _ := slices.BinarySearch(permits, at+rateWindow)
 			if end-i > 10*perSecond+consumers {
 				r.Fatalf("%d turns in the ten seconds from %v", end-i, at)
 			}
 		}
-		require.GreaterOrEqual(r, float64(len(turns)), 0.99*30*float64(perSecond)-1)
+		require.GreaterOrEqual(r, float64(len(permits)), 0.99*30*float64(perSecond)-1)
 	})
 }

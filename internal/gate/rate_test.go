@@ -10,12 +10,12 @@ import (
 
 // A consumer that waits for its turn reads the gate's state again whenever it wakes up. The time
 // between two readings need not be a multiple of the number of consumers.
-func TestReadingTheStateDoesNotDelayATurn(t *testing.T) {
+func TestReadingTheStateDoesNotDelayAPermit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const consumers = 3
 		g := newGate(time.Second, new([]string))
-		g.Share(consumers, time.Now(), time.Now().Add(time.Hour))
+		g.SetShare(consumers, time.Now(), time.Now().Add(time.Hour))
 		take(t, g)
 		wait := g.State().Wait
 		due := time.Now().Add(wait)

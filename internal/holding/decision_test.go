@@ -21,7 +21,7 @@ func proven() (*Decision, *strings.Builder) {
 	return d, log
 }
 
-func TestEchoIsJudged(t *testing.T) {
+func TestEchoIsVerified(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		held, plain int // ms
@@ -38,7 +38,7 @@ func TestEchoIsJudged(t *testing.T) {
 		"a slow broker":                    {0, 2900, "late"},
 		"no answer":                        {0, 0, "late"},
 	} {
-		err := echo{held: time.Duration(c.held) * time.Millisecond, plain: time.Duration(c.plain) * time.Millisecond}.judge()
+		err := echo{held: time.Duration(c.held) * time.Millisecond, plain: time.Duration(c.plain) * time.Millisecond}.verify()
 		if c.want == "" {
 			require.NoError(t, err, name)
 		} else {
@@ -72,14 +72,14 @@ func TestProberLogsEachChangeOnce(t *testing.T) {
 	})
 }
 
-func TestDetoursOutlastConnectionsAndGrow(t *testing.T) {
+func TestCooldownsOutlastConnectionsAndGrow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, log := proven()
 		generation := uint64(1)
 		for _, seconds := range []int{2, 8, 32, 128, 180, 180} {
-			d.failed("hold-0", confirm.ErrNacked)
-			d.failed("hold-0", confirm.ErrNacked)
+			d.startCooldown("hold-0", confirm.ErrNacked)
+			d.startCooldown("hold-0", confirm.ErrNacked)
 			d.Confirmed("hold-0") // it was in flight before
 			generation++
 			d.Note(generation, nil)

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
-var limit = stagger.Limit{Rate: 30, Shortest: 5 * time.Second, Longest: 20 * time.Second}
+var limit = stagger.Limit{Rate: 30, MinRound: 5 * time.Second, MaxRound: 20 * time.Second}
 
 func TestRoundGrowsWithItsCalls(t *testing.T) {
 	t.Parallel()
@@ -27,18 +27,18 @@ func TestRoundGrowsWithItsCalls(t *testing.T) {
 			assert.Equal(t, want, round)
 			assert.Equal(t, want, time.Since(began))
 		}
-		expect(limit.Shortest)
+		expect(limit.MinRound)
 		second := r.Join(299)
 		expect(10 * time.Second)
 		third := r.Join(3000)
-		expect(limit.Longest)
+		expect(limit.MaxRound)
 		second.Leave()
 		third.Leave()
-		expect(limit.Shortest)
+		expect(limit.MinRound)
 	})
 }
 
-func TestTurnsAreSpreadEvenlyFromTheStart(t *testing.T) {
+func TestTicksAreSpreadEvenlyFromTheStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var r stagger.Schedule
@@ -46,9 +46,9 @@ func TestTurnsAreSpreadEvenlyFromTheStart(t *testing.T) {
 		var members sync.WaitGroup
 		began := time.Now()
 		for range 450 {
-			seat := r.Join(1)
+			slot := r.Join(1)
 			members.Go(func() {
-				seat.Wait(t.Context(), limit)
+				slot.Wait(t.Context(), limit)
 				inSecond[time.Since(began)/time.Second].Add(1)
 			})
 			time.Sleep(time.Microsecond)
