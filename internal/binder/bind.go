@@ -16,15 +16,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Bind declares the entry unless it is deferred, and binds the retries and the destinations.
+// Bind binds the destinations and the queue's retries. It also declares the entry queue, a buffer
+// in front of the consumer's queue, unless DeferEntry has postponed that.
 func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
 	return b.bind(ctx, on, destinations, b.bindEntry)
 }
 
 func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
 	direct, movable := b.splitDestinations(destinations)
-	// Earlier versions need the RetryDestination. Binding it fails if the ladder was removed, or if
-	// the user may not bind the queue. An entry would then lead nowhere.
+	// Bind the direct destinations first. They include RetryDestination, which earlier versions of
+	// this library need. If this fails, the ladder was removed or the user may not bind the queue,
+	// so an entry queue would be useless.
 	err := b.bindEach(ctx, on, b.queue, direct)
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
@@ -37,7 +39,8 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	return errors.Join(err, b.bindDestinations(ctx, on, movable))
 }
 
-// splitDestinations returns the destinations that always lead to the queue itself, and those that follow the marks.
+// splitDestinations separates the destinations that are always bound to the consumer's queue from
+// those that `ladder isolate` can move to the entry queue.
 func (b *Binder) splitDestinations(destinations []string) (direct, movable []string) {
 	direct = []string{b.ladder.RetryDestination(b.queue)}
 	for _, destination := range destinations {
@@ -51,7 +54,7 @@ func (b *Binder) splitDestinations(destinations []string) (direct, movable []str
 	return direct, movable
 }
 
-// bindEntry declares the entry with its bindings, unless the broker has refused that before.
+// bindEntry declares the entry queue with its bindings, unless the broker has refused that before.
 func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	if b.entryRefused.Load() {
 		return nil
@@ -63,9 +66,10 @@ func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	return b.recordEntryResult(err)
 }
 
-// bindDestinations binds destinations to the queue or to its entry. If an operator has switched
-// between the two meanwhile, it corrects its bindings. Otherwise it never unbinds: a call that
-// stalls during a switch would remove the only binding.
+// bindDestinations binds destinations to the entry queue if the consumer's queue is isolated, and
+// otherwise to the queue itself. If `ladder isolate` changes the isolation meanwhile,
+// bindDestinations moves its new bindings. It unbinds in no other case, because an unbind that
+// stalls during such a change could remove the only binding.
 func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
@@ -73,7 +77,9 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 	l, asked := b.ladder, time.Now()
 	isolated, err := b.isIsolated(ctx, on)
 	if errors.Is(err, session.ErrAccessRefused) {
-		_ = b.recordEntryResult(err) // operators must see a consumer that binds directly
+		// Record the refusal, so that operators can see that this consumer bypasses the entry
+		// queue.
+		_ = b.recordEntryResult(err)
 		return b.bindEach(ctx, on, b.queue, destinations)
 	}
 	for switched := false; err == nil; switched = true {
@@ -90,7 +96,9 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 				return l.Unbind(ctx, ch, other, destination)
 			})
 		} else if failed = b.bindEach(ctx, on, to, destinations); failed == nil && since(asked) < entry.BindingTime/4 {
-			return nil // an operator who has begun meanwhile is still waiting, and will find the bindings
+			// No second check is needed. If `ladder isolate` has started meanwhile, it is still
+			// waiting for entry.BindingTime, and will then find these bindings.
+			return nil
 		}
 		before := isolated
 		if isolated, err = b.isIsolated(ctx, on); err == nil && isolated == before {
@@ -103,9 +111,9 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 // since is time.Since, but also counts the time for which the machine was suspended.
 func since(t time.Time) time.Duration { return max(time.Since(t), time.Since(t.Round(0))) }
 
-// Unbind removes destinations from the queue and from its entry.
+// Unbind removes destinations from the queue and from its entry queue.
 func (b *Binder) Unbind(ctx context.Context, on *session.Session, destinations []string) error {
-	isolated, err := b.isIsolated(ctx, on) // it waits for a switch, which would restore them
+	isolated, err := b.isIsolated(ctx, on) // waits for `ladder isolate`, which would restore the bindings
 	if err != nil {
 		return err
 	}
@@ -125,8 +133,8 @@ func (b *Binder) Unbind(ctx context.Context, on *session.Session, destinations [
 // ErrSwitching means that destinations were not bound, because an operator is moving them.
 var ErrSwitching = errors.New("`ladder isolate` is running: if it was interrupted, run it again")
 
-// isIsolated reports whether the destinations lead to the entry. It waits some seconds for an
-// operator who is changing that.
+// isIsolated reports whether the destinations must be bound to the entry queue. If `ladder isolate`
+// is moving the bindings, isIsolated waits up to ten seconds for it to finish.
 func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, error) {
 	maxWait := 10 * time.Second
 	if deadline, ok := ctx.Deadline(); ok {
@@ -148,8 +156,9 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 	b.isolated.Store(isolated)
 	b.isolatedKnown.Store(true)
 	if isolated && (b.entryRefused.Load() || b.entryDeferred.Load()) {
-		// The mark of a new queue is set before the broker can refuse its entry, and can
-		// outlast that queue.
+		// The marker exchange can exist without an entry queue: it is set before the broker can
+		// refuse the entry queue, and it survives the deletion of the consumer's queue. Remove such
+		// a stale marker.
 		if err = b.LookForEntry(ctx, on); errors.Is(err, session.ErrMissing) {
 			return false, b.names.Isolated().Clear(ctx, on)
 		}
@@ -157,7 +166,8 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 	return isolated, err
 }
 
-// readMarks returns both marks, in one round trip if they are as expected.
+// readMarks checks the two marker exchanges that say whether `ladder isolate` is moving the
+// bindings, and whether the queue is isolated. It takes one round trip if nothing has changed.
 func (b *Binder) readMarks(ctx context.Context, on *session.Session) (switching, isolated bool, err error) {
 	expected := b.isolated.Load()
 	switch err = on.Pipeline(ctx, b.names.Switching().Is(false), b.names.Isolated().Is(expected)); {
@@ -173,8 +183,7 @@ func (b *Binder) readMarks(ctx context.Context, on *session.Session) (switching,
 	return false, isolated, err
 }
 
-// bindEach binds a queue, which is the consumer's or its entry. A destination that the broker refuses
-// does not keep the others from being bound.
+// bindEach binds destinations to a queue. If the broker refuses one, the others are still bound.
 func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string, destinations []string) error {
 	oneByOne := func() error {
 		return declare.ForEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {

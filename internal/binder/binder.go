@@ -1,4 +1,8 @@
-// Package binder binds a consumer's queue, directly or through its entry, and keeps it bound.
+// Package binder binds a consumer's queue to a ladder, and keeps it bound.
+//
+// An entry queue sits in front of the consumer's queue, and buffers its messages while it is full
+// or down, so that they do not block the ladder. Retries pass through the entry queue. Other
+// messages do so only if the queue is isolated, which a marker exchange on the broker records.
 package binder
 
 import (
@@ -18,7 +22,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// A Ladder is what an Intake needs of a *ladder.Ladder.
+// A Ladder is the part of *ladder.Ladder that a Binder uses.
 type Ladder interface {
 	String() string
 	DeliveryExchange() string
@@ -28,38 +32,37 @@ type Ladder interface {
 	Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error
 }
 
-// An Binder leads a ladder's messages into one queue. Retries pass the queue's entry. Destinations
-// do so only if the queue is marked as isolated: earlier versions bind the queue itself, and with
-// both bindings each message would come twice.
+// A Binder manages the bindings of one queue. It does not isolate every queue, because earlier
+// versions of this library bind the queue directly, and with both bindings each message would
+// arrive twice.
 type Binder struct {
 	ladder           Ladder
 	queue            string
 	group            *Group
 	names            entry.Names
-	entryDestination string // of retries that pass the entry
+	entryDestination string // routes retries through the entry queue
 	logger           *slog.Logger
 	program          suggest.Program
 
-	// declareEntry is nil if the ladder has no entries.
+	// declareEntry is nil if the ladder has no entry queues.
 	declareEntry func(context.Context, *session.Session) error
 
-	entryExists         atomic.Bool // the entry exists
-	entryRefused        atomic.Bool // the broker has refused to declare it since ForgetRefusal
-	entryDeferred       atomic.Bool // it is not declared before the first retry
-	entryAvoided        atomic.Bool // retries must not use it
-	isolated            atomic.Bool // at the last look, or what the first one expects
-	isolatedKnown       atomic.Bool // for that mark
+	entryExists         atomic.Bool
+	entryRefused        atomic.Bool // the broker has refused the entry queue since ForgetRefusal
+	entryDeferred       atomic.Bool // the entry queue is not declared until the first retry
+	entryAvoided        atomic.Bool // retries must bypass the entry queue
+	isolated            atomic.Bool // the last known state, or a guess unless isolatedKnown
+	isolatedKnown       atomic.Bool
 	warnNoEntryOnce     sync.Once
-	warnNotIsolatedOnce sync.Once // the warning of WarnIfExposed
+	warnNotIsolatedOnce sync.Once
 
-	renewInterval time.Duration // the shortest time between two renewals
+	renewInterval time.Duration // the minimum time between two renewals of the bindings
 
-	mu      sync.Mutex // guards unbound
-	bindErr error      // why the queue could not be bound again
+	mu      sync.Mutex // guards bindErr
+	bindErr error
 }
 
-// New returns the intake of a queue. declareEntry declares its entry, and is nil if the ladder has
-// no entries.
+// New returns the Binder of a queue. declareEntry is nil if the ladder has no entry queues.
 func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, program suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
 	return &Binder{
@@ -68,47 +71,52 @@ func New(l Ladder, queue string, group *Group, declareEntry func(context.Context
 	}
 }
 
-// Address returns the destination of retries that pass the entry.
+// EntryDestination returns the destination that routes retries through the entry queue.
 func (b *Binder) Address() string { return b.entryDestination }
 
-// HasEntry reports whether the entry existed at the last look.
+// HasEntry reports whether the entry queue existed at the last check.
 func (b *Binder) HasEntry() bool { return b.entryExists.Load() }
 
-// DeclareEntry declares the entry and binds nothing else. The ladder must have entries.
+// DeclareEntry declares the entry queue without binding the consumer's destinations. The ladder
+// must have entry queues.
 func (b *Binder) DeclareEntry(ctx context.Context, on *session.Session) error {
 	return b.declareEntry(ctx, on)
 }
 
 func (b *Binder) ladderHasEntries() bool { return b.declareEntry != nil }
 
-// ForgetRefusal makes Bind try again to declare an entry that the broker has refused.
+// ForgetRefusal makes Bind try again to declare an entry queue that the broker has refused.
 func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
 
-// Prepare marks the queue as isolated if it is new, and if all queues are isolated or this one can
-// be full. Other new queues stay open to earlier versions. Call Prepare before declaring the queue,
-// so that any program that finds the queue also finds the mark.
+// IsolateIfNew marks a queue that does not exist yet as isolated, if it will reject messages when
+// full or `ladder isolate --all` has been run. Other queues stay unmarked, so that earlier versions
+// of this library can share them.
+//
+// Call it before declaring the queue, so that any program that finds the queue also finds the
+// marker exchange.
 func (b *Binder) Prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
-	// The destinations of a temporary queue must end with it.
+	// Never isolate a queue that expires, because the bindings of its entry queue would outlive it.
 	if !b.ladderHasEntries() || arguments["x-expires"] != nil {
 		return nil
 	}
 	all, err := b.group.allIsolated(ctx, on, b.names.Ladder)
 	if all || Rejects(arguments) {
 		if !b.isolatedKnown.Load() {
-			b.isolated.Store(true) // the likely answer
+			b.isolated.Store(true) // a correct guess avoids an error in the broker's log
 		}
-		// A queue that had an entry is not new: an operator may have undone its isolation.
+		// If the entry queue exists, the queue has existed before, and an operator may have turned
+		// its isolation off on purpose.
 		if b.isQueueMissing(ctx, on) && errors.Is(b.LookForEntry(ctx, on), session.ErrMissing) {
 			err = b.names.Isolated().Set(ctx, on)
 		}
 	}
 	if session.Refused(err) {
-		return nil // Bind reports it
+		return nil // Bind reports the refusal
 	}
 	return err
 }
 
-// Rejects reports whether a queue with these arguments refuses messages when it is full.
+// RejectsWhenFull reports whether queue arguments combine a length limit with reject-publish.
 func Rejects(arguments map[string]any) bool {
 	overflow, _ := arguments["x-overflow"].(string)
 	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
@@ -119,14 +127,15 @@ func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
 	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.Look(b.queue))), session.ErrMissing)
 }
 
-// LookForEntry returns nil if the queue has an entry.
+// CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
 func (b *Binder) LookForEntry(ctx context.Context, on *session.Session) error {
 	return session.Explain(on.Pipeline(ctx, func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclarePassive(b.names.Queue(), "fanout", true, false, true, noWait, nil)
 	}))
 }
 
-// Find is for passive consumers: they use the entry if it exists.
+// UseExistingEntry makes retries use the entry queue if it exists. It is for passive consumers,
+// which declare nothing.
 func (b *Binder) Find(ctx context.Context, on *session.Session) error {
 	if !b.ladderHasEntries() {
 		return nil
@@ -134,8 +143,8 @@ func (b *Binder) Find(ctx context.Context, on *session.Session) error {
 	return b.recordEntryResult(b.LookForEntry(ctx, on))
 }
 
-// recordEntryResult stores the result of a call for the entry. A refusal is no error, because the queue works
-// without its entry.
+// recordEntryResult stores the result of declaring or checking the entry queue. It returns nil if
+// the broker refused, because the consumer also works without an entry queue.
 func (b *Binder) recordEntryResult(err error) error {
 	if err != nil && !session.Refused(err) {
 		return err
@@ -148,17 +157,18 @@ func (b *Binder) recordEntryResult(err error) error {
 	return nil
 }
 
-// TakesRetries reports whether retries go to the entry.
+// RetriesUseEntry reports whether retries pass through the entry queue.
 func (b *Binder) TakesRetries() bool { return b.entryExists.Load() && !b.entryAvoided.Load() }
 
-// Avoid sends all further retries to the queue itself.
+// AvoidEntry makes all further retries bypass the entry queue.
 func (b *Binder) Avoid(reason error) {
 	b.entryAvoided.Store(true)
 	b.warnNoEntry(reason)
 }
 
-// Watch avoids the entry if a retry for it has also reached the queue directly. The copies would
-// otherwise double with each attempt. It takes messages from the ladder's exchanges.
+// DetectDuplicateRetry takes the exchange and routing key of a delivery from the ladder. If a retry
+// addressed to the entry queue has arrived directly, a wildcard binding has copied it. Further
+// retries then bypass the entry queue, or the copies would double with each attempt.
 func (b *Binder) Watch(exchange, key string) {
 	if strings.HasSuffix(key, b.entryDestination) && exchange != b.names.Queue() {
 		b.Avoid(errors.New("a binding of the queue with a wildcard doubles them"))

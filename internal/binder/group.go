@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
-// A Group is what the intakes of one Connection share. The zero value is ready for use.
+// A Group is the state that the Binders of one Connection share. The zero value is ready for use.
 type Group struct {
 	renewals stagger.Schedule
 
@@ -18,14 +18,15 @@ type Group struct {
 	marks map[string]*markState
 }
 
-// An markState is the last answer about a mark. The broker logs an error for each look that expects
-// the wrong one, so all others wait for the first look.
+// A markState remembers whether a marker exchange existed at the last check. Each check must guess
+// the answer, and the broker logs an error for a wrong guess. Concurrent checks therefore wait for
+// the result of the first.
 type markState struct {
 	firstCheck sync.Once
 	exists     atomic.Bool
 }
 
-// allIsolated reports whether the new queues of a ladder are isolated from the start.
+// allIsolated reports whether the ladder has the marker exchange of `ladder isolate --all`.
 func (g *Group) allIsolated(ctx context.Context, on *session.Session, ladder string) (all bool, err error) {
 	mark := g.markStateOf(ladder)
 	check := sync.OnceFunc(func() {

@@ -13,12 +13,12 @@ import (
 const (
 	// defaultRenewInterval is how often a running consumer binds its queue again.
 	defaultRenewInterval = 20 * time.Second
-	// renewalCallsPerSecond limits the calls a second that a Group makes for that. With many queues or
-	// destinations, renewals are rarer.
+	// renewalCallsPerSecond limits the broker calls for the renewals of all consumers in a Group.
+	// With many queues or destinations, the interval grows.
 	renewalCallsPerSecond = 15
 )
 
-// SetRenewal sets the shortest time between two renewals. Tests call it before the consumer runs.
+// SetRenewInterval overrides defaultRenewInterval. Tests call it before the consumer runs.
 func (b *Binder) SetRenewal(d time.Duration) { b.renewInterval = d }
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
@@ -31,7 +31,8 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		if _, ok := slot.Wait(ctx, stagger.Limit{Rate: renewalCallsPerSecond, MinRound: b.renewInterval}); !ok {
 			return
 		}
-		// A timeout drops the session.
+		// Detach from ctx, because a context that ends during a call can close the shared
+		// connection.
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		err := b.bind(setup, on, destinations, b.renewEntry)
 		cancel()
@@ -55,19 +56,20 @@ func (b *Binder) renewalCalls(destinations []string) int {
 	return calls
 }
 
-// renewEntry is bindEntry, but declares nothing if the entry exists.
+// renewEntry renews the bindings into and out of the entry queue, which sits in front of the
+// consumer's queue. It declares the entry queue only if it may be missing.
 func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	if !b.entryExists.Load() {
 		return b.bindEntry(ctx, on)
 	}
 	name := b.names.Queue()
-	key, _ := b.ladder.BindingKey(b.entryDestination) // an address is valid in every ladder
+	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
 	bindings := []session.Request{declare.Binding(b.ladder.DeliveryExchange(), key, name), declare.Binding(name, "", b.queue)}
 	return declare.Together(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
 }
 
-// NoteBinding stores for Unbound why the queue could not be bound, or nil. It logs an error unless
-// the previous attempt failed, too.
+// SetBindErr stores why the queue could not be bound, or nil. It logs only the first of consecutive
+// errors.
 func (b *Binder) NoteBinding(err error) {
 	b.mu.Lock()
 	isFirst := err != nil && b.bindErr == nil
@@ -79,7 +81,7 @@ func (b *Binder) NoteBinding(err error) {
 	}
 }
 
-// Unbound returns why the queue could not be bound again, or nil.
+// BindErr returns why the last attempt to bind the queue failed, or nil.
 func (b *Binder) Unbound() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

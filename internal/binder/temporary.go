@@ -10,10 +10,12 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// An entry would outlast a temporary queue, so such a queue gets none before its first retry.
+// The entry queue, a buffer in front of the consumer's queue, is left behind when the broker
+// deletes a temporary queue. A temporary queue therefore gets its entry queue only when a retry
+// needs it.
 
-// Defer says whether the queue is temporary. Call it before Bind. An entry that exists stays in
-// use, because retries may be on their way to it.
+// DeferEntry postpones declaring the entry queue if temporary is true. Call it before Bind. An
+// existing entry queue stays in use, because retries may be on their way to it.
 func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
 	if temporary && b.ladderHasEntries() {
@@ -31,8 +33,12 @@ func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool)
 	return err
 }
 
-// WarnIfExposed warns about a temporary queue that can stop all others. Its consumer does not
-// isolate it, because each queue that is gone would then park messages. Call it after Bind.
+// WarnIfNotIsolated warns about a temporary queue that blocks the whole ladder when it is full.
+// Call it after Bind.
+//
+// Isolating the queue, which binds its destinations to the entry queue, would prevent that.
+// Consumers do not do so themselves, because the bindings would outlive the queue and fill the
+// parking queue.
 func (b *Binder) WarnIfExposed(info declare.Facts) {
 	if b.ladderHasEntries() && info.Temporary && Rejects(info.Arguments) && !b.isolated.Load() {
 		b.warnNotIsolatedOnce.Do(func() {
@@ -42,11 +48,11 @@ func (b *Binder) WarnIfExposed(info declare.Facts) {
 	}
 }
 
-// IsDeferred reports whether the entry waits for the first retry.
+// IsDeferred reports whether declaring the entry queue is postponed until the first retry.
 func (b *Binder) IsDeferred() bool { return b.entryDeferred.Load() }
 
-// NeedEntry declares the entry if it was deferred. If that fails, retries go to the queue itself
-// until the next call of Bind.
+// DeclareDeferredEntry declares the entry queue if it was deferred. If that fails, retries go
+// directly to the consumer's queue until the next call of Bind.
 func (b *Binder) NeedEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
 	if !b.entryDeferred.Load() {
 		return
@@ -56,10 +62,11 @@ func (b *Binder) NeedEntry(ctx context.Context, connect func(context.Context) (*
 	}
 }
 
-// An entrySetup declares a deferred entry, once for all retries that wait for it.
+// An entrySetup is the session.Setup that declares a deferred entry queue. Concurrent retries share
+// one run.
 type entrySetup struct{ binder *Binder }
 
-// SetUp declares the entry, unless it would lead nowhere.
+// SetUp declares the entry queue, unless the consumer's queue cannot be bound.
 func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	b := s.binder
 	defer b.entryDeferred.Store(false)
@@ -69,5 +76,5 @@ func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	return nil
 }
 
-// Needs returns nil: without the ladder, the entry can wait.
+// Needs returns no prerequisite, so that a missing ladder is not declared just for an entry queue.
 func (entrySetup) Needs() session.Setup { return nil }

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// A Shared value exists while it has users.
+// Shared is a reference-counted value, such as a connection.
 type Shared[T interface{ Close(context.Context) error }] struct {
 	mu    sync.Mutex // guards users and value
 	users int

@@ -14,42 +14,43 @@ import (
 )
 
 const (
-	// DefaultRejoinDelay is how long a consumer must work on its own connection before it comes back. That
-	// doubles each time that it has to leave again, or cannot come back, up to memory. A consumer whose
-	// queue fails regularly thus ends up staying away.
+	// DefaultRejoinDelay is how long a consumer stays on its own connection before it rejoins the
+	// shared one. The delay doubles, up to faultTTL, each time the consumer has to leave again or
+	// cannot rejoin. A consumer whose queue fails regularly thus stays on its own connection.
 	DefaultRejoinDelay = 30 * time.Second
-	// faultTTL is how long the harm to a connection counts against its consumers.
+	// faultTTL is how long a consumer remembers a fault that broke its connection.
 	faultTTL = 24 * time.Hour
-	// rejoinTimeout is how long a consumer that comes back waits for the shared connection.
+	// rejoinTimeout limits the wait for the shared connection to open.
 	rejoinTimeout = 30 * time.Second
 )
 
-// A Consumer is a consumer's link to the broker. That is the connection that all consumers share,
-// except for a while after a fault that may be this consumer's. Its methods must not be called
-// concurrently.
+// A Consumer chooses the connection for one consumer. All consumers normally share a connection.
+// After a fault that this consumer may have caused, it uses its own for a while. The methods must
+// not be called concurrently.
 type Consumer struct {
 	open           func() *session.Reconnector
 	minRejoinDelay time.Duration
 
 	pool        *Shared[*session.Reconnector]
-	shared, own *session.Reconnector // one can be nil; it has both only after Approach
+	shared, own *session.Reconnector // only one is set, except during a rejoin
 
-	lastFault   time.Time // when a connection was last harmed
+	lastFault   time.Time
 	rejoinDelay time.Duration
 
-	closing sync.WaitGroup  // the connections that it has come back from
+	closing sync.WaitGroup  // own connections that CompleteRejoin has yet to close
 	ctx     context.Context // ends with Leave
 	cancel  context.CancelFunc
 }
 
-// Join returns a link to the shared connection. open opens that, or the consumer's own.
+// Join returns a Consumer on the shared connection. It uses open for both shared and own
+// connections.
 func Join(pool *Shared[*session.Reconnector], open func() *session.Reconnector, minRejoinDelay time.Duration) *Consumer {
 	c := &Consumer{pool: pool, open: open, shared: pool.Join(open), minRejoinDelay: minRejoinDelay}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
 
-// Reconnector returns the keeper of the present connection.
+// Reconnector returns the Reconnector of the connection in use.
 func (c *Consumer) Reconnector() *session.Reconnector {
 	if c.own != nil {
 		return c.own
@@ -57,11 +58,11 @@ func (c *Consumer) Reconnector() *session.Reconnector {
 	return c.shared
 }
 
-// MoveToOwnConnection moves the consumer to its own connection, if err gives a reason for that. It returns
-// false if not, or if the consumer already has one.
+// MoveToOwnConnection leaves the shared connection if err is a fault that would break it again. It
+// reports whether the consumer has moved.
 //
-// If the broker closes a connection, all its consumers get the same error. They stay the first time,
-// or a passing fault would open a connection for each.
+// If the broker closes a connection, all its consumers get the same error. They stay the first
+// time, because a single transient fault would otherwise open a connection for each consumer.
 func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
 	if !session.Harmful(err) {
 		return false
@@ -82,8 +83,8 @@ func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
 	return true
 }
 
-// BeginRejoin waits until it is time to come back, and returns a session of the shared connection. Call
-// CompleteRejoin or PostponeRejoin then. It returns nil when ctx ends.
+// BeginRejoin waits for the rejoin delay, and returns a session of the shared connection. The
+// caller must then call CompleteRejoin or PostponeRejoin. BeginRejoin returns nil when ctx ends.
 func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
 	for c.own != nil && await.Sleep(ctx, c.rejoinDelay+rand.N(c.rejoinDelay/2+1)) == nil {
 		c.shared = c.pool.Join(c.open)
@@ -99,14 +100,14 @@ func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
 	return nil
 }
 
-// PostponeRejoin leaves the shared connection, and makes Approach wait longer.
+// PostponeRejoin leaves the shared connection, and doubles the rejoin delay.
 func (c *Consumer) PostponeRejoin(ctx context.Context) {
 	_ = c.pool.Leave(ctx)
 	c.shared, c.rejoinDelay = nil, min(max(2*c.rejoinDelay, c.minRejoinDelay), faultTTL)
 }
 
-// CompleteRejoin makes the shared connection the present one. The consumer's own is closed when its
-// subscriptions have ended.
+// CompleteRejoin switches to the shared connection. The consumer's own connection is closed in the
+// background, when its subscriptions have ended.
 func (c *Consumer) CompleteRejoin(ctx context.Context) {
 	own := c.own
 	c.own = nil

@@ -9,13 +9,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// This file brings a consumer from its own connection back to the shared one. It subscribes there
-// first, so a failure disturbs no message, and a temporary queue is never without a consumer.
+// Consumers share one connection, but a consumer that may have broken it moves to a connection of
+// its own for a while. This file makes such a consumer rejoin the shared connection.
 
-// errRejoinDue ends work when the consumer may come back. The subscription is still open.
+// errRejoinDue means that the consumer should now move its subscription, which is still open, to
+// the shared connection.
 var errRejoinDue = errors.New("it is time to come back to the shared connection")
 
-// runAndRejoin is work, but replaces a stint on the consumer's own connection after a while.
+// runAndRejoin calls runEpoch, and moves to the shared connection when that is due. It opens the
+// new subscription before it ends the old one, so a failure disturbs no message, and a temporary
+// queue is never without a consumer.
 func (c *Subscriber) runAndRejoin(ctx context.Context, conn *connpool.Consumer, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	for {
 		untilRejoin, end := context.WithCancel(ctx)
@@ -48,7 +51,8 @@ func (c *Subscriber) runAndRejoin(ctx context.Context, conn *connpool.Consumer, 
 	}
 }
 
-// drainForRejoin starts the messages that a subscription has, and ends it in the background.
+// drainForRejoin starts handlers for the prefetched messages of the old subscription, and then ends
+// the subscription in the background.
 func (c *Subscriber) drainForRejoin(ctx context.Context, s *subscription) {
 	s.delayedAcks.enable()
 	limited, cancel := context.WithTimeout(ctx, s.maxPermitWait)
@@ -57,8 +61,8 @@ func (c *Subscriber) drainForRejoin(ctx context.Context, s *subscription) {
 	c.endInBackground(ctx, s, s.maybeSingleActive && !errors.Is(err, errResubscribe))
 }
 
-// FirstStay returns how long the consumer keeps its first connection of its own.
+// RejoinDelay returns the minimum time that the consumer spends on a connection of its own.
 func (c *Subscriber) FirstStay() time.Duration { return c.rejoinDelay }
 
-// SetFirstStay changes that time. Tests call it before the consumer runs.
+// SetRejoinDelay changes RejoinDelay. Tests call it before the consumer runs.
 func (c *Subscriber) SetFirstStay(d time.Duration) { c.rejoinDelay = d }

@@ -11,37 +11,40 @@ import (
 	"github.com/rabbitladder/ladder/internal/gate"
 )
 
-// This file keeps messages from waiting long at the gate, where the broker's consumer_timeout runs
-// for them. AMQP cannot pause a subscription or lower its prefetch. The consumer therefore replaces
-// a subscription that brings more messages than the gate lets through, and has none between rare
-// turns. Without a rate and a hold, the first subscription stays.
+// Each handler needs a permit from the gate (gate.Gate). Permits are scarce under a rate limit, and
+// while the gate's circuit breaker is tripped. A prefetched message must not wait long for a
+// permit, because the broker's consumer_timeout is running.
+//
+// AMQP cannot pause a subscription or lower its prefetch count. The consumer therefore replaces a
+// subscription that prefetches too much, and unsubscribes between permits if they are rare.
 
 const (
-	// prefetchWindow is the time for which a new subscription prefetches under a rate.
+	// Under a rate limit, a new subscription prefetches as many messages as it gets permits in
+	// prefetchWindow.
 	prefetchWindow = time.Second
-	// maxPrefetchWindow is how long prefetched messages may need to start. Otherwise their subscription
-	// is replaced.
+	// A subscription is replaced if its prefetched messages need longer than maxPrefetchWindow to
+	// get their permits.
 	maxPrefetchWindow = 3 * time.Second
-	// subscribeLeadTime is how long before a turn the consumer subscribes.
+	// subscribeLeadTime is how long before its next permit the consumer subscribes.
 	subscribeLeadTime = 500 * time.Millisecond
-	// maxPermitWait limits how long the messages of one prefetch wait at the gate. A message can be part
-	// of two, and RabbitMQ supports no consumer_timeout below a minute.
-	defaultMaxPermitWait = 20 * time.Second
-	// channelCloseTimeout is how long the channel of an ended subscription may take to close.
-	channelCloseTimeout = 10 * time.Second
-	// handlerPollInterval is how often the consumer looks whether handlers have finished.
-	handlerPollInterval = 10 * time.Millisecond
-	// maxParallelRepublishes limits how many messages are put back at the same time.
+	// defaultMaxPermitWait limits the total wait for permits of each batch of prefetch-count
+	// messages. A message can wait through two batches, which must take less than a minute, the
+	// lowest consumer_timeout that RabbitMQ supports.
+	defaultMaxPermitWait   = 20 * time.Second
+	channelCloseTimeout    = 10 * time.Second
+	handlerPollInterval    = 10 * time.Millisecond
 	maxParallelRepublishes = 64
 )
 
-// errResubscribe ends take when a subscription no longer suits the gate.
+// errResubscribe means that a subscription prefetches too many or too few messages for the permits
+// that the gate grants.
 var errResubscribe = errors.New("the subscription does not suit the gate")
 
-// SetLongestWait sets how long a message may wait at the gate. Tests call it before Consume.
+// SetMaxPermitWait overrides defaultMaxPermitWait. Tests call it before Consume.
 func (c *Subscriber) SetLongestWait(d time.Duration) { c.maxPermitWait = d }
 
-// choosePrefetch fits a new subscription to the gate.
+// choosePrefetch sets the prefetch count and time limits of a new subscription from the gate's
+// state.
 func (c *Subscriber) choosePrefetch(s *subscription) {
 	config, state := &c.config, c.config.Gate.State()
 	s.prefetch, s.maxPermitWait, s.maxPrefetchWindow = config.Prefetch, c.maxPermitWait, maxPrefetchWindow
@@ -53,7 +56,7 @@ func (c *Subscriber) choosePrefetch(s *subscription) {
 			return int(min(max(in/state.PermitInterval, 1), time.Duration(config.Prefetch)))
 		}
 		s.prefetch = permits(prefetchWindow)
-		if c.slowHandlers || s.singleActive { // it also needs messages for the running handlers
+		if c.slowHandlers || s.singleActive { // messages in running handlers also use up the prefetch
 			s.prefetch = max(s.prefetch, min(s.prefetch+config.Concurrency, permits(s.maxPermitWait/2)))
 			s.maxPrefetchWindow = max(maxPrefetchWindow, s.maxPermitWait*3/4)
 		}
@@ -63,11 +66,10 @@ func (c *Subscriber) choosePrefetch(s *subscription) {
 		s.prefetch = max(s.prefetch, config.Concurrency)
 	case state.Tripped || state.PermitInterval > maxPrefetchWindow:
 		s.prefetch, s.oneShot = 1, true
-		s.delayedAcks.enable() // or the broker would send a second message
+		s.delayedAcks.enable() // an ack would make the broker send a second message
 	}
 }
 
-// getsPermitsSoon reports whether the subscription's messages get their turns soon.
 func (s *subscription) getsPermitsSoon(state gate.State) bool {
 	switch {
 	case s.oneShot:
@@ -78,15 +80,17 @@ func (s *subscription) getsPermitsSoon(state gate.State) bool {
 	return !state.Tripped && state.PermitInterval <= s.maxPrefetchWindow/time.Duration(s.prefetch)
 }
 
-// mustStaySubscribed reports whether the subscription must be kept even if it does not suit the gate. The broker
-// could delete a temporary queue, or hand a queue to the next single active consumer, which would
-// call the dependency again.
+// mustStaySubscribed reports whether the subscription must be kept even if its messages get no
+// permits. After a cancel, the broker could delete a temporary queue. It could also activate the
+// next single active consumer, whose handlers would call the service whose outage tripped the
+// breaker.
 func (s *subscription) mustStaySubscribed(state gate.State) bool {
 	return !s.draining && (s.mayAutoDelete || s.singleActive && state.Tripped && !s.oneShot)
 }
 
-// dispatchAndResubscribe handles messages until running ends or a subscription fails, and replaces the subscription
-// as the gate requires. It takes and returns the current subscription, which can be nil.
+// dispatchAndResubscribe handles messages until active ends or a subscription fails. It replaces
+// the subscription when the prefetch count no longer fits the gate. It takes and returns the
+// current subscription, which can be nil.
 func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epoch, s *subscription) (_ *subscription, err error) {
 	for err == nil && active.Err() == nil {
 		if s == nil {
@@ -96,7 +100,7 @@ func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epo
 		switch err = c.dispatch(active, s); {
 		case !errors.Is(err, errResubscribe):
 		case s.mustStaySubscribed(c.config.Gate.State()):
-			c.putBack(s) // the broker sends them or others again
+			c.putBack(s) // the subscription stays, so the broker refills its prefetch
 			err = nil
 		default:
 			s, err = c.endForResubscribe(ctx, active, s)
@@ -105,9 +109,11 @@ func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epo
 	return s, err
 }
 
-// resubscribe returns a subscription when a handler can start soon, or nil if running ends first. If
-// the connection has no channel left, it waits for those of its earlier subscriptions. An error would
-// make the consumer leave the connection, and end their handlers.
+// resubscribe subscribes when a handler can start soon. It returns nil if active ends first.
+//
+// If the connection has reached channel_max, resubscribe waits for earlier subscriptions to close
+// their channels. Returning the error would move the consumer to another connection, and cancel the
+// handlers that are still running.
 func (c *Subscriber) resubscribe(ctx, active context.Context, ep *epoch) (*subscription, error) {
 	for busy := time.Now(); ; _ = await.Sleep(active, quietPeriod) {
 		if err := c.waitToSubscribe(active, ep); err != nil || active.Err() != nil {
@@ -123,7 +129,7 @@ func (c *Subscriber) resubscribe(ctx, active context.Context, ep *epoch) (*subsc
 	}
 }
 
-// waitToSubscribe waits without a subscription until a handler can start soon, or ctx ends.
+// waitToSubscribe waits until a handler can start soon, or ctx ends.
 func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 	existing, stop := c.whileQueueExists(ctx, ep.session)
 	defer stop()
@@ -134,7 +140,7 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 		case wait > 0:
 		case len(c.handlerSlots) == cap(c.handlerSlots) || c.inProgress.Load() >= int64(c.config.Prefetch):
 			wait = quietPeriod
-		case c.pause.isPausedNow(ctx, ep.session): // `ladder pause` may have seen no consumer, and returned
+		case c.pause.isPausedNow(ctx, ep.session): // `ladder pause` may already have reported that all consumers stopped
 			wait = c.pause.interval
 		default:
 			return nil
@@ -153,7 +159,8 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 	return nil
 }
 
-// acquirePermit returns a turn for a message that has arrived, or the zero Turn if ctx ends first.
+// acquirePermit waits for a permit for a received message. It returns the zero Permit if ctx ends
+// first.
 func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.Permit, error) {
 	for {
 		permit, state := c.config.Gate.Take()
@@ -161,7 +168,7 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 		case permit.Granted():
 			s.handlersStarted++
 			if s.handlersStarted%s.prefetch == 0 {
-				s.waitedForPermits = 0 // the messages that have waited so far have all started
+				s.waitedForPermits = 0 // a whole batch of prefetched messages has started
 			}
 			return permit, nil
 		case s.waitedForPermits >= s.maxPermitWait || !s.getsPermitsSoon(state) && !s.mustStaySubscribed(state):
@@ -180,9 +187,10 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 	}
 }
 
-// isStarved reports whether the broker sends no more messages, although another handler could
-// start. Handlers that take longer than the supply lasts would otherwise keep the rate down. A single
-// active consumer gains nothing from a second subscription.
+// isStarved reports whether another handler could start, but the prefetch count keeps the broker
+// from sending a message. Slow handlers cause this, and the consumer then needs a second
+// subscription to reach its rate. That would not help a single active consumer, whose second
+// subscription gets nothing.
 func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 	if s.oneShot {
 		return s.handlersStarted > 0
@@ -199,11 +207,12 @@ func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 	return false
 }
 
-// prefetchUsedUp reports whether all messages that the prefetch allows are in running handlers.
+// prefetchUsedUp reports whether all messages that the prefetch count allows are in running
+// handlers.
 func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >= int64(s.prefetch) }
 
-// endForResubscribe starts the messages of a subscription that get a turn soon, and ends it in the background.
-// It returns nil then. After an error, or if running ends first, it returns the subscription.
+// endForResubscribe starts handlers for the prefetched messages that get a permit soon, ends s in
+// the background, and returns nil. After an error, or if active ends first, it returns s instead.
 func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscription) (*subscription, error) {
 	s.delayedAcks.enable()
 	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
@@ -222,14 +231,15 @@ func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscript
 	return nil, nil //nolint:nilnil // see above
 }
 
-// endInBackground ends a subscription in the background. Its acknowledgements must be held. If inOrder is
-// true, its messages are requeued even where that counts a delivery.
+// endInBackground stops and closes a subscription whose acks the caller has delayed. If inOrder is
+// true, unstarted messages are requeued and not republished, even if a requeue counts towards the
+// queue's delivery limit.
 func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrder bool) {
 	started := c.handlersStarted.Load()
 	c.ending.Go(func() {
 		defer s.startShutdownTimersAfter(ctx, c.config.ShutdownTimeout)()
 		c.waitToCancel(ctx, s, started)
-		// If a call fails, the broker requeues the messages.
+		// Errors are ignored, because the broker requeues the messages when the channel closes.
 		if inOrder || ctx.Err() != nil {
 			_ = s.stop(s.contexts.Sending) //nolint:contextcheck // it outlasts ctx, as the handlers do
 		} else {
@@ -239,20 +249,23 @@ func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrd
 	})
 }
 
-// drain is take for a subscription that gets no further messages, because it is cancelled or its
-// acknowledgements are held. It returns nil when it has none left.
+// drain starts handlers for the prefetched messages, and returns nil when none are left. The caller
+// must have stopped further deliveries, by cancelling the subscription or by delaying its acks.
 func (c *Subscriber) drain(ctx context.Context, s *subscription) error {
 	s.draining = true
 	defer func() { s.draining = false }()
 	return c.dispatch(ctx, s)
 }
 
-// waitToCancel waits until a subscription whose acknowledgements are held can be cancelled. One that
-// takes turns waits for its handlers. That ends early if more than started handlers have started,
-// because another subscription gets no messages from a queue with a single active consumer.
+// waitToCancel waits until a subscription with delayed acks can be cancelled. If the queue may have
+// a single active consumer, the handlers must finish first, because a cancel activates the next
+// consumer.
+//
+// The wait ends early if c.handlersStarted grows beyond started. Another subscription is then
+// getting messages, which proves that the queue allows several active consumers.
 func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, started int64) {
 	if !s.oneShot && !s.prefetchUsedUp() {
-		_ = await.Sleep(ctx, quietPeriod) // for deliveries on their way; see cancelThenDrain
+		_ = await.Sleep(ctx, quietPeriod) // let deliveries in flight arrive, or the cancel would requeue them
 	}
 	flushed := time.Now()
 	for s.maybeSingleActive && s.runningHandlers.Load() > 0 && c.handlersStarted.Load() == started && s.contexts.Sending.Err() == nil {
@@ -264,19 +277,20 @@ func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, started 
 	}
 }
 
-// cancelAndPutBack cancels a subscription, and puts back the messages that no handler has started on.
 func (c *Subscriber) cancelAndPutBack(ctx context.Context, s *subscription) error {
 	if err := await.Call(ctx, s.cancelOnce); err != nil {
 		return err
 	}
 	s.resumeAcks()
 	c.putBack(s)
-	return await.Call(ctx, s.stopOnce) // those that a shutdown has kept from being copied
+	return await.Call(ctx, s.stopOnce) // requeues the messages that putBack skipped in a shutdown
 }
 
-// putBack returns the messages that have arrived to their queue, without counting a delivery. Where
-// a requeue could count, they go to the end of the queue as copies. If a shutdown begins meanwhile,
-// the others stay in the subscription, because it may still be consuming and would get them again.
+// putBack returns the unstarted messages to their queue without raising their delivery count. If a
+// requeue could raise the count, putBack republishes them to the end of the queue instead.
+//
+// If a shutdown begins meanwhile, the remaining messages are left in s.toRequeue. The subscription
+// may still be consuming, and would get them again if they were requeued now.
 func (c *Subscriber) putBack(s *subscription) {
 	s.waitedForPermits = 0
 	copying := make(chan struct{}, maxParallelRepublishes)
@@ -291,7 +305,7 @@ func (c *Subscriber) putBack(s *subscription) {
 	for i, raw := range messages {
 		switch {
 		case s.contexts.Channel.Err() != nil:
-			return // the broker has requeued them
+			return // the channel has closed, so the broker has requeued the messages
 		case s.requeueIsFree:
 			_ = raw.Nack(false, true)
 		case !mayCopy():

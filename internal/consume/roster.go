@@ -14,24 +14,23 @@ import (
 )
 
 const (
-	// countInterval is how often a consumer counts those who share its rate.
+	// countInterval is how often a consumer counts the consumers that share its rate limit.
 	countInterval = time.Second
-	// countTTL is how long a count is used. A new consumer waits as long before it uses its share,
-	// because by then all others have either counted it or stopped.
+	// countTTL is how long a count stays valid. A new consumer waits this long before it uses its
+	// share of the rate, because by then every count that does not include it has expired.
 	countTTL = 3 * time.Second
-	// countTimeout is how long the broker gets for a call about the roster.
+	// countTimeout limits each call to the broker.
 	countTimeout = 10 * time.Second
-	// rosterIdleTimeout is how long a consumer stays on the roster without using its share.
+	// A consumer leaves the roster queue when it has not used its share for rosterIdleTimeout.
 	rosterIdleTimeout = 30 * time.Second
-	// rosterExpiry is how long the roster's queue outlasts its last consumer.
-	rosterExpiry = 10 * time.Minute
+	rosterExpiry      = 10 * time.Minute
 )
 
-// A peerCounter tells the gate how many consumers share the queue's rate. Each subscribes to an empty
-// queue while it uses its share, and asks the broker for that queue's number of consumers.
+// A peerCounter tells the gate how many consumers share the queue's rate limit. Each busy consumer
+// subscribes to an extra, empty queue, the roster queue, and polls that queue's consumer count.
 //
-// The consumed queue cannot tell that number. A consumer with a slow rate does not subscribe to it
-// between its turns, and a classic queue also counts those that wait for a single active consumer.
+// The consumer count of the real queue would be wrong. A consumer with a low rate unsubscribes
+// between its messages, and a classic queue also counts the standbys of a single active consumer.
 type peerCounter struct {
 	config *Config
 
@@ -39,7 +38,7 @@ type peerCounter struct {
 	err error
 }
 
-// A membership is the subscription that puts a consumer on the roster.
+// A membership is a consumer's subscription to the roster queue.
 type membership struct {
 	channel    *amqp.Channel
 	deliveries <-chan amqp.Delivery
@@ -49,7 +48,7 @@ func (m *membership) close() { go func() { _ = m.channel.Close() }() }
 
 func (p *peerCounter) rosterQueue() string { return p.config.Marks.Roster() }
 
-// checkAccess returns an error if the broker does not let the consumer join the roster.
+// checkAccess returns an error if the consumer cannot declare and consume the roster queue.
 func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) error {
 	return p.wrapError(on.Do(ctx, func(ch *amqp.Channel) error {
 		_, err := p.subscribe(ch)
@@ -58,7 +57,8 @@ func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) erro
 }
 
 func (p *peerCounter) subscribe(ch *amqp.Channel) (<-chan amqp.Delivery, error) {
-	// A classic queue would stop all consumers while its node is down.
+	// The roster queue is a quorum queue. With a classic queue, no consumer could count, or handle
+	// messages, while the queue's node is down.
 	arguments := amqp.Table{"x-queue-type": "quorum", "x-expires": rosterExpiry.Milliseconds()}
 	if _, err := ch.QueueDeclare(p.rosterQueue(), true, false, false, false, arguments); err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (p *peerCounter) wrapError(err error) error {
 	return fmt.Errorf("ladder: count the consumers that share the RateLimit in queue %s: %w", p.rosterQueue(), session.Explain(err))
 }
 
-// run has the consumer on the roster whenever it uses its share, until ctx ends.
+// run counts the peers whenever the consumer is busy, until ctx ends.
 func (p *peerCounter) run(ctx context.Context, on *session.Session) {
 	defer p.setHealthErr(nil)
 	for ctx.Err() == nil {
@@ -94,7 +94,8 @@ var (
 	errMembershipEnded  = errors.New("the broker has ended the subscription")
 )
 
-// countUntilIdle joins the roster, and counts its consumers until this one has rested.
+// countUntilIdle subscribes to the roster queue and passes its consumer count to the gate, until
+// this consumer has been idle for rosterIdleTimeout.
 func (p *peerCounter) countUntilIdle(ctx context.Context, on *session.Session) error {
 	m, err := callWithCountTimeout(ctx, func() (*membership, error) { return p.join(on) }, (*membership).close)
 	if err != nil {
@@ -117,12 +118,12 @@ func (p *peerCounter) countUntilIdle(ctx context.Context, on *session.Session) e
 			return err
 		case q.Consumers > 0:
 			if q.Consumers == 1 && from.After(asked) {
-				from = asked // nobody has to learn of this one
+				from = asked // a consumer without peers need not wait until they have counted it
 			}
 			counted = asked
 			p.setHealthErr(nil)
 			p.config.Gate.SetShare(q.Consumers, from, asked.Add(countTTL))
-		case time.Since(counted) > countTTL: // 0 is the answer of a slow queue, or one without a leader
+		case time.Since(counted) > countTTL: // a queue that is slow or has no leader reports 0 consumers
 			p.setHealthErr(p.wrapError(errCountUnavailable))
 		}
 		if err := m.wait(ctx, countInterval); err != nil {
@@ -144,7 +145,8 @@ func (p *peerCounter) join(on *session.Session) (*membership, error) {
 	return m, err
 }
 
-// callWithCountTimeout is within, for at most countTimeout. Unlike a call on the session, it never ends that.
+// callWithCountTimeout waits at most countTimeout for call, and passes a late result to discard.
+// Unlike Session.Call, it leaves the connection open after a timeout.
 func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
@@ -155,7 +157,7 @@ func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), d
 	return value, err
 }
 
-// wait waits for d, and drops messages that somebody has sent to the roster's queue.
+// wait sleeps for d, and drops any messages that arrive from the roster queue.
 func (m *membership) wait(ctx context.Context, d time.Duration) error {
 	for over := time.After(d); ; {
 		select {
@@ -171,7 +173,7 @@ func (m *membership) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// setHealthErr stores why the consumer cannot count, or nil. It logs the first error in a row.
+// setHealthErr stores why counting fails, or nil. It logs only the first of consecutive errors.
 func (p *peerCounter) setHealthErr(err error) {
 	p.mu.Lock()
 	isFirst := err != nil && p.err == nil

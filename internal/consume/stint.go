@@ -10,13 +10,14 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A epoch lasts from the declaration of the queue to the next failure or change of a pause. It has
-// one subscription, unless the gate needs others.
+// An epoch is a period of consuming on one session. It begins with the declaration of the queue,
+// and ends with a failure, a pause, a resume or a move to another connection. Under a rate limit or
+// a tripped circuit breaker, one epoch can have many subscriptions.
 type epoch struct {
 	session   *session.Session
 	queueInfo declare.Facts
 	paused    bool
-	initial   *subscription // nil if the queue is paused, or the gate has no turn soon
+	initial   *subscription // nil if the queue is paused, or no handler may start soon
 }
 
 func (ep *epoch) close() {
@@ -25,8 +26,8 @@ func (ep *epoch) close() {
 	}
 }
 
-// callOrDiscard returns the result of a call to the broker, or an error if ctx ends first. It then passes
-// a later result to discard.
+// callOrDiscard returns the result of call, or an error if ctx ends first. If call succeeds after
+// ctx has ended, its result is passed to discard.
 func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", session.ErrNotConnected, ctx.Err())
@@ -53,7 +54,8 @@ func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard 
 	}
 }
 
-// startEpoch begins a stint when the session has time for it.
+// startEpoch calls declareAndSubscribe, within the session's limit on consumers that start at the
+// same time.
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
 	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
 		done, err := on.Admit(ctx)
@@ -66,7 +68,6 @@ func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoc
 	return ep, c.replaceTransientRefusal(err)
 }
 
-// declareAndSubscribe declares and binds what the consumer needs, and subscribes to its queue.
 func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session) (ep *epoch, err error) {
 	setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 	defer cancel()
@@ -90,7 +91,7 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 	return ep, err
 }
 
-// subscribe returns a further subscription of a stint.
+// subscribe opens another subscription in a running epoch.
 func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
 	s, err := callOrDiscard(ctx, func() (*subscription, error) {
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
@@ -100,7 +101,8 @@ func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, e
 	return s, c.replaceTransientRefusal(err)
 }
 
-// openSubscription returns a subscription that suits the gate. setup limits the calls to the broker.
+// openSubscription subscribes to the queue. ctx lasts until the consumer shuts down, and setup
+// limits the calls to the broker.
 func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*subscription, error) {
 	s := newSubscription(ep.queueInfo, ep.session.Version())
 	s.mayAutoDelete = c.mayAutoDelete(ep)
@@ -115,14 +117,16 @@ func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*s
 	return s, nil
 }
 
-// mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A passive
-// consumer cannot see that. It assumes so for a classic queue, because only those can be auto-delete.
+// mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A
+// passive consumer does not know the queue's properties, so it assumes this of every classic queue.
+// Other queue types cannot be auto-delete.
 func (c *Subscriber) mayAutoDelete(ep *epoch) bool {
 	return ep.queueInfo.Temporary || c.config.Passive && ep.queueInfo.Classic
 }
 
-// runEpoch goes through a stint, but starts no handler before start is closed. It returns the last
-// subscription, if there is one. If staying ends before ctx, the error can be errRejoinDue.
+// runEpoch waits until start is closed, and then handles messages or waits out a pause. It returns
+// the last subscription, if there is one. untilRejoin ends when the consumer should move back to
+// the shared connection, and the error is then errRejoinDue.
 func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	epochCtx, end := context.WithCancel(ctx)
 	defer end()

@@ -12,24 +12,24 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// Suspects are messages that came back several times because their consumer's connection ended. One
-// of them may kill the process. RabbitMQ counts each end for all messages that the consumer had, so
-// with a delivery limit, good messages would follow the deadly one into the failed queue. The
-// consumer therefore handles suspects one after another, those with the lowest count first. The
-// good ones are acknowledged before they reach the limit, and the deadly one reaches it alone.
+// poisonCandidates holds messages that were redelivered many times. One of them may be a poison
+// message, which crashes the process. Each crash raises the delivery count of all prefetched
+// messages, so good messages would reach the delivery limit together with the poison message.
+//
+// The consumer therefore handles the candidates one at a time, lowest count first. The good
+// messages are then acked in time, and only the poison message reaches the limit.
 type poisonCandidates struct {
-	minDeliveryCount int64 // the x-delivery-count that makes a message a suspect: half of the queue's limit
+	minDeliveryCount int64 // makes a message a candidate; half of the queue's delivery limit
 	waiting          []amqp.Delivery
-	// ready is closed when the next suspect can be handled. It is nil while there is none.
+	// ready is closed when the next candidate may start. It is nil while there is no candidate.
 	ready <-chan struct{}
 }
 
 const (
-	// ackGracePeriod is how long an acknowledgement gets to reach the queue before the next suspect
-	// starts.
+	// ackGracePeriod is how long an ack gets to reach the queue before the next candidate starts.
 	ackGracePeriod = 50 * time.Millisecond
-	// candidateTimeout is how long a suspect keeps the next one waiting. With slower handlers, several run
-	// at a time.
+	// After candidateTimeout, the next candidate starts even if the previous handler is still
+	// running.
 	candidateTimeout = 10 * time.Second
 )
 
@@ -38,8 +38,8 @@ func deliveryCount(raw amqp.Delivery) int64 {
 	return count
 }
 
-// add keeps a message and returns true if it is a suspect. The first one waits a second, so that
-// the others can arrive.
+// add stores a message and returns true if it is a candidate. The first candidate waits a second,
+// so that the others can arrive.
 func (s *poisonCandidates) add(raw amqp.Delivery) bool {
 	if deliveryCount(raw) < s.minDeliveryCount {
 		return false
@@ -53,7 +53,7 @@ func (s *poisonCandidates) add(raw amqp.Delivery) bool {
 	return true
 }
 
-// take returns the next suspect, if there is one. Call settled when it has been settled.
+// take removes and returns the next candidate, if there is one. Call settled after its ack or nack.
 func (s *poisonCandidates) take() (raw amqp.Delivery, settled func(), ok bool) {
 	if len(s.waiting) == 0 {
 		s.ready = nil
@@ -66,8 +66,9 @@ func (s *poisonCandidates) take() (raw amqp.Delivery, settled func(), ok bool) {
 			candidates = append(candidates, i)
 		}
 	}
-	// When the process dies, only the suspects before the deadly one are done. Begin with the last,
-	// next time with the first, and then anywhere, in case several are deadly.
+	// Only the candidates that run before the poison message get acked, so the order changes with
+	// each crash: first backwards, then forwards, and then random, in case there are several poison
+	// messages.
 	var i int
 	switch least - s.minDeliveryCount {
 	case 0:

@@ -24,7 +24,7 @@ func TestPoisonCandidatesStartOneAtATime(t *testing.T) {
 		}
 
 		// The lowest count is first. The order within a count alternates, so that no good message
-		// stays behind the deadly one.
+		// stays behind the poison message.
 		for _, want := range []struct {
 			id    string
 			after time.Duration

@@ -11,17 +11,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Some refusals end when another program acts. The errors in this file replace them, so that they
-// neither end a Subscriber nor suggest a repair.
-
-// replaceTransientRefusal returns the reason to wait if a refusal is one, and otherwise err.
+// replaceTransientRefusal replaces two errors of the broker that only another program can resolve:
+// the queue has an exclusive consumer, or its owner has yet to declare it. The new errors wrap
+// nothing, so the Subscriber keeps retrying and its log suggests no repair. Other errors are
+// returned unchanged.
 func (c *Subscriber) replaceTransientRefusal(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
 	case !ok:
 		return err
-	// The text ends with "in exclusive use", unless the broker has cut it. A refusal for lack of
-	// permission has "access to" before the queue.
+	// Match the start of the text, because the broker may truncate the final "in exclusive use". A
+	// missing permission has the same code, but its text has "access to" before "queue".
 	case refused.Code == amqp.AccessRefused && strings.HasPrefix(refused.Reason, "ACCESS_REFUSED - queue '"):
 		c.closeBound()
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)
@@ -31,6 +31,6 @@ func (c *Subscriber) replaceTransientRefusal(err error) error {
 	return err
 }
 
-// Bound returns a channel that is closed with that of Ready, or earlier if the queue is bound and
-// only an exclusive consumer is in the way.
+// Bound returns a channel that is closed when the Subscriber is ready, or earlier if the queue is
+// bound but another, exclusive consumer prevents subscribing.
 func (c *Subscriber) Bound() <-chan struct{} { return c.bound }

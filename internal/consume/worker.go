@@ -14,8 +14,8 @@ type Worker struct {
 	Handler Handler
 }
 
-// Handle handles one message in the gate's next turn, which must be due. It settles the message with
-// its Acknowledger.
+// Handle handles one message, and settles it through raw.Acknowledger. Call it only when the gate
+// has a permit available.
 func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) {
 	permit, _ := w.Gate.Take()
 	defer permit.Abandon()

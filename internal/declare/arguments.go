@@ -9,8 +9,8 @@ import (
 // were requeued often.
 const NoDeliveryLimit = int64(math.MaxInt32)
 
-// ConsumerArguments adds the defaults to the arguments of a queue that a consumer uses: its own or
-// its failed queue.
+// ConsumerArguments adds the defaults to the arguments of a consumer's queue, or of its queue for
+// failed messages.
 func ConsumerArguments(defaultType string, given map[string]any) map[string]any {
 	arguments := map[string]any{"x-queue-type": defaultType}
 	maps.Copy(arguments, given)
@@ -20,9 +20,9 @@ func ConsumerArguments(defaultType string, given map[string]any) map[string]any 
 	return arguments
 }
 
-// FailedArguments returns the arguments of a new failed queue. If a policy limits its length, it
-// refuses messages instead of dropping the oldest. They then wait in the ladder. No argument
-// protects it from other policies, such as one with expires.
+// FailedQueueArguments returns the arguments of a new queue for failed messages. If a policy limits
+// its length, the queue rejects new messages instead of dropping the oldest, and the rejected
+// messages wait in the ladder. No argument protects the queue from other policies, such as expires.
 func FailedArguments() map[string]any {
 	return ConsumerArguments("quorum", map[string]any{"x-overflow": "reject-publish"})
 }

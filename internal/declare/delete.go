@@ -21,7 +21,8 @@ func DeleteQueue(ch *amqp.Channel, name string) Step {
 	})
 }
 
-// DeleteEmptyQueue deletes a queue that was just empty, and fails if it no longer was.
+// DeleteEmptyQueue deletes a queue that the caller has just found empty. If messages have arrived
+// since, they are lost, and the step returns an error.
 func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
 	return Named("delete queue "+name, func() error {
 		lost, err := ch.QueueDelete(name, false, false, false)
@@ -32,8 +33,9 @@ func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
 	})
 }
 
-// CheckUnbound returns bound if one of the exchanges has a binding. It deletes each "if unused",
-// which succeeds for a missing exchange. A passive declaration would close the channel.
+// CheckUnbound returns errBound if one of the exchanges has a binding. It tests this by deleting
+// each exchange with if-unused, which also succeeds for a missing exchange. A passive declaration
+// of a missing exchange would close the channel.
 func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, errBound error) error {
 	var steps []Step
 	for _, name := range exchanges {
@@ -48,8 +50,8 @@ func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, err
 
 var errPartlyRemoved = errors.New("parts of the ladder may be deleted, and `ladder declare` restores them")
 
-// PartlyRemoved adds the remedy, once, to the error of a removal that has begun to delete. It
-// returns nil for nil.
+// WrapPartlyRemoved adds to err how to restore a partly deleted ladder, unless err already says so.
+// It returns nil for nil.
 func PartlyRemoved(err error) error {
 	if err == nil || errors.Is(err, errPartlyRemoved) {
 		return err
@@ -57,8 +59,8 @@ func PartlyRemoved(err error) error {
 	return fmt.Errorf("%w; %w", err, errPartlyRemoved)
 }
 
-// JournalStays adds the remedy to the error of a removal that has deleted all but the journal. It
-// returns nil for nil.
+// WrapJournalRemains adds to err that the ladder was deleted except for its journal. It returns nil
+// for nil.
 func JournalStays(err error) error {
 	if err == nil {
 		return nil

@@ -9,16 +9,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// An Examiner declares a consumer's queue, and learns its facts. The broker logs an error for each
-// wrong guess, so the Examiner begins with what it has learned before.
+// An Examiner declares a consumer's queue. If the queue exists with other arguments, the Examiner
+// discovers them by guessing. The broker logs an error for each wrong guess, so the Examiner starts
+// with the guess that was last accepted.
 type Examiner struct {
 	queue     string
 	arguments map[string]any
 
 	mu           sync.Mutex
-	foreign      bool   // the queue has differed from arguments
-	lastAccepted *guess // the one that was right, or nil
-	undisclosed  bool   // the broker does not tell the arguments
+	foreign      bool   // see IsForeign
+	lastAccepted *guess // can be nil
+	undisclosed  bool   // the broker's errors do not reveal the queue's arguments
 }
 
 // NewExaminer returns the examiner of a queue that the consumer would declare with the arguments.
@@ -26,16 +27,17 @@ func NewExaminer(queue string, arguments map[string]any) *Examiner {
 	return &Examiner{queue: queue, arguments: arguments}
 }
 
-// IsForeign reports whether the queue has ever differed from what the consumer would declare.
+// IsForeign reports whether the queue has ever differed from what the consumer would declare, which
+// means that another program owns it.
 func (e *Examiner) IsForeign() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.foreign
 }
 
-// Examine returns the facts of the queue. It declares a missing queue, unless that is another
-// program's: its bindings would be missing, and the broker would refuse its next declaration. The
-// error is then that of Gone.
+// Examine returns the queue's properties, and declares the queue if it is missing. For a missing
+// foreign queue it returns QueueGoneError instead: a queue created here would lack the owner's
+// bindings, and the broker would refuse the owner's next declaration.
 func (e *Examiner) Examine(ctx context.Context, on *session.Session) (Facts, error) {
 	e.mu.Lock()
 	foreign, undisclosed, g := e.foreign, e.undisclosed, guess{arguments: e.arguments}

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Facts are what AMQP reveals about a queue that others may have declared.
+// QueueInfo is what AMQP reveals about a queue that another program may have declared.
 type Facts struct {
 	Arguments amqp.Table // nil if unknown
 	// Temporary is true if the queue is known to be auto-delete, to expire, or not to be durable.
@@ -24,8 +24,8 @@ type Facts struct {
 // SingleActive is the argument of a queue that has one active consumer at a time.
 const SingleActive = "x-single-active-consumer"
 
-// Learn returns the facts of a queue. arguments is the first guess, which it modifies.
-// mute is true if the broker does not tell.
+// DiscoverQueue finds out a queue's properties. arguments is the first guess, and is modified.
+// undisclosed is true if the broker refuses a guess without naming a difference.
 //
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.
@@ -37,33 +37,36 @@ func Learn(ctx context.Context, on *session.Session, queue string, arguments map
 	return g.discover(ctx, on, queue, on.Pipeline(ctx, g.compareRequest(queue)))
 }
 
-// A guess is what a queue may have been declared with.
+// A guess is a set of arguments and flags that a queue may have been declared with.
 type guess struct {
 	arguments             map[string]any
 	transient, autoDelete bool
 }
 
-// discover corrects the guess until the broker accepts it. answer is its answer to the guess so far.
+// discover corrects the guess until the broker accepts it. reply is the result of declaring the
+// queue with the current guess.
 func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ Facts, undisclosed bool) {
-	// RabbitMQ 4.3.6 closes the connection if it has to cut a character in two to shorten its error.
+	// RabbitMQ 4.3.6 closes the connection if it truncates an error text in the middle of a
+	// multi-byte character.
 	if !isASCII(queue) {
 		return Facts{}, false
 	}
-	reported := map[string]any{} // the values that the broker has named
-	for range 32 {               // a queue has fewer arguments
+	reported := map[string]any{} // the values from the broker's errors
+	for range 32 {               // more than the number of arguments of any queue
 		if reply == nil {
 			return g.queueInfo(), false
 		}
 		argument, _, got, ok := Difference(reply)
 		if undisclosed = !ok; undisclosed || !g.correct(argument, got, reported) {
-			break // whatever it was, the consumer can do without
+			break // give up: the consumer also works without knowing the arguments
 		}
 		reply = on.Pipeline(ctx, g.compareRequest(queue))
 	}
 	return Facts{Temporary: g.transient || g.autoDelete}, undisclosed
 }
 
-// correct takes the broker's value of an argument or property. It returns false if that is of no use.
+// correct sets an argument or flag of the guess to got, the value on the broker. It returns false
+// if the value is missing or unsupported.
 func (g *guess) correct(argument, got string, reported map[string]any) bool {
 	switch {
 	case argument == "durable":
@@ -86,7 +89,6 @@ func (g *guess) correct(argument, got string, reported map[string]any) bool {
 	return true
 }
 
-// queueInfo returns those of a queue for which the guess is right.
 func (g *guess) queueInfo() Facts {
 	return Facts{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
 }
@@ -95,7 +97,6 @@ func (g *guess) temporary() bool {
 	return g.transient || g.autoDelete || g.arguments["x-expires"] != nil
 }
 
-// declareRequest returns the request that declares a queue.
 func (g *guess) declareRequest(queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		_, err := ch.QueueDeclare(queue, !g.transient, g.autoDelete, false, noWait, g.arguments)
@@ -103,7 +104,8 @@ func (g *guess) declareRequest(queue string) session.Request {
 	}
 }
 
-// compareRequest returns a declaration that cannot create the queue.
+// compareRequest returns a declaration that compares the guess with an existing queue, but cannot
+// create a queue.
 func (g *guess) compareRequest(queue string) session.Request {
 	invalid := *g
 	invalid.arguments = map[string]any{}
@@ -116,12 +118,12 @@ func isASCII(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII })
 }
 
-// noCreateArgument is an argument that RabbitMQ does not compare if the queue exists. If it does not,
-// its value is invalid, and so learning never creates a queue.
+// noCreateArgument is a stream argument that RabbitMQ ignores for an existing queue, but validates
+// for a new one. With an invalid value, it keeps a declaration from creating the queue.
 const noCreateArgument = "x-max-age"
 
-// parseArgumentValue returns the value on the broker with its type. got shows an empty text as two quotation
-// marks.
+// parseArgumentValue converts a value from the broker's error text to the argument's type. In got,
+// an empty string is written as two quotation marks.
 func parseArgumentValue(argument, got string) any {
 	number, err := strconv.ParseInt(got, 10, 64)
 	switch {

@@ -10,8 +10,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Together makes requests in one round trip. If the broker refuses one, it calls apart, which does
-// the same step by step, so that its error can name the object. what names the whole.
+// Batch sends requests in one round trip. If the broker refuses one, Batch calls oneByOne, which
+// must repeat the requests separately, so that its error can name the object. Other errors are
+// prefixed with what.
 func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
@@ -20,7 +21,8 @@ func Together(ctx context.Context, on *session.Session, what string, requests []
 	return During(what, err)
 }
 
-// During adds to the error of a call what that does. It returns nil for nil.
+// WrapError prefixes err with the operation that failed, such as "bind queue mailer". It returns
+// nil for nil.
 func During(what string, err error) error {
 	if err == nil {
 		return nil
@@ -28,8 +30,8 @@ func During(what string, err error) error {
 	return fmt.Errorf("ladder: %s: %w", what, session.Explain(err))
 }
 
-// ForEach calls f for each destination. Each call has its own channel, because the broker closes that
-// if it refuses one, for example because of a topic permission.
+// ForEach calls f for each destination. Each call gets its own channel, because the broker closes
+// the channel when it refuses a call, for example because of a topic permission.
 func ForEach(ctx context.Context, on *session.Session, destinations []string, f func(*amqp.Channel, string) error) error {
 	var errs []error
 	for _, destination := range destinations {
@@ -38,7 +40,7 @@ func ForEach(ctx context.Context, on *session.Session, destinations []string, f 
 	return errors.Join(errs...)
 }
 
-// Binding returns the request that binds a queue.
+// BindRequest returns the request that binds a queue.
 func Binding(exchange, key, queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error { return ch.QueueBind(queue, key, exchange, noWait, nil) }
 }

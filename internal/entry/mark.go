@@ -11,29 +11,33 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Mark stores one bit on the broker. It is an internal fanout exchange that is bound to itself.
-// Operators set the marks of a pause in another way, so that they can expire.
+// A Mark is the name of a marker exchange, which stores one bit on the broker: the mark is set
+// while the exchange exists. The exchange is an internal fanout that is bound to itself. The marks
+// of a pause with an end time are bound to an expiring queue instead.
 type Mark string
 
-// Exists reports whether the mark is set. The broker logs an error if that was not expected.
+// Exists reports whether the mark is set. expected is the caller's guess, and the broker logs an
+// error if the guess is wrong.
 //
-// AMQP answers questions by refusing a call. A passive declaration is refused for a missing
-// exchange, and a deletion "if unused" for one that has a binding.
+// AMQP has no query for this, so Exists makes a call that fails only for a wrong guess. A passive
+// declaration fails for a missing exchange, and a deletion with if-unused fails for an exchange
+// with a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
 	exists, err := m.check(ctx, on.Pipeline, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {
-		return m.check(ctx, on.Pipeline, true) // that needs no configure permission
+		return m.check(ctx, on.Pipeline, true) // a passive declaration needs no configure permission
 	}
 	return exists, err
 }
 
-// Peek is like Exists, but waits for a slow broker instead of ending the session. Unless the mark
-// is expected, it needs configure permission.
+// Peek is like Exists, but never closes the connection because the broker is slow. If expected is
+// false, it needs configure permission.
 func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
 	return m.check(ctx, on.PipelineBestEffort, expected)
 }
 
-// Is returns the request that the broker refuses unless the mark is as expected.
+// Is returns a request that asserts that the mark is set, if expected is true, or else that it is
+// not set.
 func (m Mark) Is(expected bool) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		if expected {
@@ -43,8 +47,9 @@ func (m Mark) Is(expected bool) session.Request {
 	}
 }
 
-// Refuses reports whether err is the broker's refusal of Is(expected), and not that of another
-// request. It returns false if the broker has cut the name off.
+// Refuses reports whether err is the broker's refusal of the request m.Is(expected), as opposed to
+// another request in the same pipeline. It returns false if the broker has truncated the name in
+// its error.
 func (m Mark) Refuses(err error, expected bool) bool {
 	start := "PRECONDITION_FAILED - exchange '"
 	if expected {
@@ -71,7 +76,7 @@ func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
 			}
 			return ch.ExchangeBind(string(m), "", string(m), false, nil)
 		}))
-		if !errors.Is(err, session.ErrMissing) { // Exists can delete it between the two calls
+		if !errors.Is(err, session.ErrMissing) { // a concurrent Exists can delete the exchange before it is bound
 			break
 		}
 	}

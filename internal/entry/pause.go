@@ -11,12 +11,13 @@ const (
 	hintInfix   = ".echo-paused"
 )
 
-// The arguments that describe a pause. Times have the format of RFC 3339.
+// The details of a pause are stored on the broker as arguments with these keys. Times are in RFC
+// 3339 format.
 const (
-	PausedSince = "since" // of the marks
-	PausedUntil = "until" // of their bindings to the timer
-	PausedBy    = "by"    // of the note
-	PausedWhy   = "note"  // of the note
+	PausedSince = "since" // on the Paused and PauseHint exchanges
+	PausedUntil = "until" // on the bindings from both exchanges to the PauseTimer queue
+	PausedBy    = "by"    // on the PauseNote exchange
+	PausedWhy   = "note"  // on the PauseNote exchange
 )
 
 var (
@@ -24,11 +25,12 @@ var (
 	pausedOrHintRegexp = regexp.MustCompile(`^(.+?)\.(?:level|echo)-paused` + idPattern + `$`)
 )
 
-// Paused exists while the queue's consumers must take no messages.
+// Paused returns the marker exchange that exists while the queue is paused.
 func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
 
-// PauseHint exists whenever [Names.Paused] does: it is set first and cleared last. Passive users have
-// configure permission for "echo-", so they can look for it without an error in the broker's log.
+// PauseHint returns a second marker exchange, which is set before [Names.Paused] and cleared after
+// it. Polling a missing marker without an error in the broker's log needs configure permission.
+// Even users who declare nothing have that permission for the hint, because its name has "echo-".
 func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
 
 // PauseNote names the exchange whose arguments say who has paused the queue, and why.
@@ -37,10 +39,11 @@ func (n Names) PauseNote() string { return n.Ladder + ".pause-note" + n.id }
 // PauseTimer names the empty queue whose expiry ends a pause.
 func (n Names) PauseTimer() string { return n.Ladder + ".pause-timer" + n.id }
 
-// PauseLock names the exclusive queue that an operator holds while it replaces the timer.
+// PauseLock names the exclusive queue that serves as a lock while an operator replaces the
+// PauseTimer queue.
 func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
 
-// TimerOfMark returns the [Names.PauseTimer] that belongs to either mark of a pause, in any ladder.
+// TimerOfMark returns the [Names.PauseTimer] for a Paused or PauseHint exchange of any ladder.
 func TimerOfMark(exchange string) (timer string, ok bool) {
 	if found := pausedOrHintRegexp.FindStringSubmatch(exchange); found != nil {
 		return Names{found[1], found[2]}.PauseTimer(), true
@@ -57,13 +60,14 @@ func ParsePaused(ladder, exchange string) (Names, bool) {
 	return Names{}, false
 }
 
-// CanPause reports whether the marks of a pause have names that work in a virtual host.
+// CanPause reports whether the name of the Paused exchange is short enough to be declared and
+// checked in a virtual host.
 func (n Names) CanPause(vhost string) bool {
 	return len(n.Paused()) <= 255 && CanLookFor(string(n.Paused()), vhost)
 }
 
-// CanLookFor reports whether a passive declaration is safe. RabbitMQ 4.3.6 closes the connection if
-// it has to cut a character in two to shorten its error.
+// CanLookFor reports whether a passive declaration of name is safe. RabbitMQ 4.3.6 truncates a long
+// NOT_FOUND text, and closes the connection if the cut falls inside a multi-byte character.
 func CanLookFor(name, vhost string) bool {
 	return len(name)+len(vhost) <= 200 || !strings.ContainsFunc(name+vhost, func(r rune) bool { return r > unicode.MaxASCII })
 }

@@ -1,5 +1,8 @@
-// Package gate decides when a consumer may start its next handler. It holds back while a dependency
-// is down, and keeps to a rate. It does no I/O, so it also runs on a virtual clock.
+// Package gate decides when a consumer may start its next handler. It combines a rate limiter with
+// a circuit breaker, which trips when handlers report that a dependency is down. A tripped breaker
+// lets only single messages through, called probes, to test whether the dependency is back.
+//
+// The package does no I/O, so it also runs on a virtual clock.
 package gate
 
 import (
@@ -9,53 +12,58 @@ import (
 
 // Config configures a Gate.
 type Config struct {
-	// Interval is the time between two messages of the whole queue, or 0 for no limit.
+	// Interval is the time between two messages across all consumers of the queue, or 0 for no rate
+	// limit.
 	Interval time.Duration
-	// Alone is true on a virtual clock, where no other consumer exists and no timer is late.
-	// Otherwise the gate earns turns only as Share allows.
+	// Alone gives this consumer the whole rate, without calls of SetShare. It is for a virtual
+	// clock, where no other consumer exists and no timer is late.
 	Alone bool
-	// Began and Ended are called in turn when holding back begins and ends, without a lock held.
+	// OnTrip and OnReset are called when the breaker trips and resets. The calls are made in order,
+	// one at a time, and without a lock held.
 	Began func(cause error)
 	Ended func(cause error, lasted time.Duration, why string)
 }
 
-// A Gate gives turns to the handlers of one consumer. It is safe for concurrent use.
+// A Gate grants permits to the handlers of one consumer. It is safe for concurrent use.
 type Gate struct {
 	config      Config
-	permitTaken chan struct{} // holds a token after a turn under a rate
+	permitTaken chan struct{}
 
 	mu           sync.Mutex
 	limiter      rateLimiter
 	breaker      breaker
-	lastProbeID  uint64        // counts them, so that a Turn knows whether it is the current one
-	delayedUntil time.Time     // until when messages have waited on purpose
-	changed      chan struct{} // nil until somebody waits
-	idleTimer    *time.Timer   // ends a hold that has nothing to try
+	lastProbeID  uint64        // probes are numbered from 1
+	delayedUntil time.Time     // messages due by this time were delayed by the gate
+	changed      chan struct{} // State.Changed, created on demand
+	idleTimer    *time.Timer   // calls resetIfIdle while the breaker is tripped
 	stopped      bool
-	callbacks    []func() // calls of Began and Ended that have not returned; the first one runs
+	callbacks    []func() // queued calls of OnTrip and OnReset; the first is running
 }
 
-// New returns an open gate. Its first turn is free.
+// New returns a gate whose first permit is available at once.
 func New(config Config) *Gate {
 	return &Gate{config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1)}
 }
 
-// Unknown is the Wait of a gate that depends on a probe's result, or on the next call of Share.
+// UnknownWait is the value of State.Wait while the gate waits for a probe's result, or for the next
+// call of SetShare.
 const Unknown time.Duration = 1<<63 - 1
 
-// A State says when a gate has its next turn.
+// A State says when a gate grants its next permit.
 type State struct {
-	// Wait is the time until then, or Unknown. Waits of days are capped, so ask again afterwards.
+	// Wait is the time until the next permit, or UnknownWait. A wait of days is capped, so check
+	// the state again after waiting.
 	Wait time.Duration
-	// PermitInterval is the time between two turns of this consumer under the rate, or 0.
+	// PermitInterval is the time between two permits of this consumer, or 0 without a rate limit.
 	PermitInterval time.Duration
-	// Tripped is true while the consumer holds back.
+	// Tripped is true while the breaker lets only probes through.
 	Tripped bool
-	// Changed is closed when the state may have changed for another reason than time.
+	// Changed is closed when an event, such as a probe's result, may have changed the state.
 	Changed <-chan struct{}
 }
 
-// State returns the state of the gate. It also notes that messages wait on purpose; see Excuses.
+// State returns the state of the gate. If no permit is available, it records the delay for
+// CausedDelay.
 func (g *Gate) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -87,7 +95,8 @@ func (g *Gate) notifyChanged() {
 	}
 }
 
-// Take returns a turn if there is one now. Otherwise it returns the zero Turn, and the state.
+// Take returns a permit if one is available now. Otherwise it returns the zero Permit and the
+// gate's state.
 func (g *Gate) Take() (Permit, State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -111,8 +120,8 @@ func (g *Gate) Take() (Permit, State) {
 	return Permit{gate: g, probeID: g.lastProbeID}, State{}
 }
 
-// CausedDelay reports whether the gate is to blame if a message with this due time is late. The backlog
-// that the gate has caused makes later messages late, too. They are excused until it is gone.
+// CausedDelay reports whether the gate has delayed a message with this due time. A backlog that the
+// gate has caused also delays later messages, so the result stays true until the backlog is gone.
 func (g *Gate) CausedDelay(due time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -123,14 +132,15 @@ func (g *Gate) CausedDelay(due time.Time) bool {
 	return true
 }
 
-// Stop ends a hold, and allows no further one.
+// Stop resets the breaker, and keeps it from tripping again.
 func (g *Gate) Stop() {
 	g.update(func(time.Time) {
 		g.stopped, g.breaker = true, breaker{resetReason: "the consumer stops"}
 	})
 }
 
-// update calls change with the lock held, and then reports a hold that has begun or ended.
+// update calls change with the lock held. If change trips or resets the breaker, update calls
+// OnTrip or OnReset.
 func (g *Gate) update(change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -150,8 +160,8 @@ func (g *Gate) update(change func(now time.Time)) {
 	}
 }
 
-// runCallback makes a call without the lock, after the earlier ones. If one of those is still running,
-// its goroutine makes this one too.
+// runCallback runs call with g.mu released. If another goroutine is already running a callback,
+// runCallback only queues call for that goroutine, which keeps the callbacks in order.
 func (g *Gate) runCallback(call func()) {
 	if g.callbacks = append(g.callbacks, call); len(g.callbacks) > 1 {
 		return
@@ -167,8 +177,8 @@ func (g *Gate) runCallback(call func()) {
 	}
 }
 
-// idleTimeout is how long a probe's turn stays unused before the hold ends. The queue is then empty,
-// and nothing would tell a consumer of a quiet queue that its dependency is back.
+// idleTimeout is how long a tripped breaker waits for a message to probe with, before it resets
+// itself. On an empty queue, it would otherwise stay tripped forever.
 const idleTimeout = 5 * time.Minute
 
 func (g *Gate) setIdleTimer(on bool) {
@@ -182,7 +192,7 @@ func (g *Gate) setIdleTimer(on bool) {
 
 func (g *Gate) resetIfIdle(now time.Time) {
 	if g.waitTime(now) == 0 && now.Sub(g.breaker.nextProbeAt) >= idleTimeout && now.Sub(g.limiter.lastInDebt) >= idleTimeout {
-		// With the streak, it closes again at once if the outage goes on.
+		// Keep the failure count, so that the breaker trips again at once if the outage goes on.
 		g.breaker = breaker{failures: g.breaker.failures, resetReason: "no message to probe with"}
 	}
 	g.setIdleTimer(g.breaker.tripped())

@@ -42,13 +42,13 @@ func TestResultsFromBeforeTheBreakerTripped(t *testing.T) {
 		first, failing, succeeding := take(t, g), take(t, g), take(t, g)
 		assert.True(t, first.Unavailable("a", time.Minute, errDown))
 		succeeding.Available()
-		assert.Equal(t, time.Minute, g.State().Wait, "an older success does not end the hold")
+		assert.Equal(t, time.Minute, g.State().Wait, "an older success does not reset the breaker")
 		assert.False(t, failing.Unavailable("b", 2*time.Minute, errDown))
 		assert.Equal(t, 2*time.Minute, g.State().Wait)
 		g.Stop()
 		assert.Equal(t, []string{"began", "ended after 0s"}, events)
 		failing.Unavailable("c", time.Minute, errDown)
-		assert.Len(t, events, 2, "a handler that outlasts Run begins no hold")
+		assert.Len(t, events, 2, "a handler that outlasts Run does not trip the breaker")
 	})
 }
 
@@ -112,7 +112,7 @@ func TestNoPermitsAreEarnedWithoutAShare(t *testing.T) {
 	})
 }
 
-// TestConsumersStayWithinTheirRate lets consumers take turns with timers that are late.
+// TestConsumersStayWithinTheirRate lets consumers take permits with timers that are late.
 func TestConsumersStayWithinTheirRate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
@@ -144,7 +144,7 @@ func TestConsumersStayWithinTheirRate(t *testing.T) {
 		for i, at := range permits {
 			end, _ := slices.BinarySearch(permits, at+rateWindow)
 			if end-i > 10*perSecond+consumers {
-				r.Fatalf("%d turns in the ten seconds from %v", end-i, at)
+				r.Fatalf("%d permits in the ten seconds from %v", end-i, at)
 			}
 		}
 		require.GreaterOrEqual(r, float64(len(permits)), 0.99*30*float64(perSecond)-1)

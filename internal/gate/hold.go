@@ -6,32 +6,36 @@ import (
 )
 
 const (
-	// tripThreshold is the number of results in a row that close the gate.
+	// tripThreshold is the number of consecutive failures that trip the breaker.
 	tripThreshold = 5
-	// minProbeInterval and maxProbeInterval limit the time between two probes, which doubles.
+	// The interval between probes doubles after each failed probe, within these limits.
 	minProbeInterval, maxProbeInterval = time.Second, 30 * time.Second
-	// maxRetryAfter limits the time between two probes that a dependency can ask for, so that a
-	// wrong Retry-After cannot stop a queue for long.
+	// maxRetryAfter caps the wait that a dependency can ask for, so that a wrong Retry-After cannot
+	// stop a queue for long.
 	maxRetryAfter = time.Hour
-	// freeAttemptsPeriod is how long fewer than threshold messages are enough to keep their attempts free.
-	// On an idle queue, a bad message looks just like an outage, and would otherwise never fail.
+	// A failed probe normally does not count towards its message's attempt limit. But if the same
+	// few messages keep failing for freeAttemptsPeriod, they are probably bad, so their attempts
+	// count again. On an idle queue, a bad message looks just like an outage, and would otherwise
+	// be retried forever.
 	freeAttemptsPeriod = time.Hour
 )
 
-// A breaker is the part of a gate that holds back. Its zero value is open.
+// A breaker is a circuit breaker. A failure is a handler's report that its dependency is
+// unavailable. While tripped, the breaker lets one message through at a time, as a probe. The zero
+// value is not tripped.
 type breaker struct {
-	failures    int      // results in a row that said "unavailable"
-	failedIDs   []string // their different messages, up to threshold
-	resetReason string   // why it has opened
+	failures    int      // consecutive failures, up to tripThreshold
+	failedIDs   []string // the distinct IDs of the failed messages, up to tripThreshold
+	resetReason string
 
-	trippedAt      time.Time // when it closed, or zero
-	cause          error     // the result that closed it
+	trippedAt      time.Time // zero unless tripped
+	cause          error     // the failure that tripped the breaker
 	probeInterval  time.Duration
-	nextProbeAt    time.Time // of the next probe
-	runningProbeID uint64    // the one that runs, or 0
+	nextProbeAt    time.Time
+	runningProbeID uint64 // 0 if no probe is running
 
-	lastProbed [2]string // the messages of the last two probes
-	downUntil  time.Time // until when the dependency has said that it is down
+	lastProbed [2]string // the message IDs of the last two failed probes
+	downUntil  time.Time // the end of the outage, according to the dependency's Retry-After
 }
 
 func (b *breaker) tripped() bool { return !b.trippedAt.IsZero() }
@@ -46,7 +50,9 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 	return max(b.nextProbeAt.Sub(now), 0)
 }
 
-// recordFailure takes a result that says "unavailable", and reports whether its attempt counts.
+// recordFailure records the failure of the message with this id, and reports whether it counts
+// towards the message's attempt limit. A positive wait is the dependency's Retry-After, and trips
+// the breaker at once.
 func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.Duration, cause error) (counts bool) {
 	b.failures = min(b.failures+1, tripThreshold)
 	known := slices.Contains(b.failedIDs, id)
@@ -63,7 +69,7 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.
 		b.lastProbed = [2]string{b.lastProbed[1], id}
 		wait = max(wait, b.probeInterval)
 		counts = known && !expected && len(b.failedIDs) < tripThreshold && now.Sub(b.trippedAt) >= freeAttemptsPeriod
-	case b.tripped(): // the handler began before the hold
+	case b.tripped(): // the handler started before the breaker tripped
 	case wait <= 0 && b.failures < tripThreshold:
 		return true
 	default:

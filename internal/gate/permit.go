@@ -2,22 +2,26 @@ package gate
 
 import "time"
 
-// A Permit allows one call of a handler. Its methods tell the gate what came of it.
+// A Permit allows one call of a handler. Its methods report the result to the gate's circuit
+// breaker. A permit granted while the breaker is tripped is a probe: it tests whether the handler's
+// dependency is back.
 type Permit struct {
 	gate    *Gate
-	probeID uint64 // the number of the probe, or 0 if the gate was open
+	probeID uint64 // 0 unless the permit is a probe
 }
 
-// Granted reports whether p is a turn, and not the zero value.
+// Granted reports whether p is not the zero Permit.
 func (p Permit) Granted() bool { return p.gate != nil }
 
-// isRunningProbe reports whether the gate waits for this turn's result. It needs the lock.
+// isRunningProbe reports whether the breaker is waiting for p's result. The caller must hold
+// gate.mu.
 func (p Permit) isRunningProbe() bool {
 	return p.probeID != 0 && p.probeID == p.gate.breaker.runningProbeID
 }
 
-// Available notes a result that says nothing against the dependency. A probe's result ends the
-// hold. Results of handlers that started before the hold are ignored, because its cause is newer.
+// ReportAvailable records that the handler did not find its dependency down. Only a probe resets a
+// tripped breaker. Other handlers started before the breaker tripped, so their results are out of
+// date.
 func (p Permit) Available() {
 	g := p.gate
 	if p.probeID == 0 {
@@ -35,8 +39,8 @@ func (p Permit) Available() {
 	})
 }
 
-// Unavailable notes that the dependency is down, for the time wait if that is positive. It returns
-// true if the attempt counts against the message with this identifier.
+// ReportUnavailable records that the dependency is down. A positive wait says for how long. The
+// result is true if the failure counts towards the attempt limit of the message with this id.
 func (p Permit) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g := p.gate
 	g.update(func(now time.Time) {
@@ -45,11 +49,12 @@ func (p Permit) Unavailable(id string, wait time.Duration, cause error) (counts 
 	return counts
 }
 
-// Probed reports whether the turn was a probe. Call it after Unavailable.
+// WasProbe reports whether the permit was a probe. Call it after ReportUnavailable.
 //
-// skip is how long the message must stay out of its queue to miss the next probe, or 0. It is set
-// for a message that was probed twice in a row and will never use an attempt: its queue may rank it
-// above all others.
+// If skip is positive, the caller must keep the message out of its queue for that long, so that the
+// next probe uses another message. This happens when one message has failed two probes in a row and
+// its attempts will never count. A message with a high priority could otherwise be the only probe
+// forever.
 func (p Permit) Probed() (skip time.Duration, ok bool) {
 	if p.probeID == 0 {
 		return 0, false
@@ -58,14 +63,14 @@ func (p Permit) Probed() (skip time.Duration, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if b := &g.breaker; len(b.failedIDs) == tripThreshold && b.lastProbed[0] == b.lastProbed[1] {
-		const margin = 2 * time.Second // for the next subscription
+		const margin = 2 * time.Second // time for the consumer to subscribe for the next probe
 		skip = max(time.Until(b.nextProbeAt), g.limiter.permitInterval()) + margin
 	}
 	return skip, true
 }
 
-// Abandon ends a turn without a result, so that another probe can start. It does nothing after any
-// other method.
+// Abandon gives up a probe without a result, so that another probe can start. It does nothing if
+// the permit is not a probe, or its result was already reported.
 func (p Permit) Abandon() {
 	if p.probeID == 0 {
 		return
@@ -77,7 +82,7 @@ func (p Permit) Abandon() {
 	})
 }
 
-// Refund gives back a turn in which no handler was called. It does nothing for the zero Turn.
+// Refund gives back a permit for which no handler was called. It does nothing for the zero Permit.
 func (p Permit) Refund() {
 	if p.Granted() {
 		p.gate.update(p.gate.limiter.refund)

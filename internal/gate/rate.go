@@ -2,31 +2,34 @@ package gate
 
 import "time"
 
-// timerSlack is how late a turn can be taken without delaying the next one. Timers are late, and would
-// otherwise keep a high rate far below its limit.
+// timerSlack is how late a permit can be taken without delaying the next permit. Go's timers fire a
+// little late, which would otherwise keep a fast consumer far below its rate limit.
 const timerSlack = 50 * time.Millisecond
 
-// rateWindow is the time in which the turns must stay within the limit in spite of the slack.
+// rateWindow is the period over which the rate limit must hold. To make up for timerSlack, the
+// limiter lengthens its interval by the fraction timerSlack/rateWindow.
 const rateWindow = 10 * time.Second
 
-// maxWaitStep keeps the time until the next turn from overflowing.
+// maxWaitStep caps a duration before it is multiplied by the number of consumers, to prevent an
+// overflow.
 const maxWaitStep = 24 * time.Hour
 
-// A rateLimiter is the part of a gate that keeps to a share of the queue's rate.
+// A rateLimiter keeps one consumer within its share of the queue's rate limit.
 //
-// Each turn is paid for afterwards, with one interval of the queue's time. A consumer among n pays
-// at 1/n of the clock's speed, and only while it is sure that the others count it. Together they
-// therefore never pay faster than the clock, and each is at most one turn ahead.
+// Each permit adds one interval to the consumer's debt, and the next permit is granted when the
+// debt is paid off. Each of n consumers pays off 1/n second per second, and only while it is sure
+// that the others include it in their n. Together they therefore keep to the rate, except that each
+// can be one permit ahead.
 type rateLimiter struct {
-	interval, slack time.Duration // 0 means no limit
+	interval, slack time.Duration // an interval of 0 means no limit
 	alone           bool
 
-	debt       time.Duration // for the last turn; the next one is due at 0
-	updatedAt  time.Time     // when owed was computed
-	lastInDebt time.Time     // when it was last seen above 0
+	debt       time.Duration
+	updatedAt  time.Time // when debt was last computed
+	lastInDebt time.Time // when debt was last seen above 0
 
-	consumers             time.Duration // their number, as a factor
-	shareFrom, shareUntil time.Time     // when the consumer may pay
+	consumers             time.Duration // a count; its type only saves conversions
+	shareFrom, shareUntil time.Time     // debt is paid off only in this period
 }
 
 func newRateLimiter(interval time.Duration, alone bool) rateLimiter {
@@ -37,6 +40,7 @@ func newRateLimiter(interval time.Duration, alone bool) rateLimiter {
 	return r
 }
 
+// advance pays off debt for the time since updatedAt.
 func (r *rateLimiter) advance(now time.Time) {
 	from, until := r.updatedAt, now
 	if !r.alone && r.shareFrom.After(from) {
@@ -74,7 +78,8 @@ func (r *rateLimiter) permitInterval() time.Duration {
 	return min(r.interval, maxWaitStep) * r.consumers
 }
 
-// charge needs a call of wait with the same time.
+// charge adds the debt for one permit. Call waitTime with the same now first, to bring the debt up
+// to date.
 func (r *rateLimiter) charge(now time.Time) {
 	if r.interval > 0 {
 		r.debt, r.lastInDebt = r.debt+r.interval, now
@@ -86,8 +91,8 @@ func (r *rateLimiter) refund(now time.Time) {
 	r.debt -= min(r.interval, max(r.debt, 0))
 }
 
-// SetShare says that the queue's rate is shared by so many consumers, and that all of them count this
-// one between two instants. Outside that time it earns no turns.
+// SetShare sets the number of consumers that share the queue's rate limit, and the period in which
+// the others are known to count this consumer. Outside that period, it earns no permits.
 func (g *Gate) SetShare(consumers int, from, until time.Time) {
 	g.update(func(now time.Time) {
 		g.limiter.advance(now)
@@ -95,7 +100,7 @@ func (g *Gate) SetShare(consumers int, from, until time.Time) {
 	})
 }
 
-// EndShare says that the other consumers may no longer count this one.
+// EndShare ends the period of SetShare now, so that the consumer earns no more permits.
 func (g *Gate) EndShare() {
 	g.update(func(now time.Time) {
 		g.limiter.advance(now)
@@ -103,7 +108,7 @@ func (g *Gate) EndShare() {
 	})
 }
 
-// IdleTime returns for how long the consumer has not needed its share of the rate.
+// IdleTime returns how long the consumer has not used its share of the rate limit.
 func (g *Gate) IdleTime() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -112,5 +117,5 @@ func (g *Gate) IdleTime() time.Duration {
 	return now.Sub(g.limiter.lastInDebt)
 }
 
-// PermitTaken returns a channel that gets a value after a turn, when Rested may have become 0.
+// PermitTaken returns a channel that receives a value when a permit is taken under a rate limit.
 func (g *Gate) PermitTaken() <-chan struct{} { return g.permitTaken }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A consumer that waits for its turn reads the gate's state again whenever it wakes up. The time
+// A consumer that waits for a permit reads the gate's state again whenever it wakes up. The time
 // between two readings need not be a multiple of the number of consumers.
 func TestReadingTheStateDoesNotDelayAPermit(t *testing.T) {
 	t.Parallel()

@@ -4,13 +4,13 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Ladder is what Offered needs of a *ladder.Ladder.
+// A Ladder is the part of *ladder.Ladder that Supported uses.
 type Ladder interface {
 	String() string
 	HoldingQueues() []string
 }
 
-// Offered reports whether a ladder and the broker's version allow holding queues.
+// Supported reports whether a ladder and the broker's version allow holding queues.
 func Offered(l Ladder, s *session.Session) bool {
 	return len(l.HoldingQueues()) > 0 && s.MayHold(l.String())
 }

@@ -9,36 +9,38 @@ import (
 	"time"
 )
 
-// A Schedule gives each of its members one turn in each round. The zero value has no members.
+// A Schedule divides time into rounds, and gives each member one tick per round. The zero value has
+// no members.
 type Schedule struct {
 	mu            sync.Mutex
-	began         time.Time // when the first of the present members joined
-	joins         int       // since then
-	callsPerRound int       // of a round
+	began         time.Time // when a member last joined the empty schedule
+	joins         int       // calls of Join since began
+	callsPerRound int
 }
 
 // A Limit says how long a round takes.
 type Limit struct {
-	Rate     float64       // calls a second, unless the round would take longer than Longest
-	MinRound time.Duration // even with few members
+	Rate     float64 // calls per second of all members together, within the two bounds below
+	MinRound time.Duration
 	MaxRound time.Duration // 0 means no limit
 }
 
-// A Slot is a member's place in a Rota.
+// A Slot is a member's place in a Schedule.
 type Slot struct {
 	schedule *Schedule
 	calls    int
-	phase    float64 // the part of a round that comes before its turn
+	phase    float64 // the position of the member's tick in each round, from 0 to 1
 }
 
-// Join adds a member that makes the given number of calls in each turn, at least one.
+// Join adds a member that makes the given number of calls at each tick. calls must be at least 1.
 func (s *Schedule) Join(calls int) *Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.callsPerRound == 0 {
 		s.began, s.joins = time.Now(), 0
 	}
-	// Multiples of the golden ratio fill a round evenly, however many there are.
+	// The fractional parts of multiples of the golden ratio are evenly spread, for any number of
+	// members.
 	_, phase := math.Modf(float64(s.joins) * math.Phi)
 	s.joins++
 	s.callsPerRound += calls
@@ -52,15 +54,15 @@ func (s *Slot) Leave() {
 	s.schedule.callsPerRound -= s.calls
 }
 
-// Wait waits for the member's next turn, which is at most a round away. It returns the length of that
-// round, or false if ctx has ended.
+// Wait waits for the member's next tick, which is at most a round away, and returns the length of
+// the round. ok is false if ctx has ended.
 func (s *Slot) Wait(ctx context.Context, limit Limit) (round time.Duration, ok bool) {
 	for from := time.Now(); ctx.Err() == nil; {
 		var tick time.Time
 		if tick, round = s.nextTick(from, limit); !tick.After(time.Now()) {
 			return round, true
 		}
-		select { // others can join meanwhile
+		select { // wake up early, because the tick moves when members join or leave
 		case <-time.After(min(time.Until(tick), limit.MinRound)):
 		case <-ctx.Done():
 		}
