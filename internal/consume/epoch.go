@@ -2,7 +2,11 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
@@ -142,4 +146,24 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 		go c.peers.run(epochCtx, ep.session)
 	}
 	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
+}
+
+// replaceTransientRefusal replaces two errors of the broker that only another program can resolve:
+// the queue has an exclusive consumer, or its owner has yet to declare it. The new errors wrap
+// nothing, so the Subscriber keeps retrying and its log suggests no repair. Other errors are
+// returned unchanged.
+func (c *Subscriber) replaceTransientRefusal(err error) error {
+	refused, ok := errors.AsType[*amqp.Error](err)
+	switch {
+	case !ok:
+		return err
+	// Match the start of the text, because the broker may truncate the final "in exclusive use". A
+	// missing permission has the same code, but its text has "access to" before "queue".
+	case refused.Code == amqp.AccessRefused && strings.HasPrefix(refused.Reason, "ACCESS_REFUSED - queue '"):
+		c.closeBound()
+		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)
+	case errors.Is(err, session.ErrMissing) && strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue") && c.config.IsForeign():
+		return declare.QueueGoneError(c.config.Queue)
+	}
+	return err
 }

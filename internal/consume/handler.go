@@ -1,0 +1,47 @@
+package consume
+
+import (
+	"context"
+	"errors"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/gate"
+)
+
+// A Handler handles one message, and acks or nacks it. It calls free when the next handler may
+// start. If permit is the zero Permit, it only republishes the message to the end of its queue.
+type Handler func(contexts Lifetimes, raw amqp.Delivery, permit gate.Permit, free func())
+
+// Lifetimes are the contexts that limit the work on a message.
+type Lifetimes struct {
+	// Running is the context of Consume. It ends when the shutdown begins.
+	Running context.Context
+	// Channel ends with the message's channel. The broker then delivers the message again.
+	Channel context.Context
+	// Handling limits the user's handler, and Sending limits republishing the message afterwards.
+	// Both end with Channel, or shortly before the shutdown timeout. Handling then ends first,
+	// which leaves time to republish.
+	Sending, Handling context.Context
+}
+
+// Interrupted reports whether a handler that returned err was cut short: either Handling has ended,
+// or a shutdown has begun and err is the error of Running.
+func (contexts Lifetimes) Interrupted(err error) (yes bool) {
+	defer func() { _ = recover() }() // an error's methods can panic
+	return contexts.Handling.Err() != nil || contexts.Running.Err() != nil && errors.Is(err, contexts.Running.Err())
+}
+
+// A Worker handles messages without a subscription, for tests on a virtual clock.
+type Worker struct {
+	Gate    *gate.Gate
+	Handler Handler
+}
+
+// Handle handles one message, and settles it through raw.Acknowledger. Call it only when the gate
+// has a permit available.
+func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) {
+	permit, _ := w.Gate.Take()
+	defer permit.Abandon()
+	w.Handler(Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, permit, func() {})
+}
