@@ -55,7 +55,6 @@ func (b *Binder) splitDestinations(destinations []string) (direct, movable []str
 	return direct, movable
 }
 
-// bindEntry declares the entry queue with its bindings, unless the broker has refused that before.
 func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	if b.entryRefused.Load() {
 		return nil
@@ -78,8 +77,7 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 	l, asked := b.ladder, time.Now()
 	isolated, err := b.isIsolated(ctx, on)
 	if errors.Is(err, session.ErrAccessRefused) {
-		// Record the refusal, so that operators can see that this consumer bypasses the entry
-		// queue.
+		// Operators must be able to see that this consumer bypasses the entry queue.
 		_ = b.recordEntryResult(err)
 		return b.bindEach(ctx, on, b.queue, destinations)
 	}
@@ -203,7 +201,6 @@ func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string
 }
 
 const (
-	// defaultRenewInterval is how often a running consumer binds its queue again.
 	defaultRenewInterval = 20 * time.Second
 	// renewalCallsPerSecond limits the broker calls for the renewals of all consumers in a Group.
 	// With many queues or destinations, the interval grows.
@@ -223,8 +220,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		if _, ok := slot.Wait(ctx, stagger.Limit{Rate: renewalCallsPerSecond, MinRound: b.renewInterval}); !ok {
 			return
 		}
-		// Detach from ctx, because a context that ends during a call can close the shared
-		// connection.
+		// Detach from ctx, because cancelling a call closes the shared connection.
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		err := b.bind(setup, on, destinations, b.renewEntry)
 		cancel()
@@ -248,8 +244,7 @@ func (b *Binder) renewalCalls(destinations []string) int {
 	return calls
 }
 
-// renewEntry renews the bindings into and out of the entry queue, which sits in front of the
-// consumer's queue. It declares the entry queue only if it may be missing.
+// renewEntry renews the entry queue's bindings. It declares the queue only if it may be missing.
 func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	if !b.entryExists.Load() {
 		return b.bindEntry(ctx, on)
@@ -260,8 +255,7 @@ func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	return declare.Together(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
 }
 
-// SetBindErr stores why the queue could not be bound, or nil. It logs only the first of consecutive
-// errors.
+// SetBindErr stores the result of binding the queue. It logs only the first of consecutive errors.
 func (b *Binder) NoteBinding(err error) {
 	b.mu.Lock()
 	isFirst := err != nil && b.bindErr == nil

@@ -78,8 +78,7 @@ func (b *Binder) Address() string { return b.entryDestination }
 // HasEntry reports whether the entry queue existed at the last check.
 func (b *Binder) HasEntry() bool { return b.entryExists.Load() }
 
-// DeclareEntry declares the entry queue without binding the consumer's destinations. The ladder
-// must have entry queues.
+// DeclareEntry only declares the entry queue. The ladder must have entry queues.
 func (b *Binder) DeclareEntry(ctx context.Context, on *session.Session) error {
 	return b.declareEntry(ctx, on)
 }
@@ -93,8 +92,7 @@ func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
 // full or `ladder isolate --all` has been run. Other queues stay unmarked, so that earlier versions
 // of this library can share them.
 //
-// Call it before declaring the queue, so that any program that finds the queue also finds the
-// marker exchange.
+// Call it before declaring the queue, so that no program finds the queue without its marker.
 func (b *Binder) Prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
 	// Never isolate a queue that expires, because the bindings of its entry queue would outlive it.
 	if !b.ladderHasEntries() || arguments["x-expires"] != nil {
@@ -123,7 +121,6 @@ func Rejects(arguments map[string]any) bool {
 	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
 }
 
-// isQueueMissing reports whether the queue certainly does not exist.
 func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
 	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.Look(b.queue))), session.ErrMissing)
 }
@@ -135,8 +132,7 @@ func (b *Binder) LookForEntry(ctx context.Context, on *session.Session) error {
 	}))
 }
 
-// UseExistingEntry makes retries use the entry queue if it exists. It is for passive consumers,
-// which declare nothing.
+// UseExistingEntry makes a consumer that declares nothing use the entry queue, if it exists.
 func (b *Binder) Find(ctx context.Context, on *session.Session) error {
 	if !b.ladderHasEntries() {
 		return nil
@@ -183,12 +179,9 @@ func (b *Binder) warnNoEntry(reason error) {
 	})
 }
 
-// The entry queue, a buffer in front of the consumer's queue, is left behind when the broker
-// deletes a temporary queue. A temporary queue therefore gets its entry queue only when a retry
-// needs it.
-
-// DeferEntry postpones declaring the entry queue if temporary is true. Call it before Bind. An
-// existing entry queue stays in use, because retries may be on their way to it.
+// DeferEntry postpones the entry queue of a temporary queue until the first retry, because the
+// entry queue is left behind when the broker deletes the temporary queue. An existing entry queue
+// stays in use, because retries may be on their way to it. Call DeferEntry before Bind.
 func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
 	if temporary && b.ladderHasEntries() {
@@ -207,11 +200,8 @@ func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool)
 }
 
 // WarnIfNotIsolated warns about a temporary queue that blocks the whole ladder when it is full.
-// Call it after Bind.
-//
-// Isolating the queue, which binds its destinations to the entry queue, would prevent that.
-// Consumers do not do so themselves, because the bindings would outlive the queue and fill the
-// parking queue.
+// Consumers do not isolate such a queue, because the entry queue's bindings would outlive it and
+// collect undeliverable messages. Call WarnIfNotIsolated after Bind.
 func (b *Binder) WarnIfExposed(info declare.Facts) {
 	if b.ladderHasEntries() && info.Temporary && Rejects(info.Arguments) && !b.isolated.Load() {
 		b.warnNotIsolatedOnce.Do(func() {
@@ -235,8 +225,7 @@ func (b *Binder) NeedEntry(ctx context.Context, connect func(context.Context) (*
 	}
 }
 
-// An entrySetup is the session.Setup that declares a deferred entry queue. Concurrent retries share
-// one run.
+// An entrySetup declares a deferred entry queue, once for all retries that are waiting.
 type entrySetup struct{ binder *Binder }
 
 // SetUp declares the entry queue, unless the consumer's queue cannot be bound.

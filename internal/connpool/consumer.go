@@ -19,8 +19,7 @@ const (
 	// cannot rejoin. A consumer whose queue fails regularly thus stays on its own connection.
 	DefaultRejoinDelay = 30 * time.Second
 	// faultTTL is how long a consumer remembers a fault that broke its connection.
-	faultTTL = 24 * time.Hour
-	// rejoinTimeout limits the wait for the shared connection to open.
+	faultTTL      = 24 * time.Hour
 	rejoinTimeout = 30 * time.Second
 )
 
@@ -42,8 +41,7 @@ type Consumer struct {
 	cancel  context.CancelFunc
 }
 
-// Join returns a Consumer on the shared connection. It uses open for both shared and own
-// connections.
+// Join returns a Consumer on the shared connection. open is called for each new connection.
 func Join(pool *Shared[*session.Reconnector], open func() *session.Reconnector, minRejoinDelay time.Duration) *Consumer {
 	c := &Consumer{pool: pool, open: open, shared: pool.Join(open), minRejoinDelay: minRejoinDelay}
 	c.ctx, c.cancel = context.WithCancel(context.Background())

@@ -58,8 +58,7 @@ func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard 
 	}
 }
 
-// startEpoch calls declareAndSubscribe, within the session's limit on consumers that start at the
-// same time.
+// startEpoch waits while too many other consumers are starting, and then calls declareAndSubscribe.
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
 	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
 		done, err := on.Admit(ctx)
@@ -95,7 +94,6 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 	return ep, err
 }
 
-// subscribe opens another subscription in a running epoch.
 func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
 	s, err := callOrDiscard(ctx, func() (*subscription, error) {
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)

@@ -38,8 +38,7 @@ type Worker struct {
 	Handler Handler
 }
 
-// Handle handles one message, and settles it through raw.Acknowledger. Call it only when the gate
-// has a permit available.
+// Handle handles and settles one message. The gate must have a permit available.
 func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) {
 	permit, _ := w.Gate.Take()
 	defer permit.Abandon()

@@ -26,8 +26,7 @@ const (
 	markPollIntervals = 3
 	// refusedPollIntervals is the number of poll intervals to wait after ACCESS_REFUSED.
 	refusedPollIntervals = 120
-	// hintTimeout limits a check of the hint. After a timeout, the consumer checks the mark
-	// instead.
+	// If checking the hint takes longer than hintTimeout, the consumer checks the mark instead.
 	hintTimeout = 2 * time.Second
 	// defaultMaxAckDelay limits how long a subscription that is ending delays its acks.
 	defaultMaxAckDelay = 30 * time.Second
@@ -102,7 +101,6 @@ func (w *pauseWatcher) refresh(ctx context.Context, on *session.Session) (paused
 	return paused, err
 }
 
-// warnIfRefused reports whether err is ACCESS_REFUSED, and logs a warning the first time.
 func (w *pauseWatcher) warnIfRefused(err error) bool {
 	if !errors.Is(err, session.ErrAccessRefused) {
 		return false
@@ -212,8 +210,7 @@ func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, un
 	})
 }
 
-// pollUntil calls happened once per interval, and returns a context that ends when the result is
-// true.
+// pollUntil returns a context that ends when happened, called once per interval, returns true.
 func (w *pauseWatcher) pollUntil(ctx context.Context, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	return cancelWhen(ctx, func(ctx context.Context) bool {

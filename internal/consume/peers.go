@@ -14,12 +14,10 @@ import (
 )
 
 const (
-	// countInterval is how often a consumer counts the consumers that share its rate limit.
 	countInterval = time.Second
 	// countTTL is how long a count stays valid. A new consumer waits this long before it uses its
 	// share of the rate, because by then every count that does not include it has expired.
-	countTTL = 3 * time.Second
-	// countTimeout limits each call to the broker.
+	countTTL     = 3 * time.Second
 	countTimeout = 10 * time.Second
 	// A consumer leaves the roster queue when it has not used its share for rosterIdleTimeout.
 	rosterIdleTimeout = 30 * time.Second
@@ -48,7 +46,6 @@ func (m *membership) close() { go func() { _ = m.channel.Close() }() }
 
 func (p *peerCounter) rosterQueue() string { return p.config.Marks.Roster() }
 
-// checkAccess returns an error if the consumer cannot declare and consume the roster queue.
 func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) error {
 	return p.wrapError(on.Do(ctx, func(ch *amqp.Channel) error {
 		_, err := p.subscribe(ch)
@@ -173,7 +170,6 @@ func (m *membership) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// setHealthErr stores why counting fails, or nil. It logs only the first of consecutive errors.
 func (p *peerCounter) setHealthErr(err error) {
 	p.mu.Lock()
 	isFirst := err != nil && p.err == nil

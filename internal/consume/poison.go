@@ -28,8 +28,7 @@ type poisonCandidates struct {
 const (
 	// ackGracePeriod is how long an ack gets to reach the queue before the next candidate starts.
 	ackGracePeriod = 50 * time.Millisecond
-	// After candidateTimeout, the next candidate starts even if the previous handler is still
-	// running.
+	// After candidateTimeout, the next candidate starts even if the previous one is unfinished.
 	candidateTimeout = 10 * time.Second
 )
 
@@ -66,9 +65,8 @@ func (s *poisonCandidates) take() (raw amqp.Delivery, settled func(), ok bool) {
 			candidates = append(candidates, i)
 		}
 	}
-	// Only the candidates that run before the poison message get acked, so the order changes with
-	// each crash: first backwards, then forwards, and then random, in case there are several poison
-	// messages.
+	// Only candidates that run before the poison message get acked, so the order changes with each
+	// crash: backwards, then forwards, then random, in case there are several poison messages.
 	var i int
 	switch least - s.minDeliveryCount {
 	case 0:

@@ -19,8 +19,7 @@ import (
 // subscription that prefetches too much, and unsubscribes between permits if they are rare.
 
 const (
-	// Under a rate limit, a new subscription prefetches as many messages as it gets permits in
-	// prefetchWindow.
+	// Under a rate limit, the prefetch count is the number of permits per prefetchWindow.
 	prefetchWindow = time.Second
 	// A subscription is replaced if its prefetched messages need longer than maxPrefetchWindow to
 	// get their permits.
@@ -36,15 +35,12 @@ const (
 	maxParallelRepublishes = 64
 )
 
-// errResubscribe means that a subscription prefetches too many or too few messages for the permits
-// that the gate grants.
+// errResubscribe means that a subscription's prefetch count no longer fits the supply of permits.
 var errResubscribe = errors.New("the subscription does not suit the gate")
 
 // SetMaxPermitWait overrides defaultMaxPermitWait. Tests call it before Consume.
 func (c *Subscriber) SetLongestWait(d time.Duration) { c.maxPermitWait = d }
 
-// choosePrefetch sets the prefetch count and time limits of a new subscription from the gate's
-// state.
 func (c *Subscriber) choosePrefetch(s *subscription) {
 	config, state := &c.config, c.config.Gate.State()
 	s.prefetch, s.maxPermitWait, s.maxPrefetchWindow = config.Prefetch, c.maxPermitWait, maxPrefetchWindow
@@ -81,9 +77,8 @@ func (s *subscription) getsPermitsSoon(state gate.State) bool {
 }
 
 // mustStaySubscribed reports whether the subscription must be kept even if its messages get no
-// permits. After a cancel, the broker could delete a temporary queue. It could also activate the
-// next single active consumer, whose handlers would call the service whose outage tripped the
-// breaker.
+// permits. After a cancel, the broker could delete a temporary queue, or activate the next single
+// active consumer, which would call the service whose outage tripped the breaker.
 func (s *subscription) mustStaySubscribed(state gate.State) bool {
 	return !s.draining && (s.mayAutoDelete || s.singleActive && state.Tripped && !s.oneShot)
 }
@@ -159,8 +154,7 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 	return nil
 }
 
-// acquirePermit waits for a permit for a received message. It returns the zero Permit if ctx ends
-// first.
+// acquirePermit waits for a permit. It returns the zero Permit if ctx ends first.
 func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.Permit, error) {
 	for {
 		permit, state := c.config.Gate.Take()
@@ -207,8 +201,6 @@ func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 	return false
 }
 
-// prefetchUsedUp reports whether all messages that the prefetch count allows are in running
-// handlers.
 func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >= int64(s.prefetch) }
 
 // endForResubscribe starts handlers for the prefetched messages that get a permit soon, ends s in
@@ -257,9 +249,8 @@ func (c *Subscriber) drain(ctx context.Context, s *subscription) error {
 	return c.dispatch(ctx, s)
 }
 
-// waitToCancel waits until a subscription with delayed acks can be cancelled. If the queue may have
-// a single active consumer, the handlers must finish first, because a cancel activates the next
-// consumer.
+// waitToCancel waits until a subscription with delayed acks can be cancelled. A single active
+// consumer must wait for its handlers, because the cancel activates the next consumer.
 //
 // The wait ends early if c.handlersStarted grows beyond started. Another subscription is then
 // getting messages, which proves that the queue allows several active consumers.

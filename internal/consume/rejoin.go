@@ -12,8 +12,7 @@ import (
 // Consumers share one connection, but a consumer that may have broken it moves to a connection of
 // its own for a while. This file makes such a consumer rejoin the shared connection.
 
-// errRejoinDue means that the consumer should now move its subscription, which is still open, to
-// the shared connection.
+// errRejoinDue means that it is time to rejoin. The old subscription is still open.
 var errRejoinDue = errors.New("it is time to come back to the shared connection")
 
 // runAndRejoin calls runEpoch, and moves to the shared connection when that is due. It opens the

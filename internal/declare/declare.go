@@ -52,8 +52,7 @@ func Together(ctx context.Context, on *session.Session, what string, requests []
 	return During(what, err)
 }
 
-// WrapError prefixes err with the operation that failed, such as "bind queue mailer". It returns
-// nil for nil.
+// WrapError prefixes a non-nil err with the operation that failed, such as "bind queue mailer".
 func During(what string, err error) error {
 	if err == nil {
 		return nil

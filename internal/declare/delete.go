@@ -50,8 +50,7 @@ func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, err
 
 var errPartlyRemoved = errors.New("parts of the ladder may be deleted, and `ladder declare` restores them")
 
-// WrapPartlyRemoved adds to err how to restore a partly deleted ladder, unless err already says so.
-// It returns nil for nil.
+// WrapPartlyRemoved adds advice on restoring a partly deleted ladder to a non-nil err, once.
 func PartlyRemoved(err error) error {
 	if err == nil || errors.Is(err, errPartlyRemoved) {
 		return err
@@ -59,8 +58,7 @@ func PartlyRemoved(err error) error {
 	return fmt.Errorf("%w; %w", err, errPartlyRemoved)
 }
 
-// WrapJournalRemains adds to err that the ladder was deleted except for its journal. It returns nil
-// for nil.
+// WrapJournalRemains adds to a non-nil err that the ladder was deleted except for its journal.
 func JournalStays(err error) error {
 	if err == nil {
 		return nil

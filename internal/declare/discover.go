@@ -48,8 +48,7 @@ type guess struct {
 // discover corrects the guess until the broker accepts it. reply is the result of declaring the
 // queue with the current guess.
 func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ Facts, undisclosed bool) {
-	// RabbitMQ 4.3.6 closes the connection if it truncates an error text in the middle of a
-	// multi-byte character.
+	// RabbitMQ 4.3.6 closes the connection if it truncates an error inside a UTF-8 character.
 	if !isASCII(queue) {
 		return Facts{}, false
 	}
@@ -106,8 +105,7 @@ func (g *guess) declareRequest(queue string) session.Request {
 	}
 }
 
-// compareRequest returns a declaration that compares the guess with an existing queue, but cannot
-// create a queue.
+// compareRequest returns a declaration that tests the guess, but cannot create the queue.
 func (g *guess) compareRequest(queue string) session.Request {
 	invalid := *g
 	invalid.arguments = map[string]any{}

@@ -36,8 +36,7 @@ func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (boo
 	return m.check(ctx, on.PipelineBestEffort, expected)
 }
 
-// Is returns a request that asserts that the mark is set, if expected is true, or else that it is
-// not set.
+// Is returns a request that fails unless the mark's state, true for set, equals expected.
 func (m Mark) Is(expected bool) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		if expected {
@@ -47,9 +46,8 @@ func (m Mark) Is(expected bool) session.Request {
 	}
 }
 
-// Refuses reports whether err is the broker's refusal of the request m.Is(expected), as opposed to
-// another request in the same pipeline. It returns false if the broker has truncated the name in
-// its error.
+// Refuses reports whether err is the broker's refusal of m.Is(expected), and not of another request
+// in the same pipeline. It returns false if the broker has truncated the name in its error.
 func (m Mark) Refuses(err error, expected bool) bool {
 	start := "PRECONDITION_FAILED - exchange '"
 	if expected {

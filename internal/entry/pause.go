@@ -11,8 +11,7 @@ const (
 	hintInfix   = ".echo-paused"
 )
 
-// The details of a pause are stored on the broker as arguments with these keys. Times are in RFC
-// 3339 format.
+// These are the keys of the arguments that describe a pause. Times are in RFC 3339 format.
 const (
 	PausedSince = "since" // on the Paused and PauseHint exchanges
 	PausedUntil = "until" // on the bindings from both exchanges to the PauseTimer queue
@@ -39,8 +38,7 @@ func (n Names) PauseNote() string { return n.Ladder + ".pause-note" + n.id }
 // PauseTimer names the empty queue whose expiry ends a pause.
 func (n Names) PauseTimer() string { return n.Ladder + ".pause-timer" + n.id }
 
-// PauseLock names the exclusive queue that serves as a lock while an operator replaces the
-// PauseTimer queue.
+// PauseLock names the exclusive queue that serves as a lock for replacing the PauseTimer queue.
 func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
 
 // TimerOfMark returns the [Names.PauseTimer] for a Paused or PauseHint exchange of any ladder.

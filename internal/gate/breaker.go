@@ -10,8 +10,7 @@ const (
 	tripThreshold = 5
 	// The interval between probes doubles after each failed probe, within these limits.
 	minProbeInterval, maxProbeInterval = time.Second, 30 * time.Second
-	// maxRetryAfter caps the wait that a dependency can ask for, so that a wrong Retry-After cannot
-	// stop a queue for long.
+	// maxRetryAfter keeps a dependency's wrong Retry-After from stopping a queue for long.
 	maxRetryAfter = time.Hour
 	// A failed probe normally does not count towards its message's attempt limit. But if the same
 	// few messages keep failing for freeAttemptsPeriod, they are probably bad, so their attempts

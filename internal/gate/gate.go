@@ -12,8 +12,7 @@ import (
 
 // Config configures a Gate.
 type Config struct {
-	// Interval is the time between two messages across all consumers of the queue, or 0 for no rate
-	// limit.
+	// Interval is the time between two messages across all consumers, or 0 for no rate limit.
 	Interval time.Duration
 	// Alone gives this consumer the whole rate, without calls of SetShare. It is for a virtual
 	// clock, where no other consumer exists and no timer is late.
@@ -45,8 +44,7 @@ func New(config Config) *Gate {
 	return &Gate{config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1)}
 }
 
-// UnknownWait is the value of State.Wait while the gate waits for a probe's result, or for the next
-// call of SetShare.
+// UnknownWait is State.Wait while the gate waits for a probe's result or a call of SetShare.
 const Unknown time.Duration = 1<<63 - 1
 
 // A State says when a gate grants its next permit.
@@ -62,8 +60,7 @@ type State struct {
 	Changed <-chan struct{}
 }
 
-// State returns the state of the gate. If no permit is available, it records the delay for
-// CausedDelay.
+// State returns the state of the gate. As a side effect, it records any wait for CausedDelay.
 func (g *Gate) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -95,8 +92,7 @@ func (g *Gate) notifyChanged() {
 	}
 }
 
-// Take returns a permit if one is available now. Otherwise it returns the zero Permit and the
-// gate's state.
+// Take returns a permit if one is available now, and otherwise the zero Permit and the state.
 func (g *Gate) Take() (Permit, State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -139,8 +135,7 @@ func (g *Gate) Stop() {
 	})
 }
 
-// update calls change with the lock held. If change trips or resets the breaker, update calls
-// OnTrip or OnReset.
+// update calls change with the lock held, and then OnTrip or OnReset if the breaker has changed.
 func (g *Gate) update(change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -13,15 +13,13 @@ type Permit struct {
 // Granted reports whether p is not the zero Permit.
 func (p Permit) Granted() bool { return p.gate != nil }
 
-// isRunningProbe reports whether the breaker is waiting for p's result. The caller must hold
-// gate.mu.
+// isRunningProbe reports whether the breaker waits for p's result. gate.mu must be locked.
 func (p Permit) isRunningProbe() bool {
 	return p.probeID != 0 && p.probeID == p.gate.breaker.runningProbeID
 }
 
 // ReportAvailable records that the handler did not find its dependency down. Only a probe resets a
-// tripped breaker. Other handlers started before the breaker tripped, so their results are out of
-// date.
+// tripped breaker, because all other handlers started before the breaker tripped.
 func (p Permit) Available() {
 	g := p.gate
 	if p.probeID == 0 {

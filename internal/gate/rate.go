@@ -10,8 +10,7 @@ const timerSlack = 50 * time.Millisecond
 // limiter lengthens its interval by the fraction timerSlack/rateWindow.
 const rateWindow = 10 * time.Second
 
-// maxWaitStep caps a duration before it is multiplied by the number of consumers, to prevent an
-// overflow.
+// maxWaitStep caps a duration, so that multiplying it by the number of consumers cannot overflow.
 const maxWaitStep = 24 * time.Hour
 
 // A rateLimiter keeps one consumer within its share of the queue's rate limit.
@@ -78,8 +77,7 @@ func (r *rateLimiter) permitInterval() time.Duration {
 	return min(r.interval, maxWaitStep) * r.consumers
 }
 
-// charge adds the debt for one permit. Call waitTime with the same now first, to bring the debt up
-// to date.
+// charge adds the debt for one permit. Call waitTime(now) first, to bring the debt up to date.
 func (r *rateLimiter) charge(now time.Time) {
 	if r.interval > 0 {
 		r.debt, r.lastInDebt = r.debt+r.interval, now

@@ -39,8 +39,7 @@ func (s *Schedule) Join(calls int) *Slot {
 	if s.callsPerRound == 0 {
 		s.began, s.joins = time.Now(), 0
 	}
-	// The fractional parts of multiples of the golden ratio are evenly spread, for any number of
-	// members.
+	// Multiples of the golden ratio spread any number of members evenly over a round.
 	_, phase := math.Modf(float64(s.joins) * math.Phi)
 	s.joins++
 	s.callsPerRound += calls
