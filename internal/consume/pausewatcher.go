@@ -112,7 +112,6 @@ func (w *pauseWatcher) warnIfRefused(err error) bool {
 	return true
 }
 
-// untilPaused returns a context that ends when the queue is paused.
 func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (context.Context, context.CancelFunc) {
 	if !w.names.CanPause(on.VHost()) {
 		return context.WithCancel(ctx)
