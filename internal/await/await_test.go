@@ -46,7 +46,7 @@ func TestSleep(t *testing.T) {
 	})
 }
 
-func TestGate(t *testing.T) {
+func TestSignal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -22,8 +22,8 @@ type Config struct {
 
 // A Client sends messages to a broker. Publishers with different setups can share one.
 type Client struct {
-	config Config
-	keeper *session.Reconnector
+	config      Config
+	reconnector *session.Reconnector
 
 	mu      sync.Mutex
 	current *connection // of the last session
@@ -31,34 +31,36 @@ type Client struct {
 
 // New returns a Client, which connects in the background.
 func New(config Config) *Client {
-	return &Client{config: config, keeper: session.NewReconnector(config.Session, config.Logger, config.Events)}
+	return &Client{config: config, reconnector: session.NewReconnector(config.Session, config.Logger, config.Events)}
 }
 
-// ready waits for a connection on which setup has run. It returns an error at once if the broker
+// awaitConnection waits for a connection on which setup has run. It returns an error at once if the broker
 // refuses the connection or setup.
-func (c *Client) ready(ctx context.Context, setup Setup) (*connection, error) {
+func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection, error) {
 	for {
-		s, err := c.keeper.Ready(ctx)
+		s, err := c.reconnector.Ready(ctx)
 		if err != nil {
 			return nil, err
 		}
 		err = s.SetUp(ctx, setup)
 		switch {
 		case err == nil:
-			return c.on(s), nil
+			return c.connectionFor(s), nil
 		case session.Refused(err):
 			return nil, err
 		case !backOff(ctx, 7):
-			return nil, fmt.Errorf("%w: %w", cmp.Or(c.on(s).blocked(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
+			return nil, fmt.Errorf("%w: %w", cmp.Or(c.connectionFor(s).blockedErr(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
 		}
 	}
 }
 
 // Session returns the present session, and waits for one if there is none.
-func (c *Client) Session(ctx context.Context) (*session.Session, error) { return c.keeper.Current(ctx) }
+func (c *Client) Session(ctx context.Context) (*session.Session, error) {
+	return c.reconnector.Current(ctx)
+}
 
-// on returns the connection for a session.
-func (c *Client) on(s *session.Session) *connection {
+// connectionFor returns the connection for a session.
+func (c *Client) connectionFor(s *session.Session) *connection {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.current != nil && c.current.session == s {
@@ -77,15 +79,15 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 	var last error // why the previous attempt failed
 	var nacks nackBackoff
 	for try := 0; backOff(ctx, try); try++ {
-		connection, err := c.ready(ctx, m.Setup)
+		connection, err := c.awaitConnection(ctx, m.Setup)
 		switch {
 		case err != nil && last != nil:
-			return fmt.Errorf("%w: %w", classified(last), err)
+			return fmt.Errorf("%w: %w", withSentinel(last), err)
 		case err != nil:
 			return err
 		}
-		again, err := c.try(ctx, connection.session, m)
-		if !again {
+		retry, err := c.sendWithReauth(ctx, connection.session, m)
+		if !retry {
 			return err
 		}
 		if err != nil {
@@ -100,12 +102,12 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 			try = -1 // backOff adds no wait
 		}
 	}
-	return fmt.Errorf("%w: %w", classified(last), ctx.Err())
+	return fmt.Errorf("%w: %w", withSentinel(last), ctx.Err())
 }
 
-// classified returns err if callers can test for it. Otherwise no connection or channel took the
+// withSentinel returns err if callers can test for it. Otherwise no connection or channel took the
 // message, and classified wraps ErrNotConnected and err, which can be nil.
-func classified(err error) error {
+func withSentinel(err error) error {
 	for _, known := range []error{ErrNacked, ErrUnroutable, ErrBlocked, ErrOutcomeUnknown, session.ErrMissing, session.ErrAccessRefused} {
 		if errors.Is(err, known) {
 			return err
@@ -114,17 +116,17 @@ func classified(err error) error {
 	return session.NotConnected(err)
 }
 
-// try sends a message once, or twice if a new login may have the permission for it. again is true if
+// sendWithReauth sends a message once, or twice if a new login may have the permission for it. again is true if
 // another try can succeed.
-func (c *Client) try(ctx context.Context, s *session.Session, m *Message) (again bool, err error) {
+func (c *Client) sendWithReauth(ctx context.Context, s *session.Session, m *Message) (retry bool, err error) {
 	failed := s.Try(ctx, func(s *session.Session) error {
-		on := c.on(s)
+		conn := c.connectionFor(s)
 		for range 3 { // the exchange can change while its channel opens
-			if again, err = on.try(ctx, m); !again || err != nil {
+			if retry, err = conn.sendOnce(ctx, m); !retry || err != nil {
 				break
 			}
 		}
-		if again {
+		if retry {
 			return session.ErrNotConnected
 		}
 		return err
@@ -152,7 +154,7 @@ func backOff(ctx context.Context, try int) bool {
 // Ready implements Sender.
 func (c *Client) Ready(ctx context.Context, setup Setup) error {
 	for {
-		s, err := c.keeper.Ready(ctx)
+		s, err := c.reconnector.Ready(ctx)
 		if err != nil {
 			return err
 		}
@@ -160,7 +162,7 @@ func (c *Client) Ready(ctx context.Context, setup Setup) error {
 			return nil
 		}
 		short, cancel := context.WithTimeout(ctx, time.Second) // an alarm may begin
-		_, err = c.ready(short, setup)
+		_, err = c.awaitConnection(short, setup)
 		cancel()
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 			return err
@@ -171,7 +173,7 @@ func (c *Client) Ready(ctx context.Context, setup Setup) error {
 // Ping implements Sender.
 func (c *Client) Ping(ctx context.Context, setup Setup) error {
 	for {
-		connection, err := c.ready(ctx, setup)
+		connection, err := c.awaitConnection(ctx, setup)
 		if err != nil {
 			return err
 		}
@@ -182,14 +184,14 @@ func (c *Client) Ping(ctx context.Context, setup Setup) error {
 		select {
 		case <-until:
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", connection.blocked(), ctx.Err())
+			return fmt.Errorf("%w: %w", connection.blockedErr(), ctx.Err())
 		}
 	}
 }
 
 // HealthErr implements Sender.
 func (c *Client) HealthErr(setup Setup) error {
-	s, err := c.keeper.Present()
+	s, err := c.reconnector.Present()
 	if err != nil {
 		return err
 	}
@@ -197,26 +199,26 @@ func (c *Client) HealthErr(setup Setup) error {
 	if err != nil {
 		go func() { _ = s.SetUp(context.Background(), setup) }() // retry it even if no message needs it
 	}
-	return cmp.Or(c.on(s).blocked(), err)
+	return cmp.Or(c.connectionFor(s).blockedErr(), err)
 }
 
-var errDeclaring = errors.New("the connection is being set up")
+var errSetupPending = errors.New("the connection is being set up")
 
 // Healthy implements Sender.
 func (c *Client) Healthy(setup Setup) error {
-	s, err := c.keeper.Present()
+	s, err := c.reconnector.Present()
 	if err != nil {
 		return err
 	}
 	last := s.SetUpErr(setup) // the next run forgets it
 	if s.StartSetUp(setup) {
-		return c.on(s).blocked()
+		return c.connectionFor(s).blockedErr()
 	}
 	if !session.Refused(last) {
-		last = session.NotConnected(cmp.Or(last, errDeclaring))
+		last = session.NotConnected(cmp.Or(last, errSetupPending))
 	}
-	return cmp.Or(c.on(s).blocked(), last)
+	return cmp.Or(c.connectionFor(s).blockedErr(), last)
 }
 
 // Close closes the connection, which ends each Send in progress.
-func (c *Client) Close(ctx context.Context) error { return c.keeper.Close(ctx) }
+func (c *Client) Close(ctx context.Context) error { return c.reconnector.Close(ctx) }

@@ -56,10 +56,10 @@ type Message struct {
 	// Nacked is true if the broker has answered with basic.nack.
 	Nacked bool
 
-	written  time.Time // time of the last attempt
-	spared   bool      // its lane ended once because of another message
-	crashes  int       // how often the broker closed the connection while this was in flight
-	cameBack bool
+	writtenAt          time.Time // time of the last attempt
+	interruptedByOther bool      // its lane ended once because of another message
+	connectionCloses   int       // how often the broker closed the connection while this was in flight
+	returnedBefore     bool
 }
 
 // Begin tells Begun, unless it has been told before. Only the goroutine that sends m may call it.

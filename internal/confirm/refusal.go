@@ -13,9 +13,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// refusalOf returns the broker's error if it closed a channel or the connection because of a
+// asPublishRefusal returns the broker's error if it closed a channel or the connection because of a
 // publish. If the reason was the broker itself or the network, it returns nil.
-func refusalOf(reason error) *amqp.Error {
+func asPublishRefusal(reason error) *amqp.Error {
 	e, ok := errors.AsType[*amqp.Error](reason)
 	if !ok || !e.Server {
 		return nil
@@ -28,44 +28,44 @@ func refusalOf(reason error) *amqp.Error {
 	return nil
 }
 
-// topic matches RabbitMQ's error for a missing topic permission, and finds the routing key. The key
+// topicRefusedPattern matches RabbitMQ's error for a missing topic permission, and finds the routing key. The key
 // can contain quotes.
-var topic = regexp.MustCompile(`(?s)^ACCESS_REFUSED - (?:\w+ )?access to topic '(.*)' in exchange '`)
+var topicRefusedPattern = regexp.MustCompile(`(?s)^ACCESS_REFUSED - (?:\w+ )?access to topic '(.*)' in exchange '`)
 
-// maxReason is the length in bytes to which RabbitMQ truncates its reasons.
-const maxReason = 255
+// maxReasonBytes is the length in bytes to which RabbitMQ truncates its reasons.
+const maxReasonBytes = 255
 
-// names reports whether a refusal names this routing key, and so is certainly about messages with
+// mentionsKey reports whether a refusal names this routing key, and so is certainly about messages with
 // it.
-func names(refused *amqp.Error, key string) bool {
+func mentionsKey(refused *amqp.Error, key string) bool {
 	if refused == nil {
 		return false
 	}
-	found := topic.FindStringSubmatch(refused.Reason)
+	found := topicRefusedPattern.FindStringSubmatch(refused.Reason)
 	return len(found) == 2 && found[1] == key
 }
 
-// mayConcern reports whether a refusal can be about messages with this routing key.
-func mayConcern(refused *amqp.Error, key string) bool {
-	return names(refused, key) || len(refused.Reason) >= maxReason || !topic.MatchString(refused.Reason)
+// mayConcernKey reports whether a refusal can be about messages with this routing key.
+func mayConcernKey(refused *amqp.Error, key string) bool {
+	return mentionsKey(refused, key) || len(refused.Reason) >= maxReasonBytes || !topicRefusedPattern.MatchString(refused.Reason)
 }
 
-// tooLarge is RabbitMQ's reason for closing a channel over the size of a body.
-var tooLarge = regexp.MustCompile(`^PRECONDITION_FAILED - message size \d+ is larger than (?:configured )?max size (\d+)`)
+// tooLargePattern is RabbitMQ's reason for closing a channel over the size of a body.
+var tooLargePattern = regexp.MustCompile(`^PRECONDITION_FAILED - message size \d+ is larger than (?:configured )?max size (\d+)`)
 
-// lessons are what earlier refusals say about later messages.
-type lessons struct {
+// knownLimits are what earlier refusals say about later messages.
+type knownLimits struct {
 	// maxSize is the broker's max_message_size in bytes, or 0 until a refusal reveals it.
 	maxSize atomic.Int64
 
-	// refused has the destinations for which the broker has refused a message.
-	refused session.ExpiringSet
+	// refusedDestinations has the destinations for which the broker has refused a message.
+	refusedDestinations session.ExpiringSet
 }
 
-// learnSize stores the broker's max_message_size if that was the reason for a refusal. Then exactly
+// recordMaxSize stores the broker's max_message_size if that was the reason for a refusal. Then exactly
 // the larger ones of the messages in flight are to blame.
-func (l *lessons) learnSize(refused *amqp.Error) bool {
-	found := tooLarge.FindStringSubmatch(refused.Reason)
+func (l *knownLimits) recordMaxSize(refused *amqp.Error) bool {
+	found := tooLargePattern.FindStringSubmatch(refused.Reason)
 	if found == nil {
 		return false
 	}
@@ -78,14 +78,18 @@ func (l *lessons) learnSize(refused *amqp.Error) bool {
 }
 
 // checkSize rejects a message that exceeds the known max_message_size.
-func (l *lessons) checkSize(m *Message) error {
+func (l *knownLimits) checkSize(m *Message) error {
 	if limit := l.maxSize.Load(); limit > 0 && int64(len(m.Publishing.Body)) > limit {
 		return fmt.Errorf("%w: the body has %d bytes, the broker's max_message_size is %d", ErrMessageTooLarge, len(m.Publishing.Body), limit)
 	}
 	return nil
 }
 
-func (l *lessons) remember(destination string) { l.refused.Add(10*time.Second, destination) }
+func (l *knownLimits) recordRefused(destination string) {
+	l.refusedDestinations.Add(10*time.Second, destination)
+}
 
 // wasRefused reports whether the broker recently refused a message to a destination.
-func (l *lessons) wasRefused(destination string) bool { return l.refused.Has(destination) }
+func (l *knownLimits) wasRefused(destination string) bool {
+	return l.refusedDestinations.Has(destination)
+}

@@ -22,9 +22,9 @@ func TestRefusalIsOfThePublish(t *testing.T) {
 		refusal(amqp.ConnectionForced, "CONNECTION_FORCED - broker forced connection closure with reason 'shutdown'"),
 		refusal(amqp.ResourceError, "RESOURCE_ERROR"),
 	} {
-		assert.Nil(t, refusalOf(reason), reason)
+		assert.Nil(t, asPublishRefusal(reason), reason)
 	}
-	assert.NotNil(t, refusalOf(refusal(amqp.NotFound, "NOT_FOUND - no exchange 'x' in vhost '/'")))
+	assert.NotNil(t, asPublishRefusal(refusal(amqp.NotFound, "NOT_FOUND - no exchange 'x' in vhost '/'")))
 }
 
 func TestWhomARefusalMayConcern(t *testing.T) {
@@ -32,7 +32,7 @@ func TestWhomARefusalMayConcern(t *testing.T) {
 	long := strings.Repeat("x", 200)
 	for name, c := range map[string]struct {
 		reason             string
-		certain, concerned bool
+		isCause, concerned bool
 	}{
 		"this key, RabbitMQ 3.10":  {"ACCESS_REFUSED - access to topic '0.1.mail' in exchange 'x' in vhost '/' refused for user 'u'", true, true},
 		"this key, RabbitMQ 4.3":   {"ACCESS_REFUSED - write access to topic '0.1.mail' in exchange 'x' in vhost '/' refused for user 'u'", true, true},
@@ -41,29 +41,29 @@ func TestWhomARefusalMayConcern(t *testing.T) {
 		"the exchange":             {"ACCESS_REFUSED - access to exchange 'x' in vhost '/' refused for user 'u'", false, true},
 		"something of the message": {"PRECONDITION_FAILED - invalid expiration", false, true},
 	} {
-		refused := refusalOf(refusal(amqp.AccessRefused, c.reason))
-		assert.Equal(t, c.certain, names(refused, "0.1.mail"), name)
-		assert.Equal(t, c.concerned, mayConcern(refused, "0.1.mail"), name)
+		refused := asPublishRefusal(refusal(amqp.AccessRefused, c.reason))
+		assert.Equal(t, c.isCause, mentionsKey(refused, "0.1.mail"), name)
+		assert.Equal(t, c.concerned, mayConcernKey(refused, "0.1.mail"), name)
 	}
 }
 
-func TestLessons(t *testing.T) {
+func TestKnownLimits(t *testing.T) {
 	t.Parallel()
-	var l lessons
+	var l knownLimits
 	small, large := &Message{Publishing: amqp.Publishing{Body: make([]byte, 100)}}, &Message{Publishing: amqp.Publishing{Body: make([]byte, 101)}}
 	require.NoError(t, l.checkSize(large))
 	for _, reason := range []string{
 		"PRECONDITION_FAILED - message size 101 is larger than max size 100",
 		"PRECONDITION_FAILED - message size 101 is larger than configured max size 100",
 	} {
-		assert.True(t, l.learnSize(refusalOf(refusal(amqp.PreconditionFailed, reason))), reason)
+		assert.True(t, l.recordMaxSize(asPublishRefusal(refusal(amqp.PreconditionFailed, reason))), reason)
 	}
-	assert.False(t, l.learnSize(refusalOf(refusal(amqp.PreconditionFailed, "PRECONDITION_FAILED - another"))))
+	assert.False(t, l.recordMaxSize(asPublishRefusal(refusal(amqp.PreconditionFailed, "PRECONDITION_FAILED - another"))))
 	require.NoError(t, l.checkSize(small))
 	require.ErrorIs(t, l.checkSize(large), ErrMessageTooLarge)
 
 	assert.False(t, l.wasRefused("mail"))
-	l.remember("mail")
+	l.recordRefused("mail")
 	assert.True(t, l.wasRefused("mail"))
 	assert.False(t, l.wasRefused("other"))
 }
@@ -71,10 +71,10 @@ func TestLessons(t *testing.T) {
 // TestKeysWithQuotes has keys that look like the rest of the broker's text.
 func TestKeysWithQuotes(t *testing.T) {
 	t.Parallel()
-	refused := refusalOf(refusal(amqp.AccessRefused, "ACCESS_REFUSED - access to topic '0.a' in exchange 'b' in exchange 'x' in vhost '/' refused for user 'u'"))
-	assert.True(t, names(refused, "0.a' in exchange 'b"))
-	assert.False(t, mayConcern(refused, "0.a"))
-	refused = refusalOf(refusal(amqp.NotFound, "NOT_FOUND - no exchange 'access to topic '0.a' in exchange 'x' in vhost '/'"))
-	assert.False(t, names(refused, "0.a"))
-	assert.True(t, mayConcern(refused, "0.b"))
+	refused := asPublishRefusal(refusal(amqp.AccessRefused, "ACCESS_REFUSED - access to topic '0.a' in exchange 'b' in exchange 'x' in vhost '/' refused for user 'u'"))
+	assert.True(t, mentionsKey(refused, "0.a' in exchange 'b"))
+	assert.False(t, mayConcernKey(refused, "0.a"))
+	refused = asPublishRefusal(refusal(amqp.NotFound, "NOT_FOUND - no exchange 'access to topic '0.a' in exchange 'x' in vhost '/'"))
+	assert.False(t, mentionsKey(refused, "0.a"))
+	assert.True(t, mayConcernKey(refused, "0.b"))
 }

@@ -17,12 +17,12 @@ func TestReturnIsTakenByItsMessage(t *testing.T) {
 	for i := range 200_000 {
 		pending := make(chan amqp.Return, 1)
 		pending <- amqp.Return{MessageId: "back", Exchange: "x", RoutingKey: "k"}
-		r := &returns{pending: pending}
+		r := &returnTracker{pending: pending}
 		var looking sync.WaitGroup
-		looking.Go(func() { r.take(&attempt{message: fine, key: "k"}) })
+		looking.Go(func() { r.take(&attempt{message: fine, routingKey: "k"}) })
 		for range i % 2000 { // let the other goroutine start
 		}
-		found := r.take(&attempt{message: back, key: "k"})
+		found := r.take(&attempt{message: back, routingKey: "k"})
 		looking.Wait()
 		require.True(t, found)
 	}

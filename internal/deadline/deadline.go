@@ -16,12 +16,12 @@ func Within(ctx context.Context, limit time.Duration) (context.Context, context.
 	return context.WithTimeoutCause(ctx, limit, Error(limit))
 }
 
-type key struct{}
+type callLimitKey struct{}
 
 // PerCall returns a context that limits each call to the broker, however many an operation makes.
 // A limit of 0 lifts that.
 func PerCall(ctx context.Context, limit time.Duration) context.Context {
-	return context.WithValue(ctx, key{}, limit)
+	return context.WithValue(ctx, callLimitKey{}, limit)
 }
 
 // Detach returns a context for work that must finish. Neither the end of ctx nor the limit of
@@ -30,7 +30,7 @@ func Detach(ctx context.Context) context.Context { return PerCall(context.Withou
 
 // Limit returns the limit of [PerCall], or 0.
 func Limit(ctx context.Context) time.Duration {
-	limit, _ := ctx.Value(key{}).(time.Duration)
+	limit, _ := ctx.Value(callLimitKey{}).(time.Duration)
 	return limit
 }
 

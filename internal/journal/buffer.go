@@ -3,38 +3,38 @@ package journal
 import "sync"
 
 const (
-	// batchBytes is the size from which a batch is full.
-	batchBytes = 64 << 10
-	// mostBatches limits a buffer to 8 MiB.
-	mostBatches = 128
+	// fullBatchBytes is the size from which a batch is full.
+	fullBatchBytes = 64 << 10
+	// maxBatches limits a buffer to 8 MiB.
+	maxBatches = 128
 )
 
 // A buffer holds notes until they are sent. When it is full, it drops the oldest: the newest say
 // what waits now.
 type buffer struct {
 	mu      sync.Mutex
-	batches []lines
+	batches []encodedBatch
 	dropped int
 }
 
-// lines are encoded notes.
-type lines struct {
+// encodedBatch are encoded notes.
+type encodedBatch struct {
 	text  []byte
-	notes int
+	count int
 }
 
 // add adds a note. It returns true if that has begun a batch.
 func (b *buffer) add(note []byte) (began bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if began = len(b.batches) == 0 || len(b.batches[len(b.batches)-1].text) >= batchBytes; began {
-		b.batches = append(b.batches, lines{})
+	if began = len(b.batches) == 0 || len(b.batches[len(b.batches)-1].text) >= fullBatchBytes; began {
+		b.batches = append(b.batches, encodedBatch{})
 	}
-	if len(b.batches) > mostBatches {
-		b.dropped += b.pop().notes
+	if len(b.batches) > maxBatches {
+		b.dropped += b.popLocked().count
 	}
 	last := &b.batches[len(b.batches)-1]
-	last.text, last.notes = append(last.text, note...), last.notes+1
+	last.text, last.count = append(last.text, note...), last.count+1
 	return began
 }
 
@@ -46,19 +46,19 @@ func (b *buffer) length() int {
 }
 
 // take removes the oldest batch, if there is one.
-func (b *buffer) take() lines {
+func (b *buffer) take() encodedBatch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.batches) == 0 {
-		return lines{}
+		return encodedBatch{}
 	}
-	return b.pop()
+	return b.popLocked()
 }
 
-// pop needs the lock.
-func (b *buffer) pop() lines {
+// popLocked needs the lock.
+func (b *buffer) popLocked() encodedBatch {
 	oldest := b.batches[0]
-	b.batches[0], b.batches = lines{}, b.batches[1:]
+	b.batches[0], b.batches = encodedBatch{}, b.batches[1:]
 	return oldest
 }
 

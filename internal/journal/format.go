@@ -90,14 +90,14 @@ type Note struct {
 // MaxText is the most bytes of each text in a note.
 const MaxText = 1 << 10
 
-// maxBody is the size of the largest batch that a reader accepts. A writer's have about 64 KiB.
-const maxBody = 1 << 20
+// maxBodyBytes is the size of the largest batch that a reader accepts. A writer's have about 64 KiB.
+const maxBodyBytes = 1 << 20
 
 // MaxInstant is the end of the year 9998. Later times can have no spelling in RFC 3339.
 const MaxInstant = 253370764800000
 
-// line returns a value as a line of JSON.
-func line[T Header | Note](value *T) []byte {
+// encodeLine returns a value as a line of JSON.
+func encodeLine[T Header | Note](value *T) []byte {
 	text, _ := json.Marshal(value) //nolint:errchkjson // both have only texts, finite numbers and booleans
 	return append(text, '\n')
 }
@@ -116,7 +116,7 @@ type Batch struct {
 func (b *Batch) Decode(offset int64, body []byte) {
 	*b = Batch{Offset: offset, Notes: b.Notes[:0]}
 	first, rest, _ := bytes.Cut(body, []byte("\n"))
-	if len(body) > maxBody || json.Unmarshal(first, &b.Header) != nil || b.Header.Version != Version || !b.Header.valid() {
+	if len(body) > maxBodyBytes || json.Unmarshal(first, &b.Header) != nil || b.Header.Version != Version || !b.Header.valid() {
 		b.Header, b.Skipped = Header{}, 1
 		return
 	}
@@ -130,7 +130,7 @@ func (b *Batch) Decode(offset int64, body []byte) {
 }
 
 func (n *Note) decode(line string) bool {
-	if decodeQuickly(line, n) {
+	if decodeFast(line, n) {
 		return true
 	}
 	*n = Note{}
@@ -138,21 +138,21 @@ func (n *Note) decode(line string) bool {
 }
 
 func (h *Header) valid() bool {
-	return isInstant(h.Time) && h.Slack >= 0 && h.Slack <= 1 && h.Dropped >= 0 && h.Dropped <= 1<<40 && len(h.Writer)+len(h.Program) <= 2*MaxText
+	return isValidTime(h.Time) && h.Slack >= 0 && h.Slack <= 1 && h.Dropped >= 0 && h.Dropped <= 1<<40 && len(h.Writer)+len(h.Program) <= 2*MaxText
 }
 
 func (n *Note) valid() bool {
-	for _, text := range n.texts() {
+	for _, text := range n.stringFields() {
 		if len(*text) > MaxText {
 			return false
 		}
 	}
 	for _, instant := range [...]int64{n.Due, n.Next, n.Since} {
-		if instant != 0 && !isInstant(instant) {
+		if instant != 0 && !isValidTime(instant) {
 			return false
 		}
 	}
-	if !isInstant(n.Time) || n.Attempt < 0 || n.Count < 0 {
+	if !isValidTime(n.Time) || n.Attempt < 0 || n.Count < 0 {
 		return false
 	}
 	switch n.Kind {
@@ -166,15 +166,15 @@ func (n *Note) valid() bool {
 	return false
 }
 
-func (n *Note) texts() [9]*string {
+func (n *Note) stringFields() [9]*string {
 	return [...]*string{&n.Queue, &n.Destination, &n.ID, &n.Reason, &n.Ref, &n.Action, &n.By, &n.Filter, &n.Comment}
 }
 
-func isInstant(ms int64) bool { return ms > 0 && ms < MaxInstant }
+func isValidTime(ms int64) bool { return ms > 0 && ms < MaxInstant }
 
 // Instant returns ms if a note can have it, and otherwise 0. A publisher can claim any due time.
 func Instant(ms int64) int64 {
-	if !isInstant(ms) {
+	if !isValidTime(ms) {
 		return 0
 	}
 	return ms

@@ -49,7 +49,7 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		new(Batch).Decode(0, []byte(someHeader+text))
 		var quick, slow Note
-		if decodeQuickly(text, &quick) {
+		if decodeFast(text, &quick) {
 			require.NoError(t, json.Unmarshal([]byte(text), &slow))
 			require.Equal(t, slow, quick)
 		}
@@ -62,7 +62,7 @@ func FuzzNote(f *testing.F) {
 	f.Fuzz(func(t *testing.T, id, reason string, attempt uint16) {
 		written := Note{Kind: Retried, Time: 5, Queue: "q", Destination: "d", ID: Text(id), Attempt: int(attempt), Reason: Text(reason), Due: 4, Next: 6, Again: true}
 		var read Note
-		require.True(t, decodeQuickly(string(line(&written)), &read))
+		require.True(t, decodeFast(string(encodeLine(&written)), &read))
 		require.Equal(t, written, read)
 		require.True(t, read.valid())
 	})

@@ -67,9 +67,9 @@ func TestGoldenBatchesAreReadAndWritten(t *testing.T) {
 		read.Decode(0, []byte(stored))
 		assert.Equal(t, want, read, name)
 
-		written := line(&want.Header)
+		written := encodeLine(&want.Header)
 		for _, n := range want.Notes {
-			written = append(written, line(&n)...)
+			written = append(written, encodeLine(&n)...)
 		}
 		assert.Equal(t, strings.Split(stored, "\n"), strings.Split(string(written), "\n"), name)
 	}

@@ -9,16 +9,16 @@ import (
 
 // This file reads a consumer's note as a Writer spells it, several times faster than encoding/json.
 
-// decodeQuickly returns false for any other line, and may then have changed the note. The note's
+// decodeFast returns false for any other line, and may then have changed the note. The note's
 // texts can be parts of the line.
-func decodeQuickly(line string, n *Note) bool {
+func decodeFast(line string, n *Note) bool {
 	s := scanner{rest: line, ok: strings.HasPrefix(line, `{"kind":`) && utf8.ValidString(line)}
-	n.Kind = Kind(s.text(`{"kind":`))
-	n.Time = s.number(`,"time":`)
-	n.Queue, n.Destination, n.ID = s.text(`,"queue":`), s.text(`,"destination":`), s.text(`,"id":`)
-	attempt := s.number(`,"attempt":`)
-	n.Attempt, n.Reason = int(attempt), s.text(`,"reason":`)
-	n.Due, n.Next, n.Again = s.number(`,"due":`), s.number(`,"next":`), s.skip(`,"again":true`)
+	n.Kind = Kind(s.readString(`{"kind":`))
+	n.Time = s.readInt(`,"time":`)
+	n.Queue, n.Destination, n.ID = s.readString(`,"queue":`), s.readString(`,"destination":`), s.readString(`,"id":`)
+	attempt := s.readInt(`,"attempt":`)
+	n.Attempt, n.Reason = int(attempt), s.readString(`,"reason":`)
+	n.Due, n.Next, n.Again = s.readInt(`,"due":`), s.readInt(`,"next":`), s.skip(`,"again":true`)
 	return s.ok && s.rest == "}\n" && int64(n.Attempt) == attempt
 }
 
@@ -33,7 +33,7 @@ func (s *scanner) skip(prefix string) (found bool) {
 	return found
 }
 
-func (s *scanner) number(name string) int64 {
+func (s *scanner) readInt(name string) int64 {
 	if !s.skip(name) {
 		return 0
 	}
@@ -47,7 +47,7 @@ func (s *scanner) number(name string) int64 {
 	return number
 }
 
-func (s *scanner) text(name string) string {
+func (s *scanner) readString(name string) string {
 	if !s.skip(name) {
 		return ""
 	}

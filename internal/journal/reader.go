@@ -20,8 +20,8 @@ const offsetKey = "x-stream-offset"
 const (
 	// prefetch is how many messages a reader has in memory.
 	prefetch = 200
-	// emptyTime is how long a stream that counts no messages gets to deliver one.
-	emptyTime = time.Second
+	// emptyStreamTimeout is how long a stream that counts no messages gets to deliver one.
+	emptyStreamTimeout = time.Second
 )
 
 // A Reader reads a stream on a session's channel. It needs only read permission. Close the session
@@ -55,7 +55,7 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	if err != nil {
 		return Span{}, err
 	}
-	last, err := r.awaitAny(ctx, tail)
+	last, err := r.awaitFirstOffset(ctx, tail)
 	if err == nil {
 		err = r.cancel(ctx, "tail", "head")
 	}
@@ -70,16 +70,16 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 		first = min(first, offsetOf(&d))
 	}
 	if r.On.Channel.IsClosed() { // that ends the loops too
-		return Span{}, r.ended()
+		return Span{}, r.dropSession()
 	}
 	return Span{min(first, last+1), last}, nil
 }
 
-// awaitAny returns the offset of the first delivery, or -1 if the stream is empty. The broker's count
+// awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. The broker's count
 // is some seconds old, so it only keeps a slow stream from passing for an empty one.
-func (r *Reader) awaitAny(ctx context.Context, deliveries <-chan amqp.Delivery) (int64, error) {
-	d, err := r.next(ctx, deliveries, time.After(emptyTime))
-	if errors.Is(err, errSilent) {
+func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.Delivery) (int64, error) {
+	d, err := r.next(ctx, deliveries, time.After(emptyStreamTimeout))
+	if errors.Is(err, errNoDelivery) {
 		var state amqp.Queue
 		err = r.call(ctx, func(ch *amqp.Channel) (err error) {
 			state, err = ch.QueueDeclarePassive(r.Stream, true, false, false, false, nil)
@@ -102,16 +102,16 @@ func (r *Reader) Read(ctx context.Context, span Span, f func(offset int64, body 
 	if err != nil {
 		return err
 	}
-	silence := time.NewTimer(r.Patience)
-	defer silence.Stop()
+	timeout := time.NewTimer(r.Patience)
+	defer timeout.Stop()
 	for count, offset := 1, int64(-1); offset < span.Last; count++ {
-		silence.Reset(r.Patience)
-		d, err := r.next(ctx, deliveries, silence.C)
+		timeout.Reset(r.Patience)
+		d, err := r.next(ctx, deliveries, timeout.C)
 		if err != nil {
 			return err
 		}
 		if count%(prefetch/4) == 0 && d.Ack(true) != nil {
-			return r.ended()
+			return r.dropSession()
 		}
 		offset = offsetOf(&d)
 		if err := f(offset, d.Body); err != nil {
@@ -121,20 +121,20 @@ func (r *Reader) Read(ctx context.Context, span Span, f func(offset int64, body 
 	return r.cancel(ctx, "read")
 }
 
-var errSilent = errors.New("the stream delivers nothing: it may lack a majority of its replicas")
+var errNoDelivery = errors.New("the stream delivers nothing: it may lack a majority of its replicas")
 
-func (r *Reader) next(ctx context.Context, deliveries <-chan amqp.Delivery, silence <-chan time.Time) (amqp.Delivery, error) {
+func (r *Reader) next(ctx context.Context, deliveries <-chan amqp.Delivery, timeout <-chan time.Time) (amqp.Delivery, error) {
 	select {
 	case d, open := <-deliveries:
 		switch {
 		case open:
 			return d, nil
 		case r.On.Channel.IsClosed():
-			return d, r.ended()
+			return d, r.dropSession()
 		}
 		return d, fmt.Errorf("%w: the stream was deleted or restarted while it was read", session.ErrMissing)
-	case <-silence:
-		return amqp.Delivery{}, errSilent
+	case <-timeout:
+		return amqp.Delivery{}, errNoDelivery
 	case <-ctx.Done():
 		return amqp.Delivery{}, context.Cause(ctx)
 	}
@@ -167,8 +167,8 @@ func (r *Reader) call(ctx context.Context, f func(*amqp.Channel) error) error {
 	return session.Explain(r.On.Call(ctx, func() error { return f(r.On.Channel) }))
 }
 
-// ended returns why the channel has ended.
-func (r *Reader) ended() error {
+// dropSession returns why the channel has ended.
+func (r *Reader) dropSession() error {
 	r.On.Drop(amqp.ErrClosed)
 	return session.NotConnected(r.On.Err())
 }

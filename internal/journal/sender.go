@@ -21,8 +21,8 @@ type Stream struct {
 	Logger  *slog.Logger
 }
 
-// confirmTime limits the wait for a confirm.
-const confirmTime = 10 * time.Second
+// confirmTimeout limits the wait for a confirm.
+const confirmTimeout = 10 * time.Second
 
 // A Sender publishes batches, one at a time. It has its own connection, because a stream without a
 // majority can block or end a whole connection.
@@ -31,18 +31,18 @@ type Sender struct {
 	// Declare is called for each new connection. It can be nil.
 	Declare func(context.Context, *session.Session) error
 
-	on       *session.Session // nil if not connected
+	conn     *session.Session // nil if not connected
 	returned <-chan amqp.Return
 }
 
 // Send publishes a batch and waits for its confirm. It connects if necessary, and disconnects after
 // an error.
 func (s *Sender) Send(ctx context.Context, batch []byte) error {
-	if s.on != nil && s.on.Closed() {
+	if s.conn != nil && s.conn.Closed() {
 		s.Close(ctx)
 	}
 	var err error
-	if s.on == nil {
+	if s.conn == nil {
 		err = s.connect(ctx)
 	}
 	if err == nil {
@@ -57,25 +57,25 @@ func (s *Sender) Send(ctx context.Context, batch []byte) error {
 }
 
 func (s *Sender) connect(ctx context.Context) (err error) {
-	if s.on, err = session.Open(ctx, s.Session, s.Logger); err != nil {
+	if s.conn, err = session.Open(ctx, s.Session, s.Logger); err != nil {
 		return err
 	}
 	ctx, cancel := deadline.Within(ctx, s.Session.SetupTimeout)
 	defer cancel()
 	if s.Declare != nil {
-		if err := s.Declare(ctx, s.on); err != nil {
+		if err := s.Declare(ctx, s.conn); err != nil {
 			return err
 		}
 	}
-	s.returned = s.on.Channel.NotifyReturn(make(chan amqp.Return, 1))
-	return s.on.Call(ctx, func() error { return s.on.Channel.Confirm(false) })
+	s.returned = s.conn.Channel.NotifyReturn(make(chan amqp.Return, 1))
+	return s.conn.Call(ctx, func() error { return s.conn.Channel.Confirm(false) })
 }
 
 func (s *Sender) publish(ctx context.Context, batch []byte) error {
-	on := s.on
-	stop := context.AfterFunc(ctx, func() { on.Drop(ctx.Err()) }) // ends a write that is stuck
+	conn := s.conn
+	stop := context.AfterFunc(ctx, func() { conn.Drop(ctx.Err()) }) // ends a write that is stuck
 	defer stop()
-	confirm, err := on.Channel.PublishWithDeferredConfirm(s.Name, "", true, false,
+	confirm, err := conn.Channel.PublishWithDeferredConfirm(s.Name, "", true, false,
 		amqp.Publishing{ContentType: ContentType, DeliveryMode: amqp.Persistent, Body: batch})
 	if err != nil {
 		return err
@@ -84,10 +84,10 @@ func (s *Sender) publish(ctx context.Context, batch []byte) error {
 		select {
 		case <-confirm.Done():
 			waiting = false
-		case <-time.After(confirmTime):
+		case <-time.After(confirmTimeout):
 			// In an alarm, the broker would keep each connection that we gave up.
-			if alarm, _ := on.Blocked(); alarm == nil {
-				return fmt.Errorf("stream %s has not confirmed within %v: it may lack a majority of its replicas", s.Name, confirmTime)
+			if alarm, _ := conn.Blocked(); alarm == nil {
+				return fmt.Errorf("stream %s has not confirmed within %v: it may lack a majority of its replicas", s.Name, confirmTimeout)
 			}
 		}
 	}
@@ -96,16 +96,16 @@ func (s *Sender) publish(ctx context.Context, batch []byte) error {
 		return fmt.Errorf("%w: stream %s, or the binding from its exchange", session.ErrMissing, s.Name)
 	case confirm.Acked():
 		return nil
-	case on.Channel.IsClosed():
-		return session.Explain(on.Err())
+	case conn.Channel.IsClosed():
+		return session.Explain(conn.Err())
 	}
 	return errors.New("stream " + s.Name + " has rejected a batch")
 }
 
 // Close closes the connection, if there is one. The next Send opens another.
 func (s *Sender) Close(ctx context.Context) {
-	if s.on != nil {
-		_ = s.on.Close(ctx) // nothing is in flight that anybody waits for
-		s.on = nil
+	if s.conn != nil {
+		_ = s.conn.Close(ctx) // nothing is in flight that anybody waits for
+		s.conn = nil
 	}
 }

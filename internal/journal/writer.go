@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// gather is how long a batch waits for more notes.
-	gather = 200 * time.Millisecond
+	// batchDelay is how long a batch waits for more notes.
+	batchDelay = 200 * time.Millisecond
 	// After burst batches that were not full, a writer sends one such batch in each trickle. The
 	// time to read a stream depends more on its messages than on their notes.
-	burst, trickle = 25, 5 * time.Second
-	// idleTime is how long an unused connection stays open.
-	idleTime = time.Minute
-	// firstPause and longestPause limit the time between two tries, which doubles.
-	firstPause, longestPause = 250 * time.Millisecond, 30 * time.Second
-	// awayPause is the longest while the broker cannot be reached.
-	awayPause = 2 * time.Second
+	partialBatchBurst, partialBatchInterval = 25, 5 * time.Second
+	// idleTimeout is how long an unused connection stays open.
+	idleTimeout = time.Minute
+	// minRetryDelay and maxRetryDelay limit the time between two tries, which doubles.
+	minRetryDelay, maxRetryDelay = 250 * time.Millisecond, 30 * time.Second
+	// maxReconnectDelay is the longest while the broker cannot be reached.
+	maxReconnectDelay = 2 * time.Second
 )
 
 // HoldingEvery is how often a consumer repeats that it holds back.
@@ -58,22 +58,22 @@ type Writer struct {
 	buffer  buffer
 	wake    chan struct{} // holds a token after a batch has begun
 	closing chan struct{}
-	gone    chan struct{}
+	done    chan struct{}
 	cancel  context.CancelFunc
 
 	// These belong to the goroutine.
 
-	header Header
-	spent  time.Time // when the writer has its whole burst again
-	err    error     // of the last try
+	header          Header
+	burstRefilledAt time.Time // when the writer has its whole burst again
+	lastErr         error     // of the last try
 
-	mu      sync.Mutex
-	sending time.Time // since when a batch waits for its confirm, or zero
+	mu           sync.Mutex
+	sendingSince time.Time // since when a batch waits for its confirm, or zero
 }
 
 var (
-	errSlow    = errors.New("the stream takes notes too slowly")
-	errStopped = errors.New("the stream has not confirmed the notes in time: the broker may have an alarm, or the stream no majority")
+	errBufferFull         = errors.New("the stream takes notes too slowly")
+	errUnconfirmedAtClose = errors.New("the stream has not confirmed the notes in time: the broker may have an alarm, or the stream no majority")
 )
 
 // NewWriter starts a writer. It must be closed.
@@ -84,7 +84,7 @@ func NewWriter(config WriterConfig) *Writer {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &Writer{
-		config: config, wake: make(chan struct{}, 1), closing: make(chan struct{}), gone: make(chan struct{}), cancel: cancel,
+		config: config, wake: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cancel: cancel,
 		header: Header{Version: Version, Writer: rand.Text()[:16], Program: Text(program), Slack: config.Slack},
 	}
 	go w.run(ctx)
@@ -96,10 +96,10 @@ func Text(s string) string { return wire.Cut(s, MaxText) }
 
 // Add adds a note. It never waits for the broker.
 func (w *Writer) Add(n *Note) {
-	for _, text := range n.texts() {
+	for _, text := range n.stringFields() {
 		*text = Text(*text)
 	}
-	if w.buffer.add(line(n)) {
+	if w.buffer.add(encodeLine(n)) {
 		select {
 		case w.wake <- struct{}{}:
 		default:
@@ -112,72 +112,72 @@ func (w *Writer) Add(n *Note) {
 // does not wait for a stream that is known to fail.
 func (w *Writer) Close(ctx context.Context) error {
 	close(w.closing)
-	patience := w.config.Patience
+	timeout := w.config.Patience
 	w.mu.Lock()
-	if !w.sending.IsZero() {
-		patience -= time.Since(w.sending)
+	if !w.sendingSince.IsZero() {
+		timeout -= time.Since(w.sendingSince)
 	}
 	w.mu.Unlock()
 	select {
-	case <-w.gone:
-	case <-time.After(patience):
+	case <-w.done:
+	case <-time.After(timeout):
 	case <-ctx.Done():
 	}
 	w.cancel()
-	<-w.gone
+	<-w.done
 	return nil
 }
 
 func (w *Writer) run(ctx context.Context) {
-	defer close(w.gone)
+	defer close(w.done)
 	defer w.config.Transport.Close(ctx)
-	var batch lines
-	for greet := w.config.Greet; greet || w.await(ctx); greet = false {
-		if batch = w.buffer.take(); !w.deliver(ctx, batch) {
+	var batch encodedBatch
+	for sendEmpty := w.config.Greet; sendEmpty || w.awaitBatch(ctx); sendEmpty = false {
+		if batch = w.buffer.take(); !w.sendWithRetry(ctx, batch) {
 			break
 		}
-		batch = lines{}
+		batch = encodedBatch{}
 	}
-	left := batch.notes + w.buffer.takeDropped()
+	left := batch.count + w.buffer.takeDropped()
 	for w.buffer.length() > 0 {
-		left += w.buffer.take().notes
+		left += w.buffer.take().count
 	}
-	w.report(left, errStopped)
+	w.reportDropped(left, errUnconfirmedAtClose)
 }
 
-// await waits until a batch is to be sent. It returns false if the writer closes and has none.
-func (w *Writer) await(ctx context.Context) bool {
+// awaitBatch waits until a batch is to be sent. It returns false if the writer closes and has none.
+func (w *Writer) awaitBatch(ctx context.Context) bool {
 	for w.buffer.length() == 0 {
 		select {
 		case <-w.wake:
-		case <-time.After(idleTime):
+		case <-time.After(idleTimeout):
 			w.config.Transport.Close(ctx)
 		case <-w.closing:
 			return w.buffer.length() > 0
 		}
 	}
-	due := time.After(max(gather, time.Until(w.spent.Add(-(burst-1)*trickle))))
+	due := time.After(max(batchDelay, time.Until(w.burstRefilledAt.Add(-(partialBatchBurst-1)*partialBatchInterval))))
 	for w.buffer.length() == 1 {
 		select {
 		case <-w.wake:
 		case <-w.closing:
 			return true
 		case <-due:
-			w.spent = time.Now().Add(max(time.Until(w.spent), 0) + trickle)
+			w.burstRefilledAt = time.Now().Add(max(time.Until(w.burstRefilledAt), 0) + partialBatchInterval)
 			return true
 		}
 	}
 	return true
 }
 
-// deliver sends a batch until it is confirmed. It returns false if the writer closes before that.
-func (w *Writer) deliver(ctx context.Context, batch lines) bool {
+// sendWithRetry sends a batch until it is confirmed. It returns false if the writer closes before that.
+func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 	w.countDropped()
 	w.header.Number++
 	w.header.Time = time.Now().UnixMilli()
-	body := append(line(&w.header), batch.text...)
+	body := append(encodeLine(&w.header), batch.text...)
 	w.header.Dropped = 0
-	for failures, pause, last := 0, firstPause, false; ; pause = min(2*pause, longestPause) {
+	for failures, pause, last := 0, minRetryDelay, false; ; pause = min(2*pause, maxRetryDelay) {
 		w.setSending(true)
 		err := w.config.Transport.Send(ctx, body)
 		if err != nil && (last || ctx.Err() != nil) {
@@ -187,12 +187,12 @@ func (w *Writer) deliver(ctx context.Context, batch lines) bool {
 		if err == nil && failures > 1 || err != nil && failures == 1 {
 			w.config.Changed(err)
 		}
-		w.err, failures = err, failures+1
+		w.lastErr, failures = err, failures+1
 		// A broker that was away says nothing about the stream, and the consumer is back in seconds.
-		away := errors.Is(err, session.ErrNotConnected)
-		if err == nil || away {
+		disconnected := errors.Is(err, session.ErrNotConnected)
+		if err == nil || disconnected {
 			w.setSending(false)
-			pause = min(pause, awayPause)
+			pause = min(pause, maxReconnectDelay)
 		}
 		if err == nil {
 			return true
@@ -201,7 +201,7 @@ func (w *Writer) deliver(ctx context.Context, batch lines) bool {
 		case <-time.After(pause):
 			w.countDropped()
 		case <-w.closing:
-			if last = away; !last {
+			if last = disconnected; !last {
 				return false
 			}
 		}
@@ -212,9 +212,9 @@ func (w *Writer) setSending(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !on {
-		w.sending = time.Time{}
-	} else if w.sending.IsZero() {
-		w.sending = time.Now()
+		w.sendingSince = time.Time{}
+	} else if w.sendingSince.IsZero() {
+		w.sendingSince = time.Now()
 	}
 }
 
@@ -222,12 +222,12 @@ func (w *Writer) setSending(on bool) {
 func (w *Writer) countDropped() {
 	dropped := w.buffer.takeDropped()
 	w.header.Dropped += dropped
-	w.report(dropped, errSlow)
+	w.reportDropped(dropped, errBufferFull)
 }
 
-func (w *Writer) report(dropped int, cause error) {
-	if w.err != nil {
-		cause = w.err
+func (w *Writer) reportDropped(dropped int, cause error) {
+	if w.lastErr != nil {
+		cause = w.lastErr
 	}
 	if dropped > 0 {
 		w.config.Dropped(dropped, cause)

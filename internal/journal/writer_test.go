@@ -79,7 +79,7 @@ func (s stream) Close(context.Context) { s.d.with(func() { s.d.connected = false
 
 func refusing(context.Context) error { return errRefused }
 
-func away(context.Context) error { return session.ErrNotConnected }
+func disconnected(context.Context) error { return session.ErrNotConnected }
 
 func silent(ctx context.Context) error {
 	<-ctx.Done()
@@ -94,14 +94,14 @@ func TestWriterSendsFewBatchesAndEachNoteSoon(t *testing.T) {
 			d.add(i)
 			time.Sleep(time.Second)
 		}
-		time.Sleep(2 * idleTime)
+		time.Sleep(2 * idleTimeout)
 		seen, _ := d.seen()
 		require.Len(t, seen, notes)
-		assert.LessOrEqual(t, len(d.batches), 1+burst+notes/5+1)
+		assert.LessOrEqual(t, len(d.batches), 1+partialBatchBurst+notes/5+1)
 		for _, b := range d.batches[1:] {
-			assert.LessOrEqual(t, b.Header.Time-b.Notes[0].Time, trickle.Milliseconds())
+			assert.LessOrEqual(t, b.Header.Time-b.Notes[0].Time, partialBatchInterval.Milliseconds())
 		}
-		assert.Equal(t, gather.Milliseconds(), d.batches[1].Header.Time-seen[0].Time)
+		assert.Equal(t, batchDelay.Milliseconds(), d.batches[1].Header.Time-seen[0].Time)
 		assert.False(t, d.connected, "an idle writer has no connection")
 		assert.NoError(t, d.Close(t.Context()))
 	})
@@ -114,10 +114,10 @@ func TestWriterDropsTheOldestNotesAndSaysSo(t *testing.T) {
 		for i := range notes {
 			d.add(i)
 		}
-		assert.LessOrEqual(t, d.buffer.length(), mostBatches)
+		assert.LessOrEqual(t, d.buffer.length(), maxBatches)
 		time.Sleep(time.Hour)
 		d.with(func() { d.fault = nil })
-		time.Sleep(longestPause + trickle)
+		time.Sleep(maxRetryDelay + partialBatchInterval)
 		require.NoError(t, d.Close(t.Context()))
 
 		seen, dropped := d.seen()
@@ -131,11 +131,11 @@ func TestWriterDropsTheOldestNotesAndSaysSo(t *testing.T) {
 
 func TestWriterIsBackSoonAfterItsBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(away)
+		d := newDesk(disconnected)
 		d.add(1)
 		time.Sleep(time.Hour)
 		d.with(func() { d.fault = nil })
-		time.Sleep(trickle)
+		time.Sleep(partialBatchInterval)
 		seen, _ := d.seen()
 		assert.Len(t, seen, 1)
 		assert.NoError(t, d.Close(t.Context()))
@@ -150,8 +150,8 @@ func TestCloseWaitsOnlyForAStreamThatMayWork(t *testing.T) {
 	}{
 		"it works":            {nil, nil, 0, 0},
 		"it refuses":          {refusing, refusing, 0, 1},
-		"its broker is away":  {away, away, 0, 1},
-		"its broker is back":  {away, nil, 0, 0},
+		"its broker is away":  {disconnected, disconnected, 0, 1},
+		"its broker is back":  {disconnected, nil, 0, 0},
 		"it is silent":        {silent, silent, 0, 1},
 		"it begins to refuse": {nil, refusing, 0, 1},
 		"it falls silent":     {nil, silent, time.Second, 1},

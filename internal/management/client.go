@@ -41,8 +41,8 @@ type Config struct {
 
 // A Client calls the API. It is safe for concurrent use.
 type Client struct {
-	base           string // without a slash at the end
-	hidden         bool   // base may contain a part of the password
+	baseURL        string // without a slash at the end
+	redactURL      bool   // base may contain a part of the password
 	user, password string
 	timeout        time.Duration
 	http           *http.Client
@@ -51,14 +51,14 @@ type Client struct {
 	acceptMu sync.Mutex
 	accepted bool
 
-	silence *atomic.Pointer[silence]
+	lastTimeout *atomic.Pointer[cachedTimeout]
 
-	listsExchanges atomic.Bool // the broker cannot show a single exchange
+	mustListExchanges atomic.Bool // the broker cannot show a single exchange
 }
 
-// A silence is the error of a request that timed out. Until it ends, other requests fail at once
+// A cachedTimeout is the error of a request that timed out. Until it ends, other requests fail at once
 // with the same error, so that an operation with many requests does not wait for each.
-type silence struct {
+type cachedTimeout struct {
 	err   error
 	until time.Time
 }
@@ -82,38 +82,38 @@ func New(config Config) (*Client, error) {
 	if u.Scheme == "http" && config.TLS != nil {
 		return nil, errors.New("management URL: begins with http, which is plain text, but certificates are configured: use https, or name the certificates only in the amqps URL (?cacertfile=ca.pem)")
 	}
-	c := &Client{timeout: config.Timeout, user: u.User.Username(), accept: config.Accept, silence: new(atomic.Pointer[silence])}
+	c := &Client{timeout: config.Timeout, user: u.User.Username(), accept: config.Accept, lastTimeout: new(atomic.Pointer[cachedTimeout])}
 	c.password, _ = u.User.Password()
 	if c.timeout == 0 {
 		c.timeout = 10 * time.Second
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	c.base, c.hidden = strings.TrimSuffix(u.String(), "/"), redact.Ambiguous(config.URL)
+	c.baseURL, c.redactURL = strings.TrimSuffix(u.String(), "/"), redact.Ambiguous(config.URL)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
-	transport.MaxIdleConnsPerHost = connections
-	transport.MaxConnsPerHost = connections
+	transport.MaxIdleConnsPerHost = maxConnections
+	transport.MaxConnsPerHost = maxConnections
 	if config.TLS != nil {
 		transport.TLSClientConfig = config.TLS.Clone()
 	}
 	// Do not follow redirects: they could send the password in plain text, and turn a DELETE into a
 	// GET.
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	c.http = &http.Client{Transport: transport, CheckRedirect: stay}
+	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	c.http = &http.Client{Transport: transport, CheckRedirect: noRedirects}
 	return c, nil
 }
 
-// connections is the most requests at the same time. Others wait.
-const connections = 8
+// maxConnections is the most requests at the same time. Others wait.
+const maxConnections = 8
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // String returns the URL without user and password.
 func (c *Client) String() string {
-	if c.hidden {
+	if c.redactURL {
 		return redact.Address
 	}
-	return c.base
+	return c.baseURL
 }
 
 // Errors of all methods can wrap these.
@@ -135,8 +135,8 @@ type StatusError struct {
 	// Reason is the broker's explanation. It can be empty.
 	Reason string
 	// Needs describes the user that the request needs.
-	Needs  string
-	answer []byte
+	Needs string
+	body  []byte
 }
 
 func (e *StatusError) Error() string {
@@ -161,8 +161,8 @@ func (e *StatusError) Is(target error) bool {
 	return false
 }
 
-// largest is the most bytes that an answer may have.
-const largest = 64 << 20
+// maxResponseBytes is the most bytes that an answer may have.
+const maxResponseBytes = 64 << 20
 
 // get makes a GET request and decodes its answer.
 func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
@@ -174,14 +174,14 @@ func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 // do makes a request after the check of Config.Accept. It sends in as JSON and decodes the answer
 // into out. Either may be nil.
 func (c *Client) do(ctx context.Context, method, path, needs string, in, out any) error {
-	if err := c.isAccepted(ctx); err != nil {
+	if err := c.ensureAccepted(ctx); err != nil {
 		return err
 	}
 	_, err := c.request(ctx, method, path, needs, in, out)
 	return err
 }
 
-func (c *Client) isAccepted(ctx context.Context) error {
+func (c *Client) ensureAccepted(ctx context.Context) error {
 	if c.accept == nil {
 		return nil
 	}
@@ -190,18 +190,18 @@ func (c *Client) isAccepted(ctx context.Context) error {
 	if c.accepted {
 		return nil
 	}
-	err := c.accept(ctx, &Client{base: c.base, hidden: c.hidden, user: c.user, password: c.password, timeout: c.timeout, http: c.http, silence: c.silence})
+	err := c.accept(ctx, &Client{baseURL: c.baseURL, redactURL: c.redactURL, user: c.user, password: c.password, timeout: c.timeout, http: c.http, lastTimeout: c.lastTimeout})
 	c.accepted = err == nil
 	return err
 }
 
 // request makes a request without the check of Config.Accept. It returns the header of the answer.
 func (c *Client) request(ctx context.Context, method, path, needs string, in, out any) (http.Header, error) {
-	if s := c.silence.Load(); s != nil && ctx.Err() == nil && time.Now().Before(s.until) {
+	if s := c.lastTimeout.Load(); s != nil && ctx.Err() == nil && time.Now().Before(s.until) {
 		return nil, s.err
 	}
-	tooLate := deadline.Error(c.timeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, tooLate)
+	timeoutErr := deadline.Error(c.timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, timeoutErr)
 	defer cancel()
 	what := method + " " + c.String() + path
 	var body io.Reader = http.NoBody
@@ -212,7 +212,7 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 		}
 		body = bytes.NewReader(text)
 	}
-	request, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
+	request, err := http.NewRequestWithContext(ctx, method, c.baseURL+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("management API: %s %s: %w", method, path, err)
 	}
@@ -221,22 +221,22 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	if c.user != "" || c.password != "" {
 		request.SetBasicAuth(c.user, c.password)
 	}
-	response, text, err := c.answer(request) //nolint:bodyclose // answer has closed it
+	response, text, err := c.roundTrip(request) //nolint:bodyclose // answer has closed it
 	if err != nil {
 		cause := context.Cause(ctx)
 		if cause != nil {
 			err = cause
-		} else if c.hidden {
+		} else if c.redactURL {
 			err = redact.Error(err)
 		}
 		err = fmt.Errorf("%w: %s: %w", ErrUnreachable, what, err)
-		if errors.Is(cause, tooLate) {
-			c.silence.Store(&silence{err, time.Now().Add(c.timeout)})
+		if errors.Is(cause, timeoutErr) {
+			c.lastTimeout.Store(&cachedTimeout{err, time.Now().Add(c.timeout)})
 		}
 		return nil, err
 	}
 	if response.StatusCode/100 != 2 {
-		e := &StatusError{Method: method, Path: path, Status: response.StatusCode, Reason: reason(text), Needs: needs, answer: text}
+		e := &StatusError{Method: method, Path: path, Status: response.StatusCode, Reason: parseReason(text), Needs: needs, body: text}
 		if to, err := response.Location(); err == nil {
 			e.Reason = "it redirects to " + to.Scheme + "://" + to.Host + ", but the client follows no redirects"
 		}
@@ -251,23 +251,23 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	return response.Header, nil
 }
 
-// answer sends a request and returns the response with its whole body.
-func (c *Client) answer(request *http.Request) (*http.Response, []byte, error) {
+// roundTrip sends a request and returns the response with its whole body.
+func (c *Client) roundTrip(request *http.Request) (*http.Response, []byte, error) {
 	response, err := c.http.Do(request)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer response.Body.Close() //nolint:errcheck // it was read
-	text, err := io.ReadAll(io.LimitReader(response.Body, largest+1))
-	if err == nil && len(text) > largest {
-		err = fmt.Errorf("the answer is longer than %d bytes", largest)
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
+	if err == nil && len(text) > maxResponseBytes {
+		err = fmt.Errorf("the answer is longer than %d bytes", maxResponseBytes)
 	}
 	return response, text, err
 }
 
-// reason returns RabbitMQ's explanation from the body of an error. It returns "" for other bodies,
+// parseReason returns RabbitMQ's explanation from the body of an error. It returns "" for other bodies,
 // such as a proxy's page.
-func reason(body []byte) string {
+func parseReason(body []byte) string {
 	var answer struct{ Error, Reason any }
 	if json.Unmarshal(body, &answer) != nil {
 		return ""
@@ -279,9 +279,9 @@ func reason(body []byte) string {
 	return text
 }
 
-// object returns the path of an object in a virtual host. It fails for the names "." and "..": the
+// objectPath returns the path of an object in a virtual host. It fails for the names "." and "..": the
 // API treats them as relative path segments, even if they are encoded.
-func object(kind, vhost, name string) (string, error) {
+func objectPath(kind, vhost, name string) (string, error) {
 	for _, segment := range []string{vhost, name} {
 		if segment == "." || segment == ".." {
 			return "", fmt.Errorf("%w: the management API has no address for an object named %q", ErrNotFound, segment)

@@ -24,7 +24,7 @@ func (c *Client) Connections(ctx context.Context, vhost, user string) (names []s
 // QuorumQueues returns the quorum queues that match a pattern by name, with their current Leader,
 // Members and Online. Other requests mix in statistics, which a stopped queue keeps for a minute.
 func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[string]Queue, error) {
-	all, err := matching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
+	all, err := listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
 	queues := map[string]Queue{}
 	for _, q := range all {
 		if q.Type == "quorum" && len(q.Members) > 0 {

@@ -20,7 +20,7 @@ func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	var answer struct {
 		Alarms []Alarm `json:"alarms"`
 	}
-	if failed, ok := errors.AsType[*StatusError](err); ok && json.Unmarshal(failed.answer, &answer) == nil && len(answer.Alarms) > 0 {
+	if failed, ok := errors.AsType[*StatusError](err); ok && json.Unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
 		return answer.Alarms, nil
 	}
 	return nil, err

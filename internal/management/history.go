@@ -41,7 +41,7 @@ func (s series) at(instant int64) int64 {
 // the future. By default, RabbitMQ keeps ten minutes in steps of five seconds, and an hour in steps
 // of a minute. The whole answer has the resolution of its oldest sample.
 func (c *Client) History(ctx context.Context, vhost, queue string, age, step time.Duration) (Queue, []Sample, error) {
-	path, err := object("queues", vhost, queue)
+	path, err := objectPath("queues", vhost, queue)
 	if err != nil {
 		return Queue{}, nil, err
 	}
@@ -74,24 +74,24 @@ type Course struct {
 // A Point is a number at an instant, in ms since 1970.
 type Point struct{ At, N int64 }
 
-type course struct {
+type queueHistoryJSON struct {
 	Name     string `json:"name"`
 	Messages series `json:"messages_details"`
 	Stats    struct {
 		Published    int64  `json:"publish"`
 		Acknowledged series `json:"ack_details"`
-		Unasked      series `json:"deliver_no_ack_details"`
+		AutoAcked    series `json:"deliver_no_ack_details"`
 	} `json:"message_stats"`
 }
 
-func (c course) name() string { return c.Name }
+func (c queueHistoryJSON) name() string { return c.Name }
 
 // Courses lists the past of the queues whose names match a regular expression. A queue without
 // statistics has no samples. See [Client.History] for what RabbitMQ keeps.
 func (c *Client) Courses(ctx context.Context, vhost, pattern string, age, step time.Duration) ([]Course, error) {
 	const columns = "columns=name,messages_details,message_stats.publish,message_stats.ack_details,message_stats.deliver_no_ack_details"
 	options := fmt.Sprintf("%s&lengths_age=%d&lengths_incr=%d&msg_rates_age=%[2]d&msg_rates_incr=%[3]d", columns, age/time.Second, step/time.Second)
-	listed, err := matching[course](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, options)
+	listed, err := listMatching[queueHistoryJSON](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, options)
 	all := make([]Course, len(listed))
 	for i, q := range listed {
 		all[i] = Course{Name: q.Name, Published: q.Stats.Published}
@@ -99,7 +99,7 @@ func (c *Client) Courses(ctx context.Context, vhost, pattern string, age, step t
 			all[i].Messages = append(all[i].Messages, Point{s.Timestamp, s.Sample})
 		}
 		for _, s := range slices.Backward(q.Stats.Acknowledged.Samples) {
-			all[i].Settled = append(all[i].Settled, Point{s.Timestamp, s.Sample + q.Stats.Unasked.at(s.Timestamp)})
+			all[i].Settled = append(all[i].Settled, Point{s.Timestamp, s.Sample + q.Stats.AutoAcked.at(s.Timestamp)})
 		}
 	}
 	return all, err

@@ -11,7 +11,7 @@ import (
 // Queues lists the queues of a virtual host whose names match a regular expression. The results
 // only have the fields of queueColumns.
 func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, error) {
-	return matching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "columns="+queueColumns)
+	return listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "columns="+queueColumns)
 }
 
 const queueColumns = "name,type,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
@@ -19,7 +19,7 @@ const queueColumns = "name,type,arguments,effective_policy_definition,policy,ope
 
 // Names lists the "queues" or "exchanges" of a virtual host whose names match a pattern.
 func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.Regexp) (names []string, err error) {
-	all, err := matching[Queue](ctx, c, "/api/"+kind+"/"+url.PathEscape(vhost), pattern.String(), "columns=name")
+	all, err := listMatching[Queue](ctx, c, "/api/"+kind+"/"+url.PathEscape(vhost), pattern.String(), "columns=name")
 	for _, found := range all {
 		names = append(names, found.Name)
 	}
@@ -42,13 +42,13 @@ func (c *Client) Totals(ctx context.Context, vhost string) (map[string]Queue, er
 const (
 	// pageSize is the largest page that RabbitMQ allows.
 	pageSize = 500
-	// RabbitMQ filters only pages, and sorts all objects for each. Beyond mostPages, one listing of
+	// RabbitMQ filters only pages, and sorts all objects for each. Beyond maxPages, one listing of
 	// all objects is faster.
-	mostPages = 4
+	maxPages = 4
 )
 
-// matching lists the objects whose names match a regular expression. options is an encoded query.
-func matching[T interface{ name() string }](ctx context.Context, c *Client, path, names, options string) (all []T, err error) {
+// listMatching lists the objects whose names match a regular expression. options is an encoded query.
+func listMatching[T interface{ name() string }](ctx context.Context, c *Client, path, names, options string) (all []T, err error) {
 	pattern, err := regexp.Compile(names)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func matching[T interface{ name() string }](ctx context.Context, c *Client, path
 	path += "?" + options
 	query := url.Values{"name": {names}, "use_regex": {"true"}, "page_size": {strconv.Itoa(pageSize)}}
 	pages := 1
-	for n := 1; n <= pages && pages <= mostPages; n++ {
+	for n := 1; n <= pages && pages <= maxPages; n++ {
 		query.Set("page", strconv.Itoa(n))
 		p, err := get[page](ctx, c, path+"&"+query.Encode(), needsManagement)
 		if err != nil {
@@ -68,7 +68,7 @@ func matching[T interface{ name() string }](ctx context.Context, c *Client, path
 		}
 		all, pages = append(all, p.Items...), p.Count
 	}
-	if pages > mostPages {
+	if pages > maxPages {
 		all, err = get[[]T](ctx, c, path, needsManagement)
 	}
 	// Pages need this too, because the broker ignores case.

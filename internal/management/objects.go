@@ -143,7 +143,7 @@ func (q Queue) Held() int64 {
 
 // Queue returns a queue.
 func (c *Client) Queue(ctx context.Context, vhost, name string) (Queue, error) {
-	path, err := object("queues", vhost, name)
+	path, err := objectPath("queues", vhost, name)
 	if err != nil {
 		return Queue{}, err
 	}
@@ -162,7 +162,7 @@ func (c *Client) WithoutLeader(ctx context.Context, vhost string) (names []strin
 	var answer struct {
 		Queues []Queue `json:"queues"`
 	}
-	if json.Unmarshal(failed.answer, &answer) != nil || len(answer.Queues) == 0 {
+	if json.Unmarshal(failed.body, &answer) != nil || len(answer.Queues) == 0 {
 		return nil, err // the answer is not RabbitMQ's
 	}
 	for _, q := range answer.Queues {
@@ -184,19 +184,19 @@ type Exchange struct {
 
 // Exchange returns an exchange.
 func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, error) {
-	path, err := object("exchanges", vhost, name)
+	path, err := objectPath("exchanges", vhost, name)
 	if err != nil {
 		return Exchange{}, err
 	}
-	if !c.listsExchanges.Load() {
+	if !c.mustListExchanges.Load() {
 		e, err := get[Exchange](ctx, c, path, needsManagement)
 		if failed, ok := errors.AsType[*StatusError](err); !ok || failed.Status != http.StatusInternalServerError {
 			return e, err
 		}
 		// RabbitMQ 3.10.8 fails like that without statistics, and logs a crash each time.
-		c.listsExchanges.Store(true)
+		c.mustListExchanges.Store(true)
 	}
-	found, err := matching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), "^"+regexp.QuoteMeta(name)+"$", "disable_stats=true")
+	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), "^"+regexp.QuoteMeta(name)+"$", "disable_stats=true")
 	if len(found) == 0 {
 		return Exchange{}, cmp.Or(err, fmt.Errorf("exchange %s: %w", name, ErrNotFound))
 	}
@@ -206,7 +206,7 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 // ExchangeArguments returns the arguments of the exchanges whose names match a regular expression,
 // by name.
 func (c *Client) ExchangeArguments(ctx context.Context, vhost, pattern string) (map[string]Definition, error) {
-	found, err := matching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), pattern, "columns=name,arguments")
+	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), pattern, "columns=name,arguments")
 	arguments := make(map[string]Definition, len(found))
 	for _, e := range found {
 		arguments[e.Name] = e.Arguments
@@ -226,7 +226,7 @@ type Binding struct {
 
 // BindingsFrom lists the bindings whose source is an exchange.
 func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Binding, error) {
-	path, err := object("exchanges", vhost, exchange)
+	path, err := objectPath("exchanges", vhost, exchange)
 	if err != nil {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Bi
 
 // BindingsTo lists the bindings that lead to a queue, including that of the default exchange.
 func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
-	path, err := object("queues", vhost, queue)
+	path, err := objectPath("queues", vhost, queue)
 	if err != nil {
 		return nil, err
 	}
@@ -266,7 +266,7 @@ func (c *Client) OperatorPolicies(ctx context.Context, vhost string) ([]Policy, 
 
 // PutPolicy creates or replaces a policy.
 func (c *Client) PutPolicy(ctx context.Context, vhost string, p Policy) error {
-	path, err := object("policies", vhost, p.Name)
+	path, err := objectPath("policies", vhost, p.Name)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (c *Client) PutPolicy(ctx context.Context, vhost string, p Policy) error {
 
 // DeletePolicy deletes a policy. The error wraps [ErrNotFound] if it does not exist.
 func (c *Client) DeletePolicy(ctx context.Context, vhost, name string) error {
-	path, err := object("policies", vhost, name)
+	path, err := objectPath("policies", vhost, name)
 	if err != nil {
 		return err
 	}
@@ -299,7 +299,7 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 // up to half a second. It takes a second, because the dates of answers have whole seconds and the
 // broker updates them once a second.
 func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
-	if err := c.isAccepted(ctx); err != nil {
+	if err := c.ensureAccepted(ctx); err != nil {
 		return 0, err
 	}
 	least := time.Duration(math.MaxInt64)

@@ -12,7 +12,7 @@ func Is(key string) bool {
 	if !strings.ContainsAny(key, "*#") {
 		return false
 	}
-	_, stars, hashes := count(key)
+	_, stars, hashes := countWords(key)
 	return stars+hashes > 0
 }
 
@@ -44,12 +44,12 @@ func Matches(pattern, key string) bool {
 // Compare orders patterns, the most specific first: more plain words, then fewer "#", then more
 // "*", and then by their bytes.
 func Compare(a, b string) int {
-	plainA, starsA, hashesA := count(a)
-	plainB, starsB, hashesB := count(b)
+	plainA, starsA, hashesA := countWords(a)
+	plainB, starsB, hashesB := countWords(b)
 	return cmp.Or(cmp.Compare(plainB, plainA), cmp.Compare(hashesA, hashesB), cmp.Compare(starsB, starsA), cmp.Compare(a, b))
 }
 
-func count(pattern string) (plain, stars, hashes int) {
+func countWords(pattern string) (plain, stars, hashes int) {
 	for word := range strings.SplitSeq(pattern, ".") {
 		switch word {
 		case "*":

@@ -20,20 +20,20 @@ const Address = "(address hidden: write each @ and / in the URL's password, and 
 const passwordSetting = `(?i:password|pwd)\s*=`
 
 var (
-	list = regexp.MustCompile(`(?is)amqps?://.*amqps?://|https?://.*https?://`)
+	urlList = regexp.MustCompile(`(?is)amqps?://.*amqps?://|https?://.*https?://`)
 	// credentials matches a login or a setting. An @ alone can belong to a name.
 	credentials = regexp.MustCompile(`(?s):.*@|@.*[:/]|` + passwordSetting)
-	// userCredentials is for the names of users, where IAM:me@example.com is valid.
-	userCredentials = regexp.MustCompile(`:/|` + passwordSetting)
-	atInKey         = regexp.MustCompile(`(^|&)[^=]*@`)
-	hostName        = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
-	settingName     = regexp.MustCompile(`^[\pL_][\pL\pN_.$]*$`)
-	// freeSetting matches the settings of PostgreSQL whose values can have an @.
-	freeSetting = regexp.MustCompile(`(?i)^(application_name|options|role|search_path|session_authorization)$|\.`)
+	// credentialsInUserName is for the names of users, where IAM:me@example.com is valid.
+	credentialsInUserName = regexp.MustCompile(`:/|` + passwordSetting)
+	atSignInQueryKey      = regexp.MustCompile(`(^|&)[^=]*@`)
+	hostName              = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
+	settingName           = regexp.MustCompile(`^[\pL_][\pL\pN_.$]*$`)
+	// settingAllowsAtSign matches the settings of PostgreSQL whose values can have an @.
+	settingAllowsAtSign = regexp.MustCompile(`(?i)^(application_name|options|role|search_path|session_authorization)$|\.`)
 )
 
 // IsList reports whether a text has several AMQP or HTTP URLs, with any separator.
-func IsList(text string) bool { return list.MatchString(text) }
+func IsList(text string) bool { return urlList.MatchString(text) }
 
 // Mangled reports whether an AMQP or HTTP URL is invalid, or has credentials in the wrong place. If
 // a password has a "/", "?" or "#" without encoding, its rest looks like a path, query or fragment.
@@ -44,7 +44,7 @@ func Mangled(text string) bool {
 	}
 	path, _, _ := strings.Cut(afterHost(text), "?")
 	path, _, _ = strings.Cut(path, "#")
-	return !hostName.MatchString(u.Hostname()) || credentials.MatchString(path) || atInKey.MatchString(u.RawQuery)
+	return !hostName.MatchString(u.Hostname()) || credentials.MatchString(path) || atSignInQueryKey.MatchString(u.RawQuery)
 }
 
 // Ambiguous reports whether a URL has an @ after its host. amqp://user:a@b/c@d can mean the virtual
@@ -65,8 +65,8 @@ func afterHost(text string) string {
 // seem to contain a password.
 func MangledDatabase(user, database string, hosts []string, settings map[string]string) bool {
 	for name, value := range settings {
-		if !settingName.MatchString(name) || credentials.MatchString(value) && userCredentials.MatchString(value) ||
-			strings.Contains(value, "@") && !freeSetting.MatchString(name) {
+		if !settingName.MatchString(name) || credentials.MatchString(value) && credentialsInUserName.MatchString(value) ||
+			strings.Contains(value, "@") && !settingAllowsAtSign.MatchString(name) {
 			return true
 		}
 	}
@@ -76,30 +76,30 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 		}
 		return !hostName.MatchString(host)
 	}
-	return userCredentials.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
+	return credentialsInUserName.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
 }
 
 // Error wraps the error of a failed connection in one that names no address. Its text is only the
 // cause, if that is a usual one or among known.
 func Error(err error, known ...error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
-		return hiddenError{lookup.Err, err}
+		return redactedError{lookup.Err, err}
 	}
 	if number, ok := errors.AsType[syscall.Errno](err); ok {
-		return hiddenError{number.Error(), err}
+		return redactedError{number.Error(), err}
 	}
 	for _, cause := range append([]error{context.DeadlineExceeded, context.Canceled}, known...) {
 		if errors.Is(err, cause) {
-			return hiddenError{cause.Error(), err}
+			return redactedError{cause.Error(), err}
 		}
 	}
-	return hiddenError{"cannot connect", err}
+	return redactedError{"cannot connect", err}
 }
 
-type hiddenError struct {
+type redactedError struct {
 	text string
 	err  error
 }
 
-func (e hiddenError) Error() string { return e.text }
-func (e hiddenError) Unwrap() error { return e.err }
+func (e redactedError) Error() string { return e.text }
+func (e redactedError) Unwrap() error { return e.err }

@@ -17,27 +17,27 @@ var ErrGarbled = errors.New("the broker could not send its refusal")
 // connection if it has to cut a character in two to shorten its refusal. If the name is long enough
 // for that and not ASCII, f therefore gets another connection.
 func (s *Session) DoForQueue(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
-	return s.about(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
+	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
 }
 
 // PipelineForQueue is to Ask what DoForQueue is to Do.
 func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Request) error {
-	return s.about(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
+	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
 }
 
-func (s *Session) about(ctx context.Context, queue string, f func(*Session) error) error {
-	const safe = 160 // a refusal has 255 bytes, and up to 80 come before the name
-	if len(queue) <= safe || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
+func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
+	const maxSafeBytes = 160 // a refusal has 255 bytes, and up to 80 come before the name
+	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return f(s)
 	}
-	apart, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
+	separate, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
 	if err != nil { // for example at a connection limit
 		return f(s)
 	}
-	defer func() { _ = apart.Close(ctx) }()
-	err = f(apart)
+	defer func() { _ = separate.Close(ctx) }()
+	err = f(separate)
 	if closed, ok := errors.AsType[*amqp.Error](err); ok && closed.Code == amqp.InternalError {
-		return with(ErrGarbled, err)
+		return withSentinel(ErrGarbled, err)
 	}
 	return err
 }

@@ -16,7 +16,7 @@ type Request func(ch *amqp.Channel, noWait bool) error
 //
 // Otherwise Ask is like Do, but it keeps its channel for the next call.
 func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
-	return s.Try(ctx, func(s *Session) error { return s.ask(ctx, requests) })
+	return s.Try(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
 }
 
 // PipelineBestEffort is to Ask what DoBestEffort is to Do.
@@ -24,18 +24,18 @@ func (s *Session) PipelineBestEffort(ctx context.Context, requests ...Request) e
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return s.ask(context.WithoutCancel(ctx), requests)
+	return s.pipeline(context.WithoutCancel(ctx), requests)
 }
 
-func (s *Session) ask(ctx context.Context, requests []Request) error {
-	return s.withChannel(ctx, func(ch *channel) error {
+func (s *Session) pipeline(ctx context.Context, requests []Request) error {
+	return s.withChannel(ctx, func(ch *pooledChannel) error {
 		for i, request := range requests {
 			if err := request(ch.Channel, i < len(requests)-1); err != nil {
 				_ = ch.Close() // most errors have already closed it
-				return ch.explain(err)
+				return ch.closeReasonOr(err)
 			}
 		}
-		s.keep(ch)
+		s.putIdleChannel(ch)
 		return nil
 	})
 }

@@ -7,39 +7,39 @@ import (
 )
 
 // This file decides whether amqp091-go can read a content header. It follows read.go of that
-// module, decodes no value and allocates nothing. FuzzGuard compares the two.
+// module, decodes no value and allocates nothing. FuzzHeaderFilter compares the two.
 
-// A flaw is why amqp091-go cannot read a header.
-type flaw string
+// A defect is why amqp091-go cannot read a header.
+type defect string
 
 const (
-	flawless    flaw = ""
-	tooLarge    flaw = "too large for a frame"
-	tooDeep     flaw = "nested more than 32 deep"
-	tooMany     flaw = "more than 8192 values"
-	unknownType flaw = "a value of an unknown type"
-	malformed   flaw = "malformed"
+	noDefect    defect = ""
+	tooLarge    defect = "too large for a frame"
+	tooDeep     defect = "nested more than 32 deep"
+	tooMany     defect = "more than 8192 values"
+	unknownType defect = "a value of an unknown type"
+	malformed   defect = "malformed"
 )
 
 const (
 	maxNesting = 32
-	// flagsAt is where a content header has its flags, after the class, the weight and the size of
+	// flagsOffset is where a content header has its flags, after the class, the weight and the size of
 	// the body. Each flag, from the highest bit down, announces a property.
-	flagsAt      = frameStart + 2 + 2 + 8
-	propertiesAt = flagsAt + 2
-	headersIndex = 2
+	flagsOffset      = frameHeaderSize + 2 + 2 + 8
+	propertiesOffset = flagsOffset + 2
+	headersIndex     = 2
 )
 
 // The size of a value is a number of bytes, or one of these.
 const (
-	shortSized = -1 // the first byte has the size of the rest
-	longSized  = -4 // the first four bytes have it
+	shortPrefixed = -1 // the first byte has the size of the rest
+	longPrefixed  = -4 // the first four bytes have it
 )
 
 // propertySizes has the sizes of the properties, from content-type to cluster-id.
 var propertySizes = [...]int{
-	shortSized, shortSized, longSized, 1, 1, shortSized, shortSized, shortSized, shortSized, 8,
-	shortSized, shortSized, shortSized, shortSized,
+	shortPrefixed, shortPrefixed, longPrefixed, 1, 1, shortPrefixed, shortPrefixed, shortPrefixed, shortPrefixed, 8,
+	shortPrefixed, shortPrefixed, shortPrefixed, shortPrefixed,
 }
 
 // properties has the encoded properties of a message. Those that it lacks are nil.
@@ -47,15 +47,15 @@ type properties [len(propertySizes)][]byte
 
 func flagOf(property int) uint16 { return 1 << (15 - property) }
 
-// split returns the value at the start of b, and the rest. ok is false if b is too short.
-func split(b []byte, size int) (value, rest []byte, ok bool) {
+// splitValue returns the value at the start of b, and the rest. ok is false if b is too short.
+func splitValue(b []byte, size int) (value, rest []byte, ok bool) {
 	n := int64(size)
 	switch {
 	case len(b) < -size:
 		return nil, nil, false
-	case size == shortSized:
+	case size == shortPrefixed:
 		n = 1 + int64(b[0])
-	case size == longSized:
+	case size == longPrefixed:
 		n = 4 + int64(binary.BigEndian.Uint32(b))
 	}
 	if n > int64(len(b)) {
@@ -64,15 +64,15 @@ func split(b []byte, size int) (value, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
-// read takes the properties of a whole frame. It returns false if the frame ends before they do.
-func (p *properties) read(frame []byte) bool {
-	if len(frame) <= propertiesAt {
+// parse takes the properties of a whole frame. It returns false if the frame ends before they do.
+func (p *properties) parse(frame []byte) bool {
+	if len(frame) <= propertiesOffset {
 		return false
 	}
-	flags, rest, ok := binary.BigEndian.Uint16(frame[flagsAt:]), frame[propertiesAt:len(frame)-1], true
+	flags, rest, ok := binary.BigEndian.Uint16(frame[flagsOffset:]), frame[propertiesOffset:len(frame)-1], true
 	for i := 0; ok && i < len(p); i++ {
 		if flags&flagOf(i) != 0 {
-			p[i], rest, ok = split(rest, propertySizes[i])
+			p[i], rest, ok = splitValue(rest, propertySizes[i])
 		}
 	}
 	return ok
@@ -86,23 +86,23 @@ func (p *properties) headers() []byte {
 	return p[headersIndex][4:]
 }
 
-// readable reports whether amqp091-go can read a whole content header frame.
-func readable(frame []byte, frameSize int) bool {
+// isReadable reports whether amqp091-go can read a whole content header frame.
+func isReadable(frame []byte, frameSize int) bool {
 	var p properties
-	return len(frame) <= frameSize && p.read(frame) && checkValues(p.headers(), true, 0) == flawless
+	return len(frame) <= frameSize && p.parse(frame) && checkValues(p.headers(), true, 0) == noDefect
 }
 
 // checkValues checks the contents of a table if named is true, and otherwise those of an array.
-func checkValues(b []byte, named bool, depth int) (found flaw) {
+func checkValues(b []byte, isTable bool, depth int) (found defect) {
 	if depth > maxNesting {
 		return tooDeep
 	}
-	for n := 0; len(b) > 0 && found == flawless; n++ {
+	for n := 0; len(b) > 0 && found == noDefect; n++ {
 		if n == table.MaxElements {
 			return tooMany
 		}
-		if named {
-			_, b, _ = split(b, shortSized) // skipValue notices if nothing is left
+		if isTable {
+			_, b, _ = splitValue(b, shortPrefixed) // skipValue notices if nothing is left
 		}
 		b, found = skipValue(b, depth)
 	}
@@ -110,7 +110,7 @@ func checkValues(b []byte, named bool, depth int) (found flaw) {
 }
 
 // skipValue checks the typed value at the start of b. rest is nil if the value's end is unknown.
-func skipValue(b []byte, depth int) (rest []byte, found flaw) {
+func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	if len(b) == 0 {
 		return nil, malformed
 	}
@@ -128,13 +128,13 @@ func skipValue(b []byte, depth int) (rest []byte, found flaw) {
 	case 'l', 'd', 'T':
 		size = 8
 	case 'S', 'x', 'A', 'F':
-		size = longSized
+		size = longPrefixed
 	case 'L': // the specification's 64-bit integer, which amqp091-go lacks
 		size, found = 8, unknownType
 	default:
 		return nil, unknownType
 	}
-	value, rest, ok := split(b[1:], size)
+	value, rest, ok := splitValue(b[1:], size)
 	switch {
 	case !ok:
 		return nil, malformed

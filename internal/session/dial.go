@@ -86,8 +86,8 @@ func Redact(url string) string {
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
 }
 
-// dialed is a connection with its socket and the URL that led to it.
-type dialed struct {
+// dialResult is a connection with its socket and the URL that led to it.
+type dialResult struct {
 	conn   *amqp.Connection
 	socket *transport
 	url    string
@@ -95,16 +95,16 @@ type dialed struct {
 
 // dial tries all URLs in random order, except that failed comes last. It returns the first
 // connection, or all errors.
-func dial(ctx context.Context, config Config, failed string) (dialed, error) {
+func dial(ctx context.Context, config Config, failedURL string) (dialResult, error) {
 	urls := slices.Clone(config.URLs)
 	rand.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
 	slices.SortStableFunc(urls, func(a, b string) int {
 		switch {
 		case a == b:
 			return 0
-		case a == failed:
+		case a == failedURL:
 			return 1
-		case b == failed:
+		case b == failedURL:
 			return -1
 		}
 		return 0
@@ -112,14 +112,14 @@ func dial(ctx context.Context, config Config, failed string) (dialed, error) {
 	var errs []error
 	for _, url := range urls {
 		conn, socket, err := dialURL(ctx, config, url)
-		for try := 1; try < maxUnexplained && errors.Is(err, errUnexplained) && BackOff(ctx, try); try++ {
+		for try := 1; try < maxLoginAttempts && errors.Is(err, errClosedDuringLogin) && BackOff(ctx, try); try++ {
 			conn, socket, err = dialURL(ctx, config, url)
 		}
-		if errors.Is(err, errUnexplained) && ctx.Err() == nil {
+		if errors.Is(err, errClosedDuringLogin) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", amqp.ErrCredentials, err)
 		}
 		if err == nil {
-			return dialed{conn, socket, url}, nil
+			return dialResult{conn, socket, url}, nil
 		}
 		if redact.Ambiguous(url) {
 			err = redact.Error(err, amqp.ErrCredentials)
@@ -129,7 +129,7 @@ func dial(ctx context.Context, config Config, failed string) (dialed, error) {
 			break
 		}
 	}
-	return dialed{}, &dialError{errs}
+	return dialResult{}, &dialError{errs}
 }
 
 // A dialError has the error of each URL.
@@ -155,7 +155,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	}
 	var (
 		socket       *transport
-		frames       *guard
+		frames       *headerFilter
 		stopWatching = func() bool { return true }
 	)
 	// Nothing is reused between dials, because amqp091-go modifies its arguments.
@@ -173,15 +173,15 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 			stopWatching = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			socket = newTransport(conn, config.WriteTimeout)
 			if secure == nil {
-				frames = newGuard(socket)
+				frames = newHeaderFilter(socket)
 				return frames, nil
 			}
 			client := tls.Client(socket, secure)
-			frames = newGuard(client)
+			frames = newHeaderFilter(client)
 			return frames, client.HandshakeContext(ctx)
 		},
 	}
-	if amqpConfig.SASL, err = logins(ctx, config, url, properties); err != nil {
+	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
 		return nil, nil, fmt.Errorf("credentials: %w", err)
 	}
 	// With the scheme amqps, amqp091-go would add TLS again. Dial uses the port of the real scheme.
@@ -199,7 +199,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 		}
 		return nil, nil, loginError(conn, err)
 	}
-	if err := checkChannels(int(conn.Config.ChannelMax)); err != nil {
+	if err := checkChannelMax(int(conn.Config.ChannelMax)); err != nil {
 		_ = conn.CloseDeadline(time.Now().Add(config.WriteTimeout))
 		return nil, nil, err
 	}

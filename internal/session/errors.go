@@ -26,15 +26,15 @@ func Explain(err error) error {
 	}
 	switch {
 	case refused.Code == amqp.AccessRefused || refused.Code == amqp.NotAllowed:
-		return with(ErrAccessRefused, err)
+		return withSentinel(ErrAccessRefused, err)
 	case refused.Code == amqp.NotFound && !NodeDown(refused):
-		return with(ErrMissing, err)
+		return withSentinel(ErrMissing, err)
 	}
 	return err
 }
 
-// with adds a sentinel to an error, unless the error already wraps it.
-func with(sentinel, err error) error {
+// withSentinel adds a sentinel to an error, unless the error already wraps it.
+func withSentinel(sentinel, err error) error {
 	if errors.Is(err, sentinel) {
 		return err
 	}
@@ -46,26 +46,26 @@ func NotConnected(reason error) error {
 	if reason == nil {
 		return ErrNotConnected
 	}
-	return with(ErrNotConnected, reason)
+	return withSentinel(ErrNotConnected, reason)
 }
 
 // The broker's texts contain names of queues, virtual hosts and users, which can contain any words.
 // These expressions match only the parts that cannot be names.
 var (
-	// unreachable matches RabbitMQ's reasons for not finding a queue that exists. If the queue is
+	// queueUnreachablePattern matches RabbitMQ's reasons for not finding a queue that exists. If the queue is
 	// missing, the text begins with "no queue".
-	unreachable = regexp.MustCompile(`^NOT_FOUND - (?:home node|failed to perform operation on|queue) `)
+	queueUnreachablePattern = regexp.MustCompile(`^NOT_FOUND - (?:home node|failed to perform operation on|queue) `)
 
-	// overLimit matches the refusal of a connection or channel because there are too many. RabbitMQ
+	// overLimitPattern matches the refusal of a connection or channel because there are too many. RabbitMQ
 	// truncates a text to 255 bytes, with dots at the end. If the virtual host is missing, the text
 	// begins with "vhost".
-	overLimit = regexp.MustCompile(`(?s)^NOT_ALLOWED - (?:access|connection|number) .*(?:limit (?:of )?(?:\(\d+\)|\d+)(?: is reached)?|\.\.\.)$`)
+	overLimitPattern = regexp.MustCompile(`(?s)^NOT_ALLOWED - (?:access|connection|number) .*(?:limit (?:of )?(?:\(\d+\)|\d+)(?: is reached)?|\.\.\.)$`)
 )
 
 // NodeDown reports whether the broker did not find a queue although it exists, for example because
 // the node that holds it is down.
 func NodeDown(refused *amqp.Error) bool {
-	return refused.Code == amqp.NotFound && unreachable.MatchString(refused.Reason)
+	return refused.Code == amqp.NotFound && queueUnreachablePattern.MatchString(refused.Reason)
 }
 
 // errNoAnswer is the reason for dropping a session when the broker does not answer a call.
@@ -81,7 +81,7 @@ func Harmful(err error) bool {
 	}
 	e, ok := errors.AsType[*amqp.Error](err)
 	if ok && e.Server {
-		return !e.Recover && e.Code != amqp.ConnectionForced && !overLimit.MatchString(e.Reason)
+		return !e.Recover && e.Code != amqp.ConnectionForced && !overLimitPattern.MatchString(e.Reason)
 	}
 	return ok && (strings.Contains(e.Reason, amqp.ErrSyntax.Reason) || strings.Contains(e.Reason, amqp.ErrFrameTooLarge.Reason))
 }
@@ -104,7 +104,7 @@ func Refused(err error) bool {
 	case amqp.NotFound:
 		return !NodeDown(refused)
 	case amqp.NotAllowed:
-		return !overLimit.MatchString(refused.Reason)
+		return !overLimitPattern.MatchString(refused.Reason)
 	}
 	return false
 }

@@ -22,7 +22,7 @@ import (
 const smallestFrame, usualFrame = 4096, 128 << 10
 
 func frameOf(kind, channel byte, payload ...[]byte) []byte {
-	return append(appendLong([]byte{kind, 0, channel}, slices.Concat(payload...)), 0xCE)
+	return append(appendLongPrefixed([]byte{kind, 0, channel}, slices.Concat(payload...)), 0xCE)
 }
 
 func methodOf(channel, class, method byte, arguments ...byte) []byte {
@@ -31,29 +31,29 @@ func methodOf(channel, class, method byte, arguments ...byte) []byte {
 
 // headerOf returns the content header of a message with a body of four bytes.
 func headerOf(flagsAndProperties []byte) []byte {
-	return frameOf(contentHeader, 1, []byte{0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4}, flagsAndProperties)
+	return frameOf(contentHeaderFrame, 1, []byte{0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4}, flagsAndProperties)
 }
 
 // withHeaders returns the flags and properties of a message with these headers and the ID "id".
 func withHeaders(entries ...[]byte) []byte {
-	return append(appendLong([]byte{0x20, 0x80}, slices.Concat(entries...)), "\x02id"...)
+	return append(appendLongPrefixed([]byte{0x20, 0x80}, slices.Concat(entries...)), "\x02id"...)
 }
 
 func entryOf(name string, value []byte) []byte {
 	return slices.Concat([]byte{byte(len(name))}, []byte(name), value)
 }
 
-func textOf(size int) []byte { return appendLong([]byte{'S'}, make([]byte, size)) }
+func textOf(size int) []byte { return appendLongPrefixed([]byte{'S'}, make([]byte, size)) }
 
 func nested(depth int) []byte {
 	value := []byte{'V'}
 	for range depth {
-		value = appendLong([]byte{'A'}, value)
+		value = appendLongPrefixed([]byte{'A'}, value)
 	}
 	return value
 }
 
-func arrayOf(n int) []byte { return appendLong([]byte{'A'}, bytes.Repeat([]byte{'V'}, n)) }
+func arrayOf(n int) []byte { return appendLongPrefixed([]byte{'A'}, bytes.Repeat([]byte{'V'}, n)) }
 
 func manyEntries(n int) (entries []byte) {
 	for i := range n {
@@ -63,7 +63,7 @@ func manyEntries(n int) (entries []byte) {
 }
 
 // get has amqp091-go read a message with this content header from a scripted broker.
-func get(tb testing.TB, header []byte, frameSize int, guarded bool) (amqp.Delivery, error) {
+func get(tb testing.TB, header []byte, frameSize int, filtered bool) (amqp.Delivery, error) {
 	tb.Helper()
 	client, server := net.Pipe()
 	defer func() { _ = client.Close() }()
@@ -78,7 +78,7 @@ func get(tb testing.TB, header []byte, frameSize int, guarded bool) (amqp.Delive
 		_, _ = io.CopyN(io.Discard, server, 8)
 		_, _ = server.Write(methodOf(0, 10, 10, []byte("\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")...))
 		for _, answer := range answers {
-			start := make([]byte, frameStart)
+			start := make([]byte, frameHeaderSize)
 			_, _ = io.ReadFull(server, start)
 			_, _ = io.CopyN(io.Discard, server, int64(binary.BigEndian.Uint32(start[3:]))+1)
 			if answer != nil {
@@ -87,13 +87,13 @@ func get(tb testing.TB, header []byte, frameSize int, guarded bool) (amqp.Delive
 		}
 	}()
 	require.NoError(tb, client.SetDeadline(time.Now().Add(testwait.Limit)))
-	g, socket := newGuard(client), client
-	if guarded {
-		socket = g
+	hf, socket := newHeaderFilter(client), client
+	if filtered {
+		socket = hf
 	}
 	conn, err := amqp.Open(socket, amqp.Config{SASL: []amqp.Authentication{&amqp.PlainAuth{}}, Locale: "en_US", FrameSize: frameSize})
 	require.NoError(tb, err)
-	g.frameSize.Store(int64(frameSize))
+	hf.frameSize.Store(int64(frameSize))
 	ch, err := conn.Channel()
 	require.NoError(tb, err)
 	d, _, err := ch.Get("queue", true)
@@ -112,12 +112,12 @@ var headerCases = map[string]struct {
 	"8193 values":     {entryOf("h", arrayOf(8193)), "more than 8192 values"},
 	"8192 headers":    {manyEntries(8190), ""},
 	"8193 headers":    {manyEntries(8191), "(more than 8192 values) and 126 more"},
-	"large table":     {entryOf("h", appendLong([]byte{'F'}, manyEntries(8193))), "more than 8192 values"},
+	"large table":     {entryOf("h", appendLongPrefixed([]byte{'F'}, manyEntries(8193))), "more than 8192 values"},
 	"long integer":    {entryOf("h", []byte("L12345678")), "(a value of an unknown type)"},
-	"unknown inside":  {entryOf("h", appendLong([]byte{'A'}, []byte("?"))), "(a value of an unknown type)"},
+	"unknown inside":  {entryOf("h", appendLongPrefixed([]byte{'A'}, []byte("?"))), "(a value of an unknown type)"},
 	"unknown":         {entryOf("h", []byte("?")), "unknown type, with all headers after it"},
 	"negative size":   {entryOf("h", []byte("x\xff\xff\xff\xff")), "malformed, with all headers after it"},
-	"all types":       {entryOf("h", appendLong([]byte{'A'}, []byte("Vt1b1B1s12u12I1234i1234f1234D12345l12345678d12345678T12345678x\x00\x00\x00\x011"))), ""},
+	"all types":       {entryOf("h", appendLongPrefixed([]byte{'A'}, []byte("Vt1b1B1s12u12I1234i1234f1234D12345l12345678d12345678T12345678x\x00\x00\x00\x011"))), ""},
 	"forged mark":     {entryOf("ladder-cut.", textOf(3)), ""},
 }
 
@@ -125,7 +125,7 @@ func between(entries []byte) []byte {
 	return withHeaders(entryOf("first", []byte{'V'}), entries, entryOf("end", []byte{'V'}))
 }
 
-func TestGuardCutsWhatTheClientCannotRead(t *testing.T) {
+func TestHeaderFilterDropsUnreadableHeaders(t *testing.T) {
 	t.Parallel()
 	for name, c := range headerCases {
 		t.Run(name, func(t *testing.T) {
@@ -157,28 +157,28 @@ type source struct {
 
 func (s source) Read(b []byte) (int, error) { return s.from.Read(b) }
 
-func guarding(from io.Reader, frameSize int) *guard {
-	g := newGuard(source{from: from})
-	g.frameSize.Store(int64(frameSize))
-	return g
+func filtering(from io.Reader, frameSize int) *headerFilter {
+	hf := newHeaderFilter(source{from: from})
+	hf.frameSize.Store(int64(frameSize))
+	return hf
 }
 
-func TestGuardPassesOtherFramesInAnyPieces(t *testing.T) {
+func TestHeaderFilterPassesOtherFramesInAnyPieces(t *testing.T) {
 	t.Parallel()
 	bad := headerOf(between(entryOf("h", nested(33))))
 	good := slices.Concat(frameOf(8, 0), headerOf(between(entryOf("h", textOf(9000)))), frameOf(3, 1, bad), headerOf(between(nil)))
-	want := slices.Concat(good, standIn(bad, usualFrame), good)
+	want := slices.Concat(good, sanitizeHeader(bad, usualFrame), good)
 	// The stream ends within a frame, of which nothing may pass.
 	stream := slices.Concat(good, bad, good, bad[:50])
 	for _, from := range []io.Reader{bytes.NewReader(stream), iotest.OneByteReader(bytes.NewReader(stream))} {
-		got, err := io.ReadAll(guarding(from, usualFrame))
+		got, err := io.ReadAll(filtering(from, usualFrame))
 		require.NoError(t, err)
 		assert.Equal(t, want, got)
 	}
 }
 
-// FuzzGuard checks that amqp091-go reads every message through the guard.
-func FuzzGuard(f *testing.F) {
+// FuzzHeaderFilter checks that amqp091-go reads every message through the guard.
+func FuzzHeaderFilter(f *testing.F) {
 	for _, c := range headerCases {
 		if len(c.entries) < smallestFrame {
 			f.Add(between(c.entries), uint16(0))
@@ -195,19 +195,19 @@ func FuzzGuard(f *testing.F) {
 		require.NoError(t, err)
 		assert.Equal(t, "body", string(d.Body))
 		_, cut := Cut(d.Headers)
-		assert.Equal(t, !readable(header, smallestFrame), cut)
+		assert.Equal(t, !isReadable(header, smallestFrame), cut)
 	})
 }
 
-// BenchmarkGuard reads a delivery with ten headers and a body of 1 KiB.
-func BenchmarkGuard(b *testing.B) {
+// BenchmarkHeaderFilter reads a delivery with ten headers and a body of 1 KiB.
+func BenchmarkHeaderFilter(b *testing.B) {
 	message := slices.Concat(methodOf(1, 60, 60, make([]byte, 80)...), headerOf(withHeaders(manyEntries(10))), frameOf(3, 1, make([]byte, 1024)))
 	from, to := bytes.NewReader(nil), make([]byte, len(message))
-	g := guarding(from, usualFrame)
+	hf := filtering(from, usualFrame)
 	b.ReportAllocs()
 	for b.Loop() {
 		from.Reset(message)
-		if _, err := io.ReadFull(g, to); err != nil {
+		if _, err := io.ReadFull(hf, to); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLateFilterDropsFramesOfClosedChannels(t *testing.T) {
+func TestClosedChannelFilterDropsLateFrames(t *testing.T) {
 	t.Parallel()
 	open, closeOk := func(ch byte) []byte { return methodOf(ch, 20, 10, 0) }, methodOf(1, 20, 41)
 	bind := func(ch byte) []byte { return methodOf(ch, 50, 20, []byte("queue")...) }
@@ -18,7 +18,7 @@ func TestLateFilterDropsFramesOfClosedChannels(t *testing.T) {
 	want := slices.Concat(header, open(1), open(2), body, bind(1), closeOk, heartbeat, bind(2), open(1), bind(1), heartbeat)
 	for size := 1; size <= len(sent); size++ {
 		var got bytes.Buffer
-		f := newLateFilter(&got)
+		f := newClosedChannelFilter(&got)
 		for part := range slices.Chunk(sent, size) {
 			n, err := f.Write(part)
 			require.NoError(t, err)

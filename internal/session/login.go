@@ -9,44 +9,44 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// reasonForRefusal is the capability of a client that wants to know why the broker refuses its
+// authFailureCapability is the capability of a client that wants to know why the broker refuses its
 // login, and of a broker that tells. Without it, the broker just closes the connection, which looks
 // like a network failure. RabbitMQ and LavinMQ have it, but amqp091-go does not ask for it.
-const reasonForRefusal = "authentication_failure_close"
+const authFailureCapability = "authentication_failure_close"
 
-// A login is a login mechanism that asks the broker for the reason if it refuses the login.
-type login struct {
+// A authWithReason is a login mechanism that asks the broker for the reason if it refuses the login.
+type authWithReason struct {
 	amqp.Authentication
 	properties amqp.Table // the client's, which amqp091-go sends with the response
 }
 
 // Response is called after amqp091-go has set the client's capabilities, and before it sends them.
-func (l login) Response() string {
+func (l authWithReason) Response() string {
 	if capabilities, ok := l.properties["capabilities"].(amqp.Table); ok {
-		capabilities[reasonForRefusal] = true
+		capabilities[authFailureCapability] = true
 	}
 	return l.Authentication.Response()
 }
 
-// logins returns the login mechanisms for a URL.
-func logins(ctx context.Context, config Config, url string, properties amqp.Table) ([]amqp.Authentication, error) {
+// authMechanisms returns the login mechanisms for a URL.
+func authMechanisms(ctx context.Context, config Config, url string, properties amqp.Table) ([]amqp.Authentication, error) {
 	var given []amqp.Authentication
 	var err error
 	if config.SASL != nil {
 		given, err = config.SASL(ctx)
 	}
 	if given == nil && err == nil {
-		given, err = urlLogins(url)
+		given, err = urlAuthMechanisms(url)
 	}
 	all := make([]amqp.Authentication, len(given))
 	for i, mechanism := range given {
-		all[i] = login{mechanism, properties}
+		all[i] = authWithReason{mechanism, properties}
 	}
 	return all, err
 }
 
-// urlLogins returns the login mechanisms that a URL's auth_mechanism parameters name, or PLAIN.
-func urlLogins(url string) ([]amqp.Authentication, error) {
+// urlAuthMechanisms returns the login mechanisms that a URL's auth_mechanism parameters name, or PLAIN.
+func urlAuthMechanisms(url string) ([]amqp.Authentication, error) {
 	uri, err := amqp.ParseURI(url)
 	if err != nil {
 		return nil, err
@@ -70,10 +70,10 @@ func urlLogins(url string) ([]amqp.Authentication, error) {
 	return all, nil
 }
 
-// user returns the name of the user that logged in, or "".
-func user(conn *amqp.Connection) string {
+// loggedInUser returns the name of the user that logged in, or "".
+func loggedInUser(conn *amqp.Connection) string {
 	for _, mechanism := range conn.Config.SASL {
-		if l, ok := mechanism.(login); ok {
+		if l, ok := mechanism.(authWithReason); ok {
 			mechanism = l.Authentication
 		}
 		switch auth := mechanism.(type) {
@@ -86,11 +86,11 @@ func user(conn *amqp.Connection) string {
 	return ""
 }
 
-// errUnexplained means that a broker without reasonForRefusal closed the connection during the
-// login. It counts as a refusal after maxUnexplained logins in a row.
-var errUnexplained = errors.New("connection closed during login without a reason")
+// errClosedDuringLogin means that a broker without authFailureCapability closed the connection during the
+// login. It counts as a refusal after maxLoginAttempts logins in a row.
+var errClosedDuringLogin = errors.New("connection closed during login without a reason")
 
-const maxUnexplained = 4
+const maxLoginAttempts = 4
 
 // loginError returns why amqp091-go could not open a connection. amqp091-go reports a connection
 // that was lost during the handshake as a refusal. conn is nil if the broker was not reached.
@@ -101,8 +101,8 @@ func loginError(conn *amqp.Connection, err error) error {
 		return fmt.Errorf("%w: %w", amqp.ErrCredentials, err)
 	case errors.Is(err, amqp.ErrCredentials):
 		capabilities, _ := conn.Properties["capabilities"].(amqp.Table)
-		if explains, _ := capabilities[reasonForRefusal].(bool); !explains {
-			return errUnexplained
+		if explains, _ := capabilities[authFailureCapability].(bool); !explains {
+			return errClosedDuringLogin
 		}
 		return errors.New("connection lost during login")
 	case errors.Is(err, amqp.ErrVhost):

@@ -17,10 +17,10 @@ const (
 	backoffBase = 200 * time.Millisecond
 	backoffMax  = 5 * time.Second
 
-	// lasting is how long a session must be up to reset the count of failures. If it ends sooner,
+	// stableUptime is how long a session must be up to reset the count of failures. If it ends sooner,
 	// the wait grows, but only up to that of failure number soon, because the broker is reachable.
-	lasting = 5 * time.Second
-	soon    = 4
+	stableUptime        = 5 * time.Second
+	maxFlappingFailures = 4
 )
 
 // Events are callbacks for changes of a session. They must not block. Each can be nil.
@@ -32,7 +32,7 @@ type Events struct {
 	Unblocked func(generation uint64)
 }
 
-func (e Events) blocking(generation uint64, b amqp.Blocking) {
+func (e Events) notifyBlocking(generation uint64, b amqp.Blocking) {
 	switch {
 	case b.Active && e.Blocked != nil:
 		e.Blocked(generation, b.Reason)
@@ -47,11 +47,11 @@ type Reconnector struct {
 	config Config
 	logger *slog.Logger
 	events Events
-	trials trials
+	reauth reauth
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
-	gone   chan struct{} // closed when run has returned
+	done   chan struct{} // closed when run has returned
 
 	mu      sync.Mutex
 	closed  bool          // Close was called
@@ -63,50 +63,50 @@ type Reconnector struct {
 
 // NewReconnector starts a Keeper, which dials in the background.
 func NewReconnector(config Config, logger *slog.Logger, events Events) *Reconnector {
-	k := &Reconnector{config: config, logger: logger, events: events, gone: make(chan struct{}), changed: make(chan struct{})}
-	k.trials.turn, k.trials.next = make(chan struct{}, 1), make(chan struct{})
-	k.ctx, k.cancel = context.WithCancel(context.Background())
-	go k.run()
-	return k
+	r := &Reconnector{config: config, logger: logger, events: events, done: make(chan struct{}), changed: make(chan struct{})}
+	r.reauth.lock, r.reauth.handoff = make(chan struct{}, 1), make(chan struct{})
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	go r.run()
+	return r
 }
 
-func (k *Reconnector) set(session *Session, lastErr error, refused bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.session, k.lastErr, k.refused = session, lastErr, refused
-	close(k.changed)
-	k.changed = make(chan struct{})
+func (r *Reconnector) setState(session *Session, lastErr error, refused bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.session, r.lastErr, r.refused = session, lastErr, refused
+	close(r.changed)
+	r.changed = make(chan struct{})
 }
 
 // Current returns the current session, and waits for one if there is none. It returns ErrClosed
 // after Close. If ctx ends first, the error wraps ErrNotConnected, ctx's error and the reason why
 // there is no session.
-func (k *Reconnector) Current(ctx context.Context) (*Session, error) { return k.Wait(ctx, false, nil) }
+func (r *Reconnector) Current(ctx context.Context) (*Session, error) { return r.Wait(ctx, false, nil) }
 
 // Ready is like Current, but returns an error at once while the broker refuses the connection; see
 // Refused.
-func (k *Reconnector) Ready(ctx context.Context) (*Session, error) { return k.Wait(ctx, true, nil) }
+func (r *Reconnector) Ready(ctx context.Context) (*Session, error) { return r.Wait(ctx, true, nil) }
 
-// Wait is Ready if unlessRefused is true, and otherwise Current. If tell is not nil, Wait calls it
+// Wait is Ready if failIfRefused is true, and otherwise Current. If tell is not nil, Wait calls it
 // with each new reason why there is no session.
-func (k *Reconnector) Wait(ctx context.Context, unlessRefused bool, tell func(error)) (*Session, error) {
+func (r *Reconnector) Wait(ctx context.Context, failIfRefused bool, onError func(error)) (*Session, error) {
 	for {
-		k.mu.Lock()
-		session, lastErr, refused, changed := k.session, k.lastErr, k.refused, k.changed
-		k.mu.Unlock()
+		r.mu.Lock()
+		session, lastErr, refused, changed := r.session, r.lastErr, r.refused, r.changed
+		r.mu.Unlock()
 		switch {
-		case k.ctx.Err() != nil:
+		case r.ctx.Err() != nil:
 			return nil, ErrClosed
 		case session != nil && !isClosed(session.done):
 			return session, nil
-		case refused && unlessRefused:
+		case refused && failIfRefused:
 			return nil, lastErr
-		case tell != nil && lastErr != nil:
-			tell(NotConnected(lastErr))
+		case onError != nil && lastErr != nil:
+			onError(NotConnected(lastErr))
 		}
 		select {
 		case <-changed:
-		case <-k.ctx.Done():
+		case <-r.ctx.Done():
 		case <-ctx.Done():
 			return nil, fmt.Errorf("%w: %w", NotConnected(lastErr), ctx.Err())
 		}
@@ -115,25 +115,25 @@ func (k *Reconnector) Wait(ctx context.Context, unlessRefused bool, tell func(er
 
 // Present returns the current session without waiting, or an error that wraps ErrNotConnected and
 // the reason why there is none.
-func (k *Reconnector) Present() (*Session, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.session == nil {
-		return nil, NotConnected(k.lastErr)
+func (r *Reconnector) Present() (*Session, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.session == nil {
+		return nil, NotConnected(r.lastErr)
 	}
-	return k.session, nil
+	return r.session, nil
 }
 
 // run creates the sessions, one after the other. It is the only goroutine that does.
-func (k *Reconnector) run() {
-	defer close(k.gone)
+func (r *Reconnector) run() {
+	defer close(r.done)
 	failures := 0
 	lastURL := ""
 	for generation := uint64(1); ; {
-		session, url, err := connect(k.ctx, k.config, lastURL, generation, k.logger, k.events)
+		session, url, err := connect(r.ctx, r.config, lastURL, generation, r.logger, r.events)
 		lastURL = url
 		if err != nil {
-			if k.ctx.Err() != nil {
+			if r.ctx.Err() != nil {
 				return
 			}
 			failures++
@@ -142,49 +142,49 @@ func (k *Reconnector) run() {
 			if refused {
 				level = slog.LevelError
 			}
-			k.logger.Log(k.ctx, level, "ladder: connecting failed, retrying", "connection", k.config.Name, "error", err, "failures", failures, "pause", wait.Round(time.Millisecond).String())
-			k.set(nil, err, refused)
-			if !sleep(k.ctx, wait) {
+			r.logger.Log(r.ctx, level, "ladder: connecting failed, retrying", "connection", r.config.Name, "error", err, "failures", failures, "pause", wait.Round(time.Millisecond).String())
+			r.setState(nil, err, refused)
+			if !sleep(r.ctx, wait) {
 				return
 			}
 			continue
 		}
-		session.keeper = k
+		session.reconnector = r
 		up := time.Now()
-		k.logger.Info("ladder: connected", "connection", k.config.Name, "generation", generation, "broker", session.Version())
-		if k.events.Up != nil {
-			k.events.Up(generation)
+		r.logger.Info("ladder: connected", "connection", r.config.Name, "generation", generation, "broker", session.Version())
+		if r.events.Up != nil {
+			r.events.Up(generation)
 		}
-		k.set(session, nil, false)
+		r.setState(session, nil, false)
 
 		select {
 		case <-session.Done():
-		case <-k.ctx.Done():
+		case <-r.ctx.Done():
 			return // Close ends the session
 		}
 		failures++
-		if time.Since(up) >= lasting {
+		if time.Since(up) >= stableUptime {
 			failures = 1
 		}
-		k.set(nil, session.Err(), false)
-		k.logger.Warn("ladder: connection lost", "connection", k.config.Name, "generation", generation, "error", session.Err())
-		if k.events.Lost != nil {
-			k.events.Lost(generation, session.Err())
+		r.setState(nil, session.Err(), false)
+		r.logger.Warn("ladder: connection lost", "connection", r.config.Name, "generation", generation, "error", session.Err())
+		if r.events.Lost != nil {
+			r.events.Lost(generation, session.Err())
 		}
 		generation++
-		if !BackOff(k.ctx, min(failures, soon)) {
+		if !BackOff(r.ctx, min(failures, maxFlappingFailures)) {
 			return
 		}
 	}
 }
 
 // connect dials a new session and returns the URL that answered. It tries the URL in failed last.
-func connect(ctx context.Context, config Config, failed string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
-	d, err := dial(ctx, config, failed)
+func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
+	d, err := dial(ctx, config, failedURL)
 	if err != nil {
 		return nil, "", Explain(err)
 	}
-	return begin(d.conn, d.socket, config, generation, logger, events), d.url, nil
+	return newSession(d.conn, d.socket, config, generation, logger, events), d.url, nil
 }
 
 // Open connects to the first URL that answers, and opens a channel for all work of the session. The
@@ -200,7 +200,7 @@ func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, er
 			return err
 		})
 		if err == nil {
-			go func() { s.Drop(reasonOf(<-closed)) }()
+			go func() { s.Drop(closeReason(<-closed)) }()
 			return s, nil
 		}
 		s.Drop(err)
@@ -231,19 +231,19 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // Close ends the session in an orderly way, or drops it when ctx ends. It returns when the Keeper's
 // goroutines have ended. Closing again does nothing.
-func (k *Reconnector) Close(ctx context.Context) error {
-	k.cancel()
-	<-k.gone
-	k.mu.Lock()
-	session, again := k.session, k.closed
-	k.closed = true
-	k.mu.Unlock()
+func (r *Reconnector) Close(ctx context.Context) error {
+	r.cancel()
+	<-r.done
+	r.mu.Lock()
+	session, again := r.session, r.closed
+	r.closed = true
+	r.mu.Unlock()
 	if session == nil {
 		return nil
 	}
 	err := session.Close(ctx)
-	if !again && k.events.Closed != nil {
-		k.events.Closed(session.Generation)
+	if !again && r.events.Closed != nil {
+		r.events.Closed(session.Generation)
 	}
 	return err
 }

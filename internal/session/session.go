@@ -34,9 +34,9 @@ type Session struct {
 	config Config
 	logger *slog.Logger
 
-	channels channels
-	spares   spares
-	keeper   *Reconnector // nil if it does not make the next session
+	slots       channelSlots
+	idle        idleChannels
+	reconnector *Reconnector // nil if it does not make the next session
 
 	setupMu sync.Mutex
 	setups  map[Setup]*setupRun // the last run of each
@@ -44,21 +44,21 @@ type Session struct {
 	done chan struct{}
 	err  error // set before done is closed
 
-	blockedMu sync.Mutex    // guards the state of an alarm
-	blocked   chan struct{} // nil unless blocked, closed when unblocked
-	alarm     string
+	blockedMu     sync.Mutex    // guards the state of an alarm
+	blocked       chan struct{} // nil unless blocked, closed when unblocked
+	blockedReason string
 
-	dropOnce sync.Once
-	reason   error // why it was dropped here
+	dropOnce   sync.Once
+	dropReason error // why it was dropped here
 
-	unanswered atomic.Pointer[error]
+	timeoutCause atomic.Pointer[error]
 }
 
-// begin returns a session for a new connection, and starts to watch it.
-func begin(conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
+// newSession returns a session for a new connection, and starts to watch it.
+func newSession(conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
 	s := &Session{
-		Generation: generation, User: user(conn), conn: conn, socket: socket, config: config, logger: logger,
-		channels: divide(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
+		Generation: generation, User: loggedInUser(conn), conn: conn, socket: socket, config: config, logger: logger,
+		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
 	}
 	// The channels are buffered because amqp091-go blocks until its errors are received.
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
@@ -67,21 +67,21 @@ func begin(conn *amqp.Connection, socket *transport, config Config, generation u
 	return s
 }
 
-// reasonOf returns the reason for a close notification of amqp091-go.
-func reasonOf(err *amqp.Error) error {
+// closeReason returns the reason for a close notification of amqp091-go.
+func closeReason(err *amqp.Error) error {
 	if err == nil {
-		return errClosed
+		return errConnectionClosed
 	}
 	return err
 }
 
-var errClosed = errors.New("connection closed")
+var errConnectionClosed = errors.New("connection closed")
 
 func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blocking, events Events) {
 	for {
 		select {
 		case err := <-closed:
-			s.end(reasonOf(err), events)
+			s.end(closeReason(err), events)
 			return
 		case b, ok := <-blockings:
 			if !ok {
@@ -89,17 +89,17 @@ func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blockin
 				continue
 			}
 			s.setBlocked(b)
-			events.blocking(s.Generation, b)
+			events.notifyBlocking(s.Generation, b)
 		}
 	}
 }
 
 func (s *Session) end(reason error, events Events) {
 	s.Drop(reason)
-	s.err = s.reason
-	s.config.Quota.learn(s.err)
+	s.err = s.dropReason
+	s.config.Quota.lowerIfExceeded(s.err)
 	if until, _ := s.Blocked(); until != nil {
-		events.blocking(s.Generation, amqp.Blocking{})
+		events.notifyBlocking(s.Generation, amqp.Blocking{})
 	}
 	s.setBlocked(amqp.Blocking{})
 	close(s.done)
@@ -115,7 +115,7 @@ func (s *Session) setBlocked(b amqp.Blocking) {
 		close(s.blocked)
 		s.blocked = nil
 	}
-	s.alarm = b.Reason
+	s.blockedReason = b.Reason
 }
 
 // Blocked returns nil while the broker accepts publishes. While an alarm blocks the connection, it
@@ -124,7 +124,7 @@ func (s *Session) setBlocked(b amqp.Blocking) {
 func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 	s.blockedMu.Lock()
 	defer s.blockedMu.Unlock()
-	return s.blocked, s.alarm
+	return s.blocked, s.blockedReason
 }
 
 // Done returns a channel that is closed when the session has ended.
@@ -142,13 +142,13 @@ func (s *Session) Err() error {
 
 // Drop ends the session at once by closing its socket. Err returns the reason of the first call.
 func (s *Session) Drop(reason error) {
-	s.dropOnce.Do(func() { s.reason = reason })
+	s.dropOnce.Do(func() { s.dropReason = reason })
 	// Close the socket, not the connection: amqp091-go's Close waits for a writer that is stuck in
 	// the socket.
 	_ = s.socket.Close()
 }
 
-var errClosing = errors.New("connection closed on this side")
+var errClosedLocally = errors.New("connection closed on this side")
 
 // closeTimeout limits an orderly close if the caller's context does not.
 const closeTimeout = 5 * time.Second
@@ -159,11 +159,11 @@ const closeTimeout = 5 * time.Second
 func (s *Session) Close(ctx context.Context) error {
 	closing, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	stop := context.AfterFunc(closing, func() { s.Drop(errClosing) })
+	stop := context.AfterFunc(closing, func() { s.Drop(errClosedLocally) })
 	defer stop()
 	if until, _ := s.Blocked(); until != nil {
 		// The broker does not read from a blocked connection, so it would not answer.
-		s.Drop(errClosing)
+		s.Drop(errClosedLocally)
 	}
 	err := s.conn.Close()
 	<-s.done
@@ -178,20 +178,20 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) Call(ctx context.Context, f func() error) error {
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
-	noteTimeout := func() bool {
-		over := errors.Is(ctx.Err(), context.DeadlineExceeded)
-		if over {
-			s.unanswered.Store(new(context.Cause(ctx)))
+	recordTimeout := func() bool {
+		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
+		if timedOut {
+			s.timeoutCause.Store(new(context.Cause(ctx)))
 		}
-		return over
+		return timedOut
 	}
 	stop := context.AfterFunc(ctx, func() {
-		noteTimeout() // f may still succeed, and then the next call fails
+		recordTimeout() // f may still succeed, and then the next call fails
 		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
 	})
 	defer stop()
 	err := f()
-	if err != nil && noteTimeout() {
+	if err != nil && recordTimeout() {
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return err
@@ -200,8 +200,8 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 // ExplainTimeout adds to an error that a call has run out of time, if one has. Later calls fail
 // only with a closed connection.
 func (s *Session) ExplainTimeout(err error) error {
-	if cause := s.unanswered.Load(); cause != nil && err != nil {
-		return with(*cause, err)
+	if cause := s.timeoutCause.Load(); cause != nil && err != nil {
+		return withSentinel(*cause, err)
 	}
 	return err
 }
@@ -222,7 +222,7 @@ func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error)
 }
 
 func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
-	return s.withChannel(ctx, func(ch *channel) error {
+	return s.withChannel(ctx, func(ch *pooledChannel) error {
 		if err := f(ch.Channel); err != nil {
 			_ = ch.Close() // most errors have already closed it
 			return err
@@ -232,16 +232,16 @@ func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 }
 
 // withChannel is Call with a channel that f must close or keep.
-func (s *Session) withChannel(ctx context.Context, f func(*channel) error) error {
+func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error) error {
 	select {
-	case s.channels.calls <- struct{}{}:
-		defer func() { <-s.channels.calls }()
+	case s.slots.calls <- struct{}{}:
+		defer func() { <-s.slots.calls }()
 	case <-s.done: // the call fails
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	return s.Call(ctx, func() error {
-		ch, err := s.channel()
+		ch, err := s.getChannel()
 		if err != nil {
 			return err
 		}
@@ -249,8 +249,8 @@ func (s *Session) withChannel(ctx context.Context, f func(*channel) error) error
 	})
 }
 
-// lingering is how long the broker gets to forward acknowledgements to its queues.
-const lingering = 250 * time.Millisecond
+// lingerDelay is how long the broker gets to forward acknowledgements to its queues.
+const lingerDelay = 250 * time.Millisecond
 
 // Linger keeps a channel open for a moment after its last acknowledgement. While 32
 // acknowledgements are on their way to a quorum queue's log, RabbitMQ holds further ones back, and
@@ -274,7 +274,7 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 		return
 	}
 	select {
-	case <-time.After(lingering):
+	case <-time.After(lingerDelay):
 	case <-ctx.Done():
 	}
 }

@@ -30,16 +30,16 @@ func WithHelp(setup Setup, attributes ...any) []any {
 
 // A setupRun is one run of a Setup, which several callers can wait for.
 type setupRun struct {
-	began time.Time
-	done  chan struct{}
+	startedAt time.Time
+	done      chan struct{}
 	// These are set before done is closed.
 
-	ready time.Time // when Needs had succeeded
-	err   error
+	prerequisiteDoneAt time.Time // when Needs had succeeded
+	err                error
 }
 
-// retryAfter is the minimum time from a failed run to the next one.
-const retryAfter = time.Second
+// setupRetryInterval is the minimum time from a failed run to the next one.
+const setupRetryInterval = time.Second
 
 // SetUp runs a setup, unless it has already succeeded in this session. After a failure, it runs
 // again if a second has passed.
@@ -50,7 +50,7 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 // SetUpAgain is like SetUp, but also runs a setup whose last run began before since, because one of
 // its objects was missing then. The log shows missing as the reason.
 func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, missing error) error {
-	r := s.start(setup, since, missing) //nolint:contextcheck // others wait for it too
+	r := s.ensureSetupRun(setup, since, missing) //nolint:contextcheck // others wait for it too
 	select {
 	case <-r.done:
 		return r.err
@@ -61,44 +61,44 @@ func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, 
 
 // StartSetUp is like SetUp, but does not wait. It reports whether the setup has succeeded.
 func (s *Session) StartSetUp(setup Setup) bool {
-	r := s.start(setup, time.Time{}, nil)
+	r := s.ensureSetupRun(setup, time.Time{}, nil)
 	return isClosed(r.done) && r.err == nil
 }
 
-// start returns the last run of a setup, or a new one if that is outdated.
-func (s *Session) start(setup Setup, since time.Time, missing error) *setupRun {
+// ensureSetupRun returns the last run of a setup, or a new one if that is outdated.
+func (s *Session) ensureSetupRun(setup Setup, since time.Time, missing error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()
 	r := s.setups[setup]
-	if r == nil || isClosed(r.done) && s.outdated(setup, r, since) {
-		r = &setupRun{began: time.Now(), done: make(chan struct{})}
+	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, since) {
+		r = &setupRun{startedAt: time.Now(), done: make(chan struct{})}
 		s.setups[setup] = r
-		go s.run(setup, r, since, missing)
+		go s.runSetup(setup, r, since, missing)
 	}
 	return r
 }
 
-// outdated reports whether a setup must run again. Call it with setupMu held, after its last run
+// needsRerun reports whether a setup must run again. Call it with setupMu held, after its last run
 // has ended.
-func (s *Session) outdated(setup Setup, last *setupRun, since time.Time) bool {
+func (s *Session) needsRerun(setup Setup, last *setupRun, since time.Time) bool {
 	if last.err != nil {
-		return time.Since(last.began) > retryAfter
+		return time.Since(last.startedAt) > setupRetryInterval
 	}
-	first := s.setups[setup.Needs()]
-	return last.began.Before(since) || first != nil && first.began.After(last.ready)
+	prerequisite := s.setups[setup.Needs()]
+	return last.startedAt.Before(since) || prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
 }
 
-func (s *Session) run(setup Setup, r *setupRun, since time.Time, missing error) {
+func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing error) {
 	defer close(r.done)
 	for until, _ := s.Blocked(); until != nil; until, _ = s.Blocked() {
 		<-until // until then the broker does not read
 	}
-	if first := setup.Needs(); first != nil {
-		if r.err = s.SetUpAgain(context.Background(), first, since, missing); r.err != nil {
+	if prerequisite := setup.Needs(); prerequisite != nil {
+		if r.err = s.SetUpAgain(context.Background(), prerequisite, since, missing); r.err != nil {
 			return
 		}
 	}
-	r.ready = time.Now()
+	r.prerequisiteDoneAt = time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.SetupTimeout)
 	defer cancel()
 	switch r.err = setup.SetUp(ctx, s); {

@@ -8,9 +8,9 @@ type throttle struct {
 	lifted    chan struct{}
 }
 
-// trickle is the wait before a throttled read. Both sides would give up a connection that stands
+// throttledReadDelay is the wait before a throttled read. Both sides would give up a connection that stands
 // still.
-const trickle = 50 * time.Millisecond
+const throttledReadDelay = 50 * time.Millisecond
 
 // Throttle reads allowance more bytes from the broker, and then only a trickle until lift is called.
 // Nothing else limits deliveries by size: RabbitMQ's prefetch counts messages, and amqp091-go
@@ -27,18 +27,18 @@ func (s *Session) Throttle(allowance int) (lift func()) {
 func (t *transport) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
 	if limit := t.throttle.Load(); limit != nil {
-		limit.pass(n)
+		limit.afterRead(n)
 	}
 	return n, err
 }
 
-func (t *throttle) pass(bytes int) {
+func (t *throttle) afterRead(bytes int) {
 	if t.allowance > 0 {
 		t.allowance -= bytes
 		return
 	}
 	select {
 	case <-t.lifted:
-	case <-time.After(trickle):
+	case <-time.After(throttledReadDelay):
 	}
 }

@@ -13,24 +13,24 @@ import (
 // peer cannot block amqp091-go's writer forever, or the lock that closing needs.
 type transport struct {
 	net.Conn
-	timeout time.Duration // of each write to the socket
+	writeTimeout time.Duration // of each write to the socket
 
 	throttle atomic.Pointer[throttle]
 
-	mu      sync.Mutex // guards the bytes that wait for the socket
-	room    *sync.Cond
-	pending []byte
-	spare   []byte // the previous buffer of pending, for reuse
-	sending bool
-	err     error // why writing has failed
+	mu       sync.Mutex // guards the bytes that wait for the socket
+	hasRoom  *sync.Cond
+	pending  []byte
+	spare    []byte // the previous buffer of pending, for reuse
+	flushing bool
+	err      error // why writing has failed
 }
 
 // maxPending is how many bytes can wait for the socket before Write blocks.
 const maxPending = 64 << 10
 
 func newTransport(conn net.Conn, timeout time.Duration) *transport {
-	t := &transport{Conn: conn, timeout: timeout}
-	t.room = sync.NewCond(&t.mu)
+	t := &transport{Conn: conn, writeTimeout: timeout}
+	t.hasRoom = sync.NewCond(&t.mu)
 	return t
 }
 
@@ -38,29 +38,29 @@ func (t *transport) Write(b []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for t.err == nil && len(t.pending) >= maxPending {
-		t.room.Wait()
+		t.hasRoom.Wait()
 	}
 	if t.err != nil {
 		return 0, t.err
 	}
 	t.pending = append(t.pending, b...)
-	if !t.sending {
-		t.sending = true
-		go t.send()
+	if !t.flushing {
+		t.flushing = true
+		go t.flush()
 	}
 	return len(b), nil
 }
 
-// send writes to the socket until nothing is pending.
-func (t *transport) send() {
+// flush writes to the socket until nothing is pending.
+func (t *transport) flush() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for t.err == nil && len(t.pending) > 0 {
 		sent := t.pending
 		t.pending, t.spare = t.spare[:0], nil
-		t.room.Broadcast()
+		t.hasRoom.Broadcast()
 		t.mu.Unlock()
-		err := t.SetWriteDeadline(time.Now().Add(t.timeout))
+		err := t.SetWriteDeadline(time.Now().Add(t.writeTimeout))
 		if err == nil {
 			_, err = t.Conn.Write(sent)
 		}
@@ -70,7 +70,7 @@ func (t *transport) send() {
 			t.fail(err)
 		}
 	}
-	t.sending = false
+	t.flushing = false
 }
 
 // fail closes the socket, which ends amqp091-go's reader. Call it with mu held.
@@ -78,7 +78,7 @@ func (t *transport) fail(err error) {
 	if t.err == nil {
 		t.err = err
 	}
-	t.room.Broadcast()
+	t.hasRoom.Broadcast()
 	_ = t.Conn.Close()
 }
 

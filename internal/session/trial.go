@@ -9,26 +9,26 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// trials repeat refused calls on a new connection, the login. RabbitMQ before 4 keeps a connection
+// reauth repeat refused calls on a new connection, the login. RabbitMQ before 4 keeps a connection
 // open when its token expires, and refuses every call on it.
-type trials struct {
-	turn chan struct{} // a lock for login and began: it holds a token while a call has its turn
-	next chan struct{} // hands the lock to a waiting call, which can use the same login
+type reauth struct {
+	lock    chan struct{} // a lock for login and began: it holds a token while a call has its turn
+	handoff chan struct{} // hands the lock to a waiting call, which can use the same login
 
-	login *Session // nil if there is none
-	began time.Time
+	session  *Session // nil if there is none
+	dialedAt time.Time
 
 	forbidden ExpiringSet // what was refused to a new login
 }
 
 const (
-	// pace is the minimum time between two logins.
-	pace = time.Second
-	// certainty is how long a refusal to a new login is final.
-	certainty = 5 * time.Second
+	// minReauthInterval is the minimum time between two logins.
+	minReauthInterval = time.Second
+	// forbiddenTTL is how long a refusal to a new login is final.
+	forbiddenTTL = 5 * time.Second
 )
 
-var errOutdated = errors.New("a new login has permissions that this connection lacks")
+var errStaleLogin = errors.New("a new login has permissions that this connection lacks")
 
 // Try calls f. If the broker refuses f for lack of permission, Try calls f again with a new login.
 // If the new login has the permission, Try ends the session, and the Keeper makes the next one. If
@@ -38,74 +38,74 @@ var errOutdated = errors.New("a new login has permissions that this connection l
 // An error that wraps ErrNotConnected, from f or Try, means that the broker has not decided.
 func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...string) error {
 	err := f(s)
-	refused, since := denied(err), time.Now()
-	if refused == nil || s.keeper == nil {
+	refused, since := asAccessRefused(err), time.Now()
+	if refused == nil || s.reconnector == nil {
 		return err
 	}
-	k, t := s.keeper, &s.keeper.trials
+	r, ra := s.reconnector, &s.reconnector.reauth
 	names = append(names, refused.Reason)
-	if t.forbidden.Has(names...) {
+	if ra.forbidden.Has(names...) {
 		return err
 	}
 	select {
-	case t.turn <- struct{}{}:
-	case <-t.next:
+	case ra.lock <- struct{}{}:
+	case <-ra.handoff:
 	case <-ctx.Done():
 		return NotConnected(ctx.Err())
 	}
-	defer func() { go t.pass(k.ctx) }()
+	defer func() { go ra.unlock(r.ctx) }()
 	switch { // another call may have found the answer
 	case isClosed(s.done):
 		return NotConnected(amqp.ErrClosed)
-	case t.forbidden.Has(names...):
+	case ra.forbidden.Has(names...):
 		return err
 	}
-	login, failed := s.newLogin(ctx, since)
+	login, failed := s.reauthSession(ctx, since)
 	switch {
 	case errors.Is(failed, ErrAccessRefused):
-		t.forbidden.Add(certainty, names...)
+		ra.forbidden.Add(forbiddenTTL, names...)
 		return err
 	case failed != nil:
 		return NotConnected(fmt.Errorf("a new login failed: %w", failed))
 	}
-	stop := context.AfterFunc(k.ctx, func() { login.Drop(errClosing) }) //nolint:contextcheck // Close ends f
+	stop := context.AfterFunc(r.ctx, func() { login.Drop(errClosedLocally) }) //nolint:contextcheck // Close ends f
 	defer stop()
 	err = f(login)
 	switch {
-	case denied(err) != nil:
-		t.forbidden.Add(certainty, names...)
+	case asAccessRefused(err) != nil:
+		ra.forbidden.Add(forbiddenTTL, names...)
 	case err == nil || Refused(err): // not for lack of permission
-		s.Drop(errOutdated)
+		s.Drop(errStaleLogin)
 		<-s.done // the waiting calls need no login
 	}
 	return err
 }
 
-// denied returns the broker's error if it refused a call for lack of permission.
-func denied(err error) *amqp.Error {
+// asAccessRefused returns the broker's error if it refused a call for lack of permission.
+func asAccessRefused(err error) *amqp.Error {
 	if e, ok := errors.AsType[*amqp.Error](err); ok && e.Server && e.Code == amqp.AccessRefused {
 		return e
 	}
 	return nil
 }
 
-// newLogin returns a login that began after the given time. Setups that have succeeded in s do not
+// reauthSession returns a login that began after the given time. Setups that have succeeded in s do not
 // run again. Call it with a turn.
-func (s *Session) newLogin(ctx context.Context, after time.Time) (*Session, error) {
-	k, t := s.keeper, &s.keeper.trials
-	if t.login != nil && t.began.After(after) {
-		return t.login, nil
+func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session, error) {
+	r, ra := s.reconnector, &s.reconnector.reauth
+	if ra.session != nil && ra.dialedAt.After(after) {
+		return ra.session, nil
 	}
-	t.end(k.ctx) //nolint:contextcheck // the login is not ctx's
-	if !sleep(ctx, time.Until(t.began.Add(pace))) {
+	ra.closeSession(r.ctx) //nolint:contextcheck // the old session belongs to the Reconnector
+	if !sleep(ctx, time.Until(ra.dialedAt.Add(minReauthInterval))) {
 		return nil, ctx.Err()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := context.AfterFunc(k.ctx, cancel) //nolint:contextcheck // both end it
+	stop := context.AfterFunc(r.ctx, cancel) //nolint:contextcheck // Reconnector.Close must cancel the dial too
 	defer stop()
-	t.began = time.Now()
-	login, _, err := connect(ctx, k.config, "", 0, k.logger, Events{})
+	ra.dialedAt = time.Now()
+	login, _, err := connect(ctx, r.config, "", 0, r.logger, Events{})
 	if err != nil {
 		return nil, err
 	}
@@ -116,23 +116,23 @@ func (s *Session) newLogin(ctx context.Context, after time.Time) (*Session, erro
 			login.setups[setup] = last
 		}
 	}
-	t.login = login
+	ra.session = login
 	return login, nil
 }
 
-// pass ends a call's turn. If no other call waits, pass closes the login.
-func (t *trials) pass(ctx context.Context) {
+// unlock ends a call's turn. If no other call waits, pass closes the login.
+func (ra *reauth) unlock(ctx context.Context) {
 	select {
-	case t.next <- struct{}{}:
+	case ra.handoff <- struct{}{}:
 	default:
-		t.end(ctx)
-		<-t.turn
+		ra.closeSession(ctx)
+		<-ra.lock
 	}
 }
 
-func (t *trials) end(ctx context.Context) {
-	if t.login != nil {
-		_ = t.login.Close(ctx)
-		t.login = nil
+func (ra *reauth) closeSession(ctx context.Context) {
+	if ra.session != nil {
+		_ = ra.session.Close(ctx)
+		ra.session = nil
 	}
 }

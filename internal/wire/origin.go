@@ -38,13 +38,13 @@ type Death struct {
 	Time                    time.Time
 }
 
-// maxListed limits the deaths and the CC keys of an Origin, so that its header stays small.
-const maxListed = 16
+// maxListLength limits the deaths and the CC keys of an Origin, so that its header stays small.
+const maxListLength = 16
 
 // Route notes the exchange and the routing keys that a message has come with.
 func (o *Origin) Route(exchange, key string, headers amqp.Table) {
 	o.Routed, o.Exchange, o.RoutingKey = true, exchange, key
-	if cc := keysIn(headers["CC"]); cc != nil {
+	if cc := parseKeys(headers["CC"]); cc != nil {
 		o.CC = cc
 	}
 }
@@ -57,9 +57,9 @@ func (o *Origin) Keys() []string {
 	return append([]string{o.RoutingKey}, o.CC...)
 }
 
-func keysIn(value any) (keys []string) {
+func parseKeys(value any) (keys []string) {
 	list, _ := value.([]any)
-	for _, key := range list[:min(len(list), maxListed)] {
+	for _, key := range list[:min(len(list), maxListLength)] {
 		if key, ok := shortString(key); ok {
 			keys = append(keys, key)
 		}
@@ -87,7 +87,7 @@ func (o *Origin) AddDeaths(later []Death) {
 			all[i].Count = min(all[i].Count, math.MaxInt32-old.Count) + old.Count
 		}
 	}
-	o.Deaths = all[:min(len(all), maxListed)]
+	o.Deaths = all[:min(len(all), maxListLength)]
 }
 
 // AddTo adds the header of the origin, unless there is nothing to keep.
@@ -128,13 +128,13 @@ func OriginIn(headers amqp.Table, destination string) (Origin, bool) {
 	o := Origin{Destination: destination}
 	o.Exchange, _ = shortString(t["exchange"])
 	o.RoutingKey, o.Routed = shortString(t["routing-key"])
-	o.CC = keysIn(t["cc"])
+	o.CC = parseKeys(t["cc"])
 	o.User, _ = shortString(t["user"])
 	o.Proof, _ = shortString(t["proof"])
 	if priority, _ := table.Integer(t["priority"]); priority > 0 && priority <= math.MaxUint8 {
 		o.Priority = uint8(priority)
 	}
-	o.AddDeaths(deathsIn(t["deaths"]))
+	o.AddDeaths(parseDeaths(t["deaths"]))
 	return o, true
 }
 
@@ -147,9 +147,9 @@ func shortString(value any) (string, bool) {
 
 // Deaths returns the entries of the x-death header, one for each queue that has dead-lettered the
 // message, the latest first.
-func Deaths(headers amqp.Table) []Death { return deathsIn(headers["x-death"]) }
+func Deaths(headers amqp.Table) []Death { return parseDeaths(headers["x-death"]) }
 
-func deathsIn(value any) []Death {
+func parseDeaths(value any) []Death {
 	list, _ := value.([]any)
 	var deaths []Death
 	for _, element := range list {
@@ -163,7 +163,7 @@ func deathsIn(value any) []Death {
 		d.Reason, _ = shortString(t["reason"])
 		d.Exchange, _ = shortString(t["exchange"])
 		d.Time, _ = t["time"].(time.Time)
-		d.RoutingKeys = keysIn(t["routing-keys"])
+		d.RoutingKeys = parseKeys(t["routing-keys"])
 		deaths = append(deaths, d)
 	}
 	return deaths

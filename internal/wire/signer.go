@@ -24,26 +24,26 @@ type Signer struct {
 	keys []func() []byte // the last one signs
 }
 
-// rounds makes guessing the password from a proof as slow as from a stored password hash. It is
+// pbkdf2Iterations makes guessing the password from a proof as slow as from a stored password hash. It is
 // OWASP's number for PBKDF2 with SHA-512.
-const rounds = 210_000
+const pbkdf2Iterations = 210_000
 
 // NewSigner returns a signer for a login. Without a password it signs and believes nothing.
 func NewSigner(user, password string) Signer {
-	return Signer{}.with(password, "ladder: proof of a user: "+user)
+	return Signer{}.withSecret(password, "ladder: proof of a user: "+user)
 }
 
 // WithKey returns a signer that signs with a key, unless that is empty. It still believes the proofs
 // of s.
-func (s Signer) WithKey(key string) Signer { return s.with(key, "ladder: signing key") }
+func (s Signer) WithKey(key string) Signer { return s.withSecret(key, "ladder: signing key") }
 
-func (s Signer) with(secret, salt string) Signer {
+func (s Signer) withSecret(secret, salt string) Signer {
 	if secret == "" {
 		return s
 	}
 	return Signer{append(slices.Clip(s.keys), sync.OnceValue(func() []byte {
 		// In FIPS mode this can fail, and the key is nil.
-		key, _ := pbkdf2.Key(sha512.New, secret, []byte(salt), rounds, sha256.Size)
+		key, _ := pbkdf2.Key(sha512.New, secret, []byte(salt), pbkdf2Iterations, sha256.Size)
 		return key
 	}))}
 }
@@ -65,12 +65,12 @@ func sign(key []byte, o *Origin, d *amqp.Delivery) string {
 		o.User, o.Destination, o.Exchange, o.RoutingKey,
 		PublishedID(d), d.CorrelationId, d.ContentType, d.ContentEncoding, d.ReplyTo, d.Type, d.AppId,
 	} {
-		describe(mac, text)
+		writeCanonical(mac, text)
 	}
-	describe(mac, d.Timestamp)
+	writeCanonical(mac, d.Timestamp)
 	headers := maps.Clone(d.Headers)
-	maps.DeleteFunc(headers, func(name string, _ any) bool { return changesOnTheWay(name) })
-	describe(mac, headers)
+	maps.DeleteFunc(headers, func(name string, _ any) bool { return isVolatileHeader(name) })
+	writeCanonical(mac, headers)
 	mac.Write(d.Body)
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
@@ -83,26 +83,26 @@ func (s Signer) Believes(o *Origin, d *amqp.Delivery) bool {
 	})
 }
 
-// changesOnTheWay reports whether a header can differ between attempts. RabbitMQ can be configured
+// isVolatileHeader reports whether a header can differ between attempts. RabbitMQ can be configured
 // to set timestamp_in_ms and x-routed-by at each publish.
-func changesOnTheWay(name string) bool {
+func isVolatileHeader(name string) bool {
 	return IsReserved(name) || IsBrokerHeader(name) || strings.HasPrefix(name, "NServiceBus.") ||
 		name == "CC" || name == "timestamp_in_ms" || name == "x-routed-by"
 }
 
-// describe writes a value so that different values give different texts, on any machine.
-func describe(w io.Writer, value any) {
+// writeCanonical writes a value so that different values give different texts, on any machine.
+func writeCanonical(w io.Writer, value any) {
 	switch v := value.(type) {
 	case amqp.Table:
 		_, _ = fmt.Fprintf(w, "table %d;", len(v))
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			describe(w, name)
-			describe(w, v[name])
+			writeCanonical(w, name)
+			writeCanonical(w, v[name])
 		}
 	case []any:
 		_, _ = fmt.Fprintf(w, "array %d;", len(v))
 		for _, element := range v {
-			describe(w, element)
+			writeCanonical(w, element)
 		}
 	case string, []byte:
 		_, _ = fmt.Fprintf(w, "text %x;", v)
