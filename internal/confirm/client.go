@@ -26,7 +26,7 @@ type Client struct {
 	reconnector *session.Reconnector
 
 	mu      sync.Mutex
-	current *connection // of the last session
+	current *connection // wraps the newest session
 }
 
 // New returns a Client, which connects in the background.
@@ -34,8 +34,8 @@ func New(config Config) *Client {
 	return &Client{config: config, reconnector: session.NewReconnector(config.Session, config.Logger, config.Events)}
 }
 
-// awaitConnection waits for a connection on which setup has run. It returns an error at once if the broker
-// refuses the connection or setup.
+// awaitConnection waits for a connection on which setup has run. It returns an error at once if the
+// broker refuses the connection or setup.
 func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection, error) {
 	for {
 		s, err := c.reconnector.Ready(ctx)
@@ -54,7 +54,7 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 	}
 }
 
-// Session returns the present session, and waits for one if there is none.
+// Session returns the current session, and waits for one if there is none.
 func (c *Client) Session(ctx context.Context) (*session.Session, error) {
 	return c.reconnector.Current(ctx)
 }

@@ -1,10 +1,10 @@
 // Package confirm sends messages to a broker until they are confirmed. It knows nothing about
 // ladders.
 //
-// A Client has one connection, with a separate channel for each exchange. If an exchange has
-// several queues, each group of its destinations has a channel. RabbitMQ closes a channel when it
-// refuses a publish, and stops reading from one whose queue does not answer. Separate channels keep
-// messages to other exchanges unaffected.
+// A Client has one connection, with a separate channel for each exchange. RabbitMQ closes a channel
+// when it refuses a publish, and stops reading from a channel whose queue does not answer. Separate
+// channels keep messages to other exchanges unaffected. For the same reason, messages to an
+// exchange with several queues are spread over several channels, by destination.
 package confirm
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Package ladder exports these under the same names, and documents them there.
+// Package ladder exports these errors under the same names, and documents them there.
 var (
 	ErrInvalidMessage  = errors.New("ladder: invalid message")
 	ErrMessageTooLarge = errors.New("ladder: message too large")
@@ -30,19 +30,21 @@ var (
 // A Message is a message to send, and the state of sending it.
 type Message struct {
 	Publishing amqp.Publishing
-	// Destination is the message's destination. If the broker refuses a message for lack of
-	// permission, others to the same destination use a separate channel for ten seconds.
+	// Destination names the message's final recipient. If the broker refuses a message for lack of
+	// permission, other messages with the same Destination use a separate channel for ten seconds.
 	Destination string
 	Path        Path
 	// Setup declares what the message needs on the broker.
 	Setup Setup
 	// NackIsFinal makes Send return the first ErrNacked instead of trying again until ctx ends.
 	NackIsFinal bool
-	// Alone sends the message on a lane for one message at a time, so that a refusal affects no
-	// others. Send sets it too; see connection.blame.
+	// Isolated sends the message on a channel that has one message in flight at a time, so that a
+	// refusal affects no other message. Send sets Isolated if the message may have caused the
+	// broker to close a channel.
 	Alone bool
-	// Begun, if not nil, gets one value when the message has its place in the order: messages sent
-	// later come after it. It must have room for that value.
+	// Enqueued, if not nil, receives one value when the message is queued for writing. A caller
+	// that waits for the value before it sends the next message keeps both in order. The channel
+	// must have room for the value.
 	Begun chan<- struct{}
 
 	// Send sets the following fields.
@@ -56,13 +58,14 @@ type Message struct {
 	// Nacked is true if the broker has answered with basic.nack.
 	Nacked bool
 
-	writtenAt          time.Time // time of the last attempt
-	interruptedByOther bool      // its lane ended once because of another message
-	connectionCloses   int       // how often the broker closed the connection while this was in flight
+	writtenAt          time.Time // when the last attempt was written
+	interruptedByOther bool      // the broker has closed its channel because of another message
+	connectionCloses   int       // how often the broker closed the connection with it in flight
 	returnedBefore     bool
 }
 
-// Begin tells Begun, unless it has been told before. Only the goroutine that sends m may call it.
+// SignalEnqueued sends the value on m.Enqueued. Further calls do nothing. Only the goroutine that
+// sends m may call it.
 func (m *Message) Begin() {
 	if m.Begun != nil {
 		m.Begun <- struct{}{}
@@ -72,17 +75,18 @@ func (m *Message) Begin() {
 
 // A Path decides where to publish a message.
 type Path interface {
-	// Fit checks the message for a connection, and may change it. Send calls it before each
-	// attempt.
+	// Fit checks the message against the limits of a connection, such as its frame size, and may
+	// adapt the message to them. Send calls Fit before each attempt.
 	Fit(Peer) error
 	// Route returns the exchange and the routing key. Send calls it again right before the write,
 	// in another goroutine, because the result can depend on the time. It must not change anything.
 	Route() (exchange, key string, err error)
-	// Stamp returns the message as it is written now to the Exchange of the Message. It must not
-	// change anything.
+	// Stamp returns the properties and headers to publish, which can depend on the time and on
+	// Message.Exchange. Send calls Stamp right before the write. Stamp must have no side effects.
 	Stamp() amqp.Publishing
-	// Avoid is called when an optional exchange refuses the message or does not answer. That can be
-	// in another goroutine, and after Send has returned.
+	// Avoid asks the Path to choose another route, because an optional exchange has refused the
+	// message or does not answer. Avoid can be called in another goroutine, and after Send has
+	// returned.
 	Avoid(reason error)
 }
 
@@ -95,15 +99,15 @@ type Setup interface {
 
 // An Exchange is what a Setup knows about an exchange.
 type Exchange struct {
-	// Declared is true if SetUp declares it.
+	// Declared is true if SetUp declares the exchange.
 	Declared bool
-	// Bound is true if SetUp binds the exchange for all messages that go there. If a message is
-	// returned, running SetUp again can then help.
+	// Bound is true if SetUp creates bindings that match every message to the exchange. If the
+	// broker returns a message as unroutable, running SetUp again can then help.
 	Bound bool
-	// Shared is true if the exchange routes messages to several queues by their destination.
+	// MultiQueue is true if the exchange routes messages to several queues by their destination.
 	Shared bool
-	// Optional is true if messages can take another route. They do so if the broker refuses them,
-	// or leaves them unanswered for ten seconds, even in an alarm.
+	// Optional is true if messages have a fallback route. A message takes the fallback if the
+	// broker refuses it or does not confirm it within ten seconds, even during a resource alarm.
 	Optional bool
 }
 
@@ -115,7 +119,8 @@ type Peer struct {
 	Version string
 	// FrameSize is the maximum frame size in bytes; 0 means no limit.
 	FrameSize int
-	// Generation counts the connections of a Client, from 1. It is 0 for any other connection.
+	// Generation numbers the successive connections of a Client, from 1. It is 0 for any other
+	// connection, such as a temporary one that retries a refused publish.
 	Generation uint64
 }
 
@@ -131,7 +136,8 @@ type Sender interface {
 	Ready(ctx context.Context, setup Setup) error
 	// Ping is like Ready, but also waits while the broker blocks the connection.
 	Ping(ctx context.Context, setup Setup) error
-	// HealthErr returns why no message that needs setup can be sent at the moment, or nil.
+	// HealthErr returns the reason why messages that need setup cannot be sent now, or nil if no
+	// problem is known.
 	HealthErr(setup Setup) error
 	// Healthy is like HealthErr, but also returns an error until setup has succeeded on the present
 	// connection. It starts setup if necessary.

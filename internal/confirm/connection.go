@@ -17,15 +17,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A connection sends messages over the lanes of one session.
+// A connection sends messages over the publish channels of one session.
 type connection struct {
 	session        *session.Session
 	config         Config
 	limits         knownLimits
 	lastResponseAt atomic.Int64 // when the broker last answered, in nanoseconds since 1970
-	maxChannels    int          // the maximum number of lanes
+	maxChannels    int
 
-	mu       sync.Mutex // guards lanes
+	mu       sync.Mutex // guards channels
 	channels map[channelKey]*publishChannel
 }
 
@@ -45,8 +45,9 @@ func newConnection(s *session.Session, config Config) *connection {
 
 var errTooManyChannels = errors.New("the broker allows fewer channels, connecting again")
 
-// drainAndDrop ends the session when the broker has answered all messages in flight, or after the time of
-// silence. The next session has fewer lanes.
+// drainAndDrop waits up to stallTimeout for the confirms of all messages in flight, and then drops
+// the session. It is called when the channel limit gets lower: the next session opens fewer
+// channels.
 func (c *connection) drainAndDrop() {
 	c.mu.Lock()
 	channels := slices.Collect(maps.Values(c.channels))
@@ -59,7 +60,7 @@ func (c *connection) drainAndDrop() {
 	c.session.Drop(errTooManyChannels)
 }
 
-// sendOnce sends a message once. again is true if another try can succeed.
+// sendOnce makes one attempt to send a message. retry is true if another attempt can succeed.
 func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err error) {
 	peer := Peer{User: c.session.User, Version: c.session.Version(), FrameSize: c.session.FrameSize(), Generation: c.session.Generation}
 	if err := cmp.Or(m.Path.Fit(peer), c.limits.checkSize(m)); err != nil {
@@ -94,7 +95,8 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 	return true, c.stallErr(pc, m)
 }
 
-// rerouteIfRefused gives a message another route if its optional exchange has refused it.
+// rerouteIfRefused reports whether the broker has refused a message. If so, it asks the message's
+// Path to choose another route. The message's exchange must be optional.
 func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 	var reason error
 	switch outcome {
@@ -117,12 +119,13 @@ func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 	return true
 }
 
-// wasClosedBecauseOf reports whether the broker has certainly ended the lane over this message.
+// wasClosedBecauseOf reports whether m certainly caused the broker to close the channel: m was the
+// only unconfirmed message, or the broker's error names its routing key.
 func (pc *publishChannel) wasClosedBecauseOf(m *Message, refused *amqp.Error) bool {
 	return pc.unconfirmed.Load() == 1 || mentionsKey(refused, m.Key)
 }
 
-// stallErr returns why a message on a lane is not confirmed, if that is known.
+// stallErr returns why a message gets no confirm, or nil if no reason is known.
 func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	if pc.stalled.Load() && c.blockedErr() == nil {
 		return fmt.Errorf("ladder: exchange %q does not answer", m.Exchange)
@@ -130,7 +133,7 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	return c.blockedErr()
 }
 
-// channelFor returns the lane for a message, and opens it if necessary.
+// channelFor returns the publish channel for a message, and opens it if necessary.
 func (c *connection) channelFor(m *Message) *publishChannel {
 	key := channelKey{exchange: m.Exchange, isolated: m.Alone || c.limits.wasRefused(m.Destination)}
 	if m.Setup.Exchange(m.Exchange).Shared {
@@ -152,11 +155,13 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 	return pc
 }
 
-// maxDedicatedChannels returns how many lanes may serve a single exchange. One of the others is the quarantine, and
-// the rest are common.
+// maxDedicatedChannels returns how many channels may be dedicated to one exchange each. The rest of
+// maxChannels is reserved for the overflow channels, and for one quarantine channel that sends
+// suspect messages one at a time.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
-// overflowKey returns a lane that several exchanges share, because the broker allows few channels.
+// overflowKey maps key to a channel that several exchanges share. It is used when no more dedicated
+// channels can be opened.
 func (c *connection) overflowKey(key channelKey) channelKey {
 	if key.isolated {
 		return quarantineKey
@@ -165,7 +170,7 @@ func (c *connection) overflowKey(key channelKey) channelKey {
 	return channelKey{overflow: 1 + int(hash%uint32(c.maxChannels-1-c.maxDedicatedChannels()))}
 }
 
-// blockedErr returns ErrBlocked with the broker's reason while it blocks the connection.
+// blockedErr returns ErrBlocked with the broker's reason while the broker blocks the connection.
 func (c *connection) blockedErr() error {
 	if until, reason := c.session.Blocked(); until != nil {
 		return fmt.Errorf("%w: %s", ErrBlocked, reason)
@@ -173,8 +178,9 @@ func (c *connection) blockedErr() error {
 	return nil
 }
 
-// awaitWritable waits until a message can be written. It returns false if ctx ends first, or if the setup
-// fails: an exchange without its bindings would park the message.
+// awaitWritable waits until the message's setup has run and the connection is not blocked. It
+// returns false if ctx ends first or the setup fails. The message must not be written then, because
+// an exchange without its bindings would send it to the parking queue.
 func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
 	for {
 		if c.session.SetUp(ctx, m.Setup) != nil {
@@ -190,7 +196,8 @@ func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
 	}
 }
 
-// handleReturn handles a message that the broker has returned.
+// handleReturn handles a message that the broker has returned as unroutable. If the message's setup
+// binds the exchange, the setup runs again and the message gets one retry.
 func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, err error) {
 	err = fmt.Errorf("%w: exchange %q, routing key %q", ErrUnroutable, m.Exchange, m.Key)
 	if m.returnedBefore || !m.Setup.Exchange(m.Exchange).Bound {
@@ -200,8 +207,8 @@ func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, 
 	return c.setUpAgain(ctx, m, err)
 }
 
-// handleChannelClose handles a message that had no answer when its lane ended. The message itself may be the
-// reason.
+// handleChannelClose decides whether to retry a message that was unconfirmed when its channel
+// closed. The message itself may have caused the close.
 func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *publishChannel) (retry bool, err error) {
 	<-pc.closed
 	refused := asPublishRefusal(pc.closeErr)
@@ -212,9 +219,9 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 		if err := c.limits.checkSize(m); err != nil {
 			return false, err
 		}
-	case !refused.Recover: // it closed the connection, and does not say over which channel
+	case !refused.Recover: // the broker closed the whole connection, so any message may be the cause
 		m.connectionCloses++
-		if m.connectionCloses > 2 { // twice in quarantine
+		if m.connectionCloses > 2 { // the last two times, it was alone on the quarantine channel
 			m.MaybeSent = true
 			return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 		}
@@ -222,7 +229,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 		m.MaybeSent = m.MaybeSent || !isCause
 		return c.setUpAgain(ctx, m, session.Explain(refused))
 	case isCause && refused.Code == amqp.AccessRefused:
-		c.limits.recordRefused(m.Destination) // other messages to it will be refused too
+		c.limits.recordRefused(m.Destination) // later messages will be refused too
 		return false, session.Explain(refused)
 	case isCause && refused.Code == amqp.NotFound:
 		return false, session.Explain(refused)
@@ -231,13 +238,14 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
 		m.Alone = true
 	default:
-		m.interruptedByOther = true // it was not this message's fault; if it happens again, send it alone
+		// Another message was the cause. If that happens again, the case above isolates m.
+		m.interruptedByOther = true
 	}
 	m.MaybeSent = true
 	return true, fmt.Errorf("%w: %w", ErrOutcomeUnknown, pc.closeErr)
 }
 
-// setUpAgain declares again what a message needs, after it failed with err.
+// setUpAgain runs the message's setup again, after a publish has failed with err.
 func (c *connection) setUpAgain(ctx context.Context, m *Message, err error) (retry bool, _ error) {
 	if failed := c.session.SetUpAgain(ctx, m.Setup, m.writtenAt, err); failed != nil && ctx.Err() == nil {
 		return !session.Refused(failed), failed

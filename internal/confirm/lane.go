@@ -16,41 +16,43 @@ import (
 )
 
 const (
-	// maxInFlight is the maximum number of messages in flight on a lane. It must be below 400: after
-	// reading that many for a channel whose queue does not answer, RabbitMQ stops reading from the
-	// connection.
+	// maxInFlight is the maximum number of unconfirmed messages on a channel. It must be below 400:
+	// once RabbitMQ has read that many for a queue that does not answer, it stops reading from the
+	// whole connection.
 	maxInFlight = 200
 
-	// An exchange with several queues has a lane for each of destinationGroups groups of destinations.
-	// With more than 32 messages waiting for one of the queues, RabbitMQ continues to read for the
-	// others, and then stops reading from the connection.
+	// Messages to an exchange with several queues are spread over destinationGroups channels by
+	// their destination. A channel that serves several queues has the lower limit
+	// maxInFlightShared: if more than 32 messages wait for one queue, RabbitMQ at first keeps
+	// reading messages for the other queues, but then stops reading from the whole connection.
 	destinationGroups = 16
 	maxInFlightShared = 32
 
-	// stallTimeout is how long the broker may leave waiting messages without any answer. A node that is
-	// cut off from the majority of its cluster accepts messages and heartbeats, but confirms
-	// nothing.
+	// stallTimeout is how long messages may wait without any confirm on the connection before the
+	// session is dropped. Heartbeats are not enough: a node that is cut off from the majority of
+	// its cluster accepts messages and heartbeats, but confirms nothing.
 	stallTimeout = 10 * time.Second
 
-	// channelStallTimeout is the same limit for one lane while others get answers, for example because its
-	// queue has no leader. The session is then dropped, in case the answers were lost.
+	// channelStallTimeout is how long one channel may wait for a confirm while other channels still
+	// get theirs, for example because its queue has no leader. The session is then dropped, in case
+	// the confirm was lost.
 	channelStallTimeout = 30 * stallTimeout
 )
 
-// A publishChannel is a channel in confirm mode. All its messages go to one exchange, so a refusal, or a queue
-// that does not answer, does not affect other exchanges. Only the quarantine, and the lanes that
-// connection.common returns, are for several exchanges.
+// A publishChannel is an AMQP channel in confirm mode. It normally serves one exchange, so a
+// refusal, or a queue that does not answer, does not affect other exchanges. Only the quarantine
+// channel and the overflow channels serve several exchanges; see channelKey.
 type publishChannel struct {
 	*connection
 	exchange string
 	slots    chan struct{} // holds a token for each message in flight
-	// unconfirmed is the number of messages that were written but not answered. After the lane has ended,
-	// these are the ones that can be the reason.
+	// unconfirmed counts the messages that were written, but neither acked nor nacked. If the
+	// broker closes the channel, only these messages can be the cause.
 	unconfirmed atomic.Int64
-	stalled     atomic.Bool // a message has waited for longer than silence
+	stalled     atomic.Bool // a message has waited longer than stallTimeout
 
 	mu            sync.Mutex      // guards the order of attempts
-	lastWriteDone <-chan struct{} // closed when the last attempt has been written
+	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	waiting       list.List       // attempts without a slot, the oldest first
 	draining      bool            // no attempt gets a slot any more
 
@@ -58,18 +60,23 @@ type publishChannel struct {
 	channel  *amqp.Channel // set before opened is closed
 	returns  returnTracker
 	closed   chan struct{}
-	closeErr error // set before ended is closed
+	closeErr error // valid once the field closed is closed
 }
 
+// A channelKey identifies a publishChannel within its connection.
 type channelKey struct {
 	exchange string
-	group    int // of destinations, from 1; 0 is all
-	overflow int // the number of a lane that several exchanges share, from 1; 0 is none
-	// isolated means one message at a time, which shows which one the broker refuses.
+	group    int // the destination group, from 1; 0 if the channel serves all destinations
+	// overflow numbers, from 1, the channels that exchanges must share when the broker allows too
+	// few channels. It is 0 for all other channels.
+	overflow int
+	// isolated allows one message in flight at a time, so it is clear which message the broker
+	// refuses.
 	isolated bool
 }
 
-// quarantineKey is the lane for messages that may have caused the broker to close a connection.
+// quarantineKey selects the channel for messages that may have caused the broker to close a
+// connection.
 var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
@@ -88,8 +95,8 @@ func newPublishChannel(c *connection, key channelKey) *publishChannel {
 	return pc
 }
 
-// run opens the lane's channel and waits for its end. It also drops the session, unless only the
-// channel is affected.
+// run opens the AMQP channel and waits until it closes. After an error that affects more than this
+// channel, run drops the session.
 func (pc *publishChannel) run() {
 	defer close(pc.closed)
 	refused, err := pc.openChannel()
@@ -129,7 +136,7 @@ func (pc *publishChannel) openChannel() (refused <-chan *amqp.Error, err error) 
 	return refused, nil
 }
 
-// An outcome is the result of sending a message.
+// An outcome is the result of one attempt to send a message.
 type outcome int
 
 const (
@@ -137,11 +144,11 @@ const (
 	confirmed                    // basic.ack
 	returned                     // basic.return, and then basic.ack
 	nacked                       // basic.nack
-	channelClosed                // the lane ended first
-	abandoned                    // the caller's context ended first
+	channelClosed                // the channel closed before the confirm
+	abandoned                    // the caller's context ended before the confirm
 )
 
-// send sends a message and waits for the answer until ctx ends.
+// send sends a message and waits for the outcome, or until ctx ends.
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := pc.startAttempt(ctx, m)
 	if a == nil {
@@ -161,24 +168,25 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	return a.outcome
 }
 
-// An attempt is one attempt to send a message on a lane.
+// An attempt is a single publish of a message. It runs in its own goroutine.
 type attempt struct {
 	message       *Message
 	body          []byte // a copy, because the write can outlast Send
 	channel       *publishChannel
-	slotGranted   chan struct{}   // of one that had to wait: closed when it has a slot
-	prevWriteDone <-chan struct{} // the previous attempt's turn
-	writeDone     chan struct{}   // closed when this one has been written
+	slotGranted   chan struct{}   // closed when it gets a slot; nil if it got one at once
+	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
+	writeDone     chan struct{}   // closed when the write is finished or skipped
 
-	// claimed is set by the attempt right before it writes, or by a caller that gives up earlier.
+	// claimed decides the race between the attempt, which sets it right before the write, and a
+	// caller that gives up. If the caller sets it first, the message is not written.
 	claimed    atomic.Bool
-	done       chan struct{} // closed when the following are set
+	done       chan struct{} // closed when the fields below are set
 	routingKey string
 	writtenAt  time.Time
 	outcome
 }
 
-// drain stops new messages, and waits for those in flight until enough is closed.
+// drain stops new attempts, and waits until no message is in flight or timeout is closed.
 func (pc *publishChannel) drain(timeout <-chan struct{}) {
 	pc.mu.Lock()
 	pc.draining = true
@@ -194,8 +202,8 @@ func (pc *publishChannel) drain(timeout <-chan struct{}) {
 	}
 }
 
-// startAttempt waits for a slot and starts an attempt. It returns nil if ctx or the lane ends first.
-// Attempts are written in the order in which they begin.
+// startAttempt waits for a slot and starts an attempt. It returns nil if ctx ends or the channel
+// closes first. Messages are written in the order of the calls.
 func (pc *publishChannel) startAttempt(ctx context.Context, m *Message) *attempt {
 	a := &attempt{message: m, channel: pc, writeDone: make(chan struct{}), done: make(chan struct{})}
 	waiter := pc.acquireOrEnqueue(a)
@@ -215,7 +223,8 @@ func (pc *publishChannel) startAttempt(ctx context.Context, m *Message) *attempt
 	return a
 }
 
-// acquireOrEnqueue gives an attempt a slot and returns nil, or returns its place among those that wait.
+// acquireOrEnqueue gives an attempt a slot and returns nil. If no slot is available, it appends the
+// attempt to the waiting list and returns the list element.
 func (pc *publishChannel) acquireOrEnqueue(a *attempt) *list.Element {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
@@ -231,7 +240,8 @@ func (pc *publishChannel) acquireOrEnqueue(a *attempt) *list.Element {
 	return pc.waiting.PushBack(a)
 }
 
-// cancelWait ends an attempt's wait. It returns false if the attempt has a slot by now.
+// cancelWait removes an attempt from the waiting list. It returns false if the attempt has got a
+// slot in the meantime.
 func (pc *publishChannel) cancelWait(a *attempt, waiter *list.Element) bool {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
@@ -239,8 +249,9 @@ func (pc *publishChannel) cancelWait(a *attempt, waiter *list.Element) bool {
 	return !isClosed(a.slotGranted)
 }
 
-// releaseSlot passes a slot to the attempt that has waited longest, or frees it. That attempt gets its
-// turn here, because goroutines do not run in the order in which they are woken.
+// releaseSlot hands a slot to the attempt that has waited longest, or frees the slot. It also fixes
+// that attempt's position in the write order, because goroutines do not run in the order in which
+// they are woken.
 func (pc *publishChannel) releaseSlot() {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
@@ -253,8 +264,9 @@ func (pc *publishChannel) releaseSlot() {
 	close(a.slotGranted)
 }
 
-// run writes the message and waits for the broker's answer, even after the caller has given up. The
-// message keeps its slot until then, because it may still be returned.
+// run writes the message and waits for the confirm, even after the caller has given up. The message
+// keeps its slot until then, because the broker may still return it, and the buffer for returns has
+// one place for each slot.
 func (a *attempt) run(ctx context.Context) {
 	pc := a.channel
 	defer func() {
@@ -267,8 +279,8 @@ func (a *attempt) run(ctx context.Context) {
 	}
 	pc.awaitResponse(confirm.Done(), a.message)
 	if !confirm.Acked() && pc.channel.IsClosed() {
-		// This is not a nack. When a channel ends, amqp091-go marks it closed and then resolves all
-		// open confirms like this.
+		// This is not a real nack. When a channel closes, amqp091-go marks it closed and then
+		// resolves all outstanding confirms as not acked.
 		return
 	}
 	pc.unconfirmed.Add(-1)
@@ -284,8 +296,8 @@ func (a *attempt) run(ctx context.Context) {
 	}
 }
 
-// write waits for the message's turn and for the broker, and writes the message. It returns nil if
-// there is no confirm to wait for.
+// write publishes the message, once the previous attempt is written and the channel is ready. It
+// returns nil if there is no confirm to wait for.
 func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	defer close(a.writeDone)
 	pc := a.channel
@@ -307,7 +319,7 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	}
 	exchange, key, err := a.message.Path.Route()
 	if err != nil || exchange != a.message.Exchange {
-		return nil // the next attempt handles it
+		return nil // the route has changed, so Send must route the message again
 	}
 	a.routingKey, a.writtenAt = key, time.Now()
 	pc.unconfirmed.Add(1)
@@ -327,9 +339,12 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	return confirm
 }
 
-// awaitResponse waits for an answer from the broker, and drops the session if it takes too long. m is the
-// message, or nil. One for an optional exchange must not reach its queue much later, and only the
-// end of the session cancels a stalled publish.
+// awaitResponse waits until answered is closed, and drops the session if the broker takes too long.
+// m is the message that waits for its confirm, or nil while the channel opens.
+//
+// If m has a fallback route (its exchange is optional), the session is dropped after the first
+// stallTimeout. Such a message must not reach its queue much later, and only closing the connection
+// cancels a stalled publish.
 func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 	optional := m != nil && m.Setup.Exchange(m.Exchange).Optional
 	for waited := time.Duration(0); ; {
@@ -362,22 +377,23 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 	}
 }
 
-// returnTracker holds the messages that the broker has returned until their senders ask for them. With
-// the usual goroutine that drains them, 1,785 of 25,600 outcomes were wrong.
+// A returnTracker stores the messages that the broker has returned until their attempts ask for
+// them. The attempts drain pending themselves, because a separate goroutine would race with the
+// confirms: in a test of that design, 1,785 of 25,600 outcomes were wrong.
 type returnTracker struct {
 	pending <-chan amqp.Return
 	mu      sync.Mutex
 	counts  map[returnKey]int
 }
 
-// returnKey identifies a message in flight. Two attempts with the same key sent the same message
-// the same way, so either can take the return.
+// A returnKey identifies a message in flight. Two attempts with equal keys have sent the same
+// message by the same route, so it does not matter which of them takes the return.
 type returnKey struct{ id, exchange, key string }
 
 // take reports whether the broker has returned a message. Call it after the message's confirm is
 // resolved, because a return comes before the confirm.
 func (r *returnTracker) take(a *attempt) bool {
-	r.mu.Lock() // lock first: another attempt may be moving the return from pending to found
+	r.mu.Lock() // another attempt may be moving this return from pending to counts
 	defer r.mu.Unlock()
 	r.drainPending()
 	key := returnKey{a.message.Publishing.MessageId, a.message.Exchange, a.routingKey}

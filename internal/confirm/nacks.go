@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// A nackBackoff spaces the attempts of a message that one of several queues has refused. Each
-// attempt gives the other queues another copy, so there are only about six in 30 seconds.
+// A nackBackoff spaces the retries of a nacked message that is routed to several queues. If only
+// one queue rejects the message, each retry gives the other queues a duplicate. The delays
+// therefore grow quickly, to allow only about six attempts in 30 seconds.
 type nackBackoff struct {
-	delay        time.Duration // the last one, without jitter
-	usedDeadline time.Time     // the deadline that has had its last attempt
+	delay        time.Duration // the previous delay, without jitter
+	usedDeadline time.Time     // a final attempt was already scheduled before this deadline
 }
 
 const minNackDelay, maxNackDelay = 300 * time.Millisecond, time.Minute
@@ -29,7 +30,7 @@ func (b *nackBackoff) next(ctx context.Context) time.Duration {
 	case !hasDeadline || wait < latest:
 		return wait
 	case deadline.Equal(b.usedDeadline):
-		return left + minNackDelay // ctx ends first, unless a batch makes progress
+		return left + minNackDelay // outlasts ctx, unless a Batch extends its deadline
 	default:
 		b.usedDeadline = deadline
 		return latest

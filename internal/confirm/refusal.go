@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// asPublishRefusal returns the broker's error if it closed a channel or the connection because of a
-// publish. If the reason was the broker itself or the network, it returns nil.
+// asPublishRefusal returns the broker's error if the broker closed a channel or the connection
+// because of a publish. It returns nil for other causes, such as a shutdown or a network failure.
 func asPublishRefusal(reason error) *amqp.Error {
 	e, ok := errors.AsType[*amqp.Error](reason)
 	if !ok || !e.Server {
@@ -28,15 +28,15 @@ func asPublishRefusal(reason error) *amqp.Error {
 	return nil
 }
 
-// topicRefusedPattern matches RabbitMQ's error for a missing topic permission, and finds the routing key. The key
-// can contain quotes.
+// topicRefusedPattern matches RabbitMQ's error for a missing topic permission, and captures the
+// routing key. The key can contain quotes.
 var topicRefusedPattern = regexp.MustCompile(`(?s)^ACCESS_REFUSED - (?:\w+ )?access to topic '(.*)' in exchange '`)
 
-// maxReasonBytes is the length in bytes to which RabbitMQ truncates its reasons.
+// maxReasonBytes is the length to which RabbitMQ truncates its error texts.
 const maxReasonBytes = 255
 
-// mentionsKey reports whether a refusal names this routing key, and so is certainly about messages with
-// it.
+// mentionsKey reports whether the broker has refused the topic permission for exactly this routing
+// key.
 func mentionsKey(refused *amqp.Error, key string) bool {
 	if refused == nil {
 		return false
@@ -50,20 +50,20 @@ func mayConcernKey(refused *amqp.Error, key string) bool {
 	return mentionsKey(refused, key) || len(refused.Reason) >= maxReasonBytes || !topicRefusedPattern.MatchString(refused.Reason)
 }
 
-// tooLargePattern is RabbitMQ's reason for closing a channel over the size of a body.
+// tooLargePattern matches RabbitMQ's error for an oversized body, and captures the limit.
 var tooLargePattern = regexp.MustCompile(`^PRECONDITION_FAILED - message size \d+ is larger than (?:configured )?max size (\d+)`)
 
-// knownLimits are what earlier refusals say about later messages.
+// knownLimits records the limits that the broker has revealed by refusing messages, so that later
+// messages do not close a shared channel for the same reason.
 type knownLimits struct {
 	// maxSize is the broker's max_message_size in bytes, or 0 until a refusal reveals it.
 	maxSize atomic.Int64
 
-	// refusedDestinations has the destinations for which the broker has refused a message.
 	refusedDestinations session.ExpiringSet
 }
 
-// recordMaxSize stores the broker's max_message_size if that was the reason for a refusal. Then exactly
-// the larger ones of the messages in flight are to blame.
+// recordMaxSize reports whether the broker has refused a message for its size. If so, it stores the
+// max_message_size that the error names.
 func (l *knownLimits) recordMaxSize(refused *amqp.Error) bool {
 	found := tooLargePattern.FindStringSubmatch(refused.Reason)
 	if found == nil {

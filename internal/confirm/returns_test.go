@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestReturnIsTakenByItsMessage has another message of the lane look for its return at the same
+// TestReturnIsTakenByItsMessage has another message of the channel look for its return at the same
 // time. If a message missed its return, it would be reported as confirmed, but be lost.
 func TestReturnIsTakenByItsMessage(t *testing.T) {
 	t.Parallel()

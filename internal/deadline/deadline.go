@@ -1,4 +1,5 @@
-// Package deadline lets the command limit and recognize each wait for a server.
+// Package deadline puts a timeout on each call to a server, with an error that the ladder command
+// can recognize.
 package deadline
 
 import (
@@ -6,7 +7,7 @@ import (
 	"time"
 )
 
-// An Error says that a server has not answered within this time.
+// An Error means that a server has not answered in time. Its value is the timeout.
 type Error time.Duration
 
 func (e Error) Error() string { return "no answer within " + time.Duration(e).String() }
@@ -18,8 +19,8 @@ func Within(ctx context.Context, limit time.Duration) (context.Context, context.
 
 type callLimitKey struct{}
 
-// PerCall returns a context that limits each call to the broker, however many an operation makes.
-// A limit of 0 lifts that.
+// PerCall returns a context that carries a timeout for each single call to the broker, not for the
+// whole operation. A limit of 0 means no timeout.
 func PerCall(ctx context.Context, limit time.Duration) context.Context {
 	return context.WithValue(ctx, callLimitKey{}, limit)
 }
@@ -34,7 +35,7 @@ func Limit(ctx context.Context) time.Duration {
 	return limit
 }
 
-// ForCall applies the limit of [PerCall], if ctx has one.
+// ForCall returns the context for one call, which ends after the limit of [PerCall] if ctx has one.
 func ForCall(ctx context.Context) (context.Context, context.CancelFunc) {
 	if limit := Limit(ctx); limit > 0 {
 		return Within(ctx, limit)

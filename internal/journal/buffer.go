@@ -3,27 +3,26 @@ package journal
 import "sync"
 
 const (
-	// fullBatchBytes is the size from which a batch is full.
 	fullBatchBytes = 64 << 10
 	// maxBatches limits a buffer to 8 MiB.
 	maxBatches = 128
 )
 
-// A buffer holds notes until they are sent. When it is full, it drops the oldest: the newest say
-// what waits now.
+// A buffer holds journal notes until they are sent. When it is full, it drops the oldest batch,
+// because the newest notes describe the retries that are still waiting.
 type buffer struct {
 	mu      sync.Mutex
 	batches []encodedBatch
 	dropped int
 }
 
-// encodedBatch are encoded notes.
+// An encodedBatch holds count notes, each as a line of JSON.
 type encodedBatch struct {
 	text  []byte
 	count int
 }
 
-// add adds a note. It returns true if that has begun a batch.
+// add appends an encoded note. It returns true if the note is the first of a new batch.
 func (b *buffer) add(note []byte) (began bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,7 +54,6 @@ func (b *buffer) take() encodedBatch {
 	return b.popLocked()
 }
 
-// popLocked needs the lock.
 func (b *buffer) popLocked() encodedBatch {
 	oldest := b.batches[0]
 	b.batches[0], b.batches = encodedBatch{}, b.batches[1:]

@@ -1,4 +1,5 @@
-// Package journal writes notes into a ladder's stream, and reads them back.
+// Package journal writes notes into a ladder's RabbitMQ stream, and reads them back. A note records
+// one event, such as a retry, a failure or an operator's action.
 package journal
 
 import (
@@ -7,28 +8,29 @@ import (
 	"strings"
 )
 
-// This file is the journal's format, which is part of the wire contract. A message is a batch: lines
-// of JSON, first a Header and then the notes. Instants are milliseconds since 1970 UTC.
+// This file defines the journal's format, which must stay compatible between releases. Each stream
+// message is a batch of JSON lines: first a Header, and then the notes. Times are Unix
+// milliseconds.
 
 const (
 	// Version is the version of the format. New fields and new kinds do not change it.
 	Version = 1
-	// ContentType is that of a batch.
+	// ContentType is the content type of a batch.
 	ContentType = "application/x-ndjson"
 )
 
 // A Header is the first line of a batch.
 type Header struct {
 	Version int `json:"journal"`
-	// Writer is a random text, and Number counts its batches from 1. A batch that was not confirmed
-	// is sent again with the same number.
+	// Writer is the writer's random ID, and Number counts its batches from 1. A batch that was not
+	// confirmed is sent again with the same number.
 	Writer string `json:"writer"`
 	Number int64  `json:"number"`
 	// Time is when the batch was first sent.
 	Time int64 `json:"time"`
-	// Program says which program on which machine has written it.
+	// Program names the program and the host that wrote the batch.
 	Program string `json:"program"`
-	// Slack is that of the writer's ladder: how much longer than its delay a retry may wait.
+	// Slack is the writer's setting for how late a retry may be, as a fraction of its delay.
 	Slack float64 `json:"slack,omitempty"`
 	// Dropped counts the notes that the writer has dropped since its previous batch.
 	Dropped int `json:"dropped,omitempty"`
@@ -49,16 +51,17 @@ const (
 	Dropped   Kind = "dropped"
 )
 
-// The other kinds. Their notes have a Ref.
+// The kinds of notes about a consumer or an operator. These notes have a Ref.
 const (
-	// Holding is repeated every HoldingEvery, so that the hold of a consumer that was killed ends.
+	// Holding means that a consumer's circuit breaker has tripped, and Released that it has reset.
+	// The consumer repeats Holding every HoldingInterval, so readers notice if it was killed.
 	Holding  Kind = "holding"
 	Released Kind = "released"
-	// Acted replaces an earlier note with the same Ref.
+	// Acted records an operator's action. It replaces an earlier note with the same Ref.
 	Acted Kind = "acted"
 )
 
-// A Note is one line of a batch.
+// A Note records one event. It is one line of a batch.
 type Note struct {
 	Kind        Kind   `json:"kind"`
 	Time        int64  `json:"time"`
@@ -66,16 +69,18 @@ type Note struct {
 	Destination string `json:"destination,omitempty"`
 	ID          string `json:"id,omitempty"`
 	Attempt     int    `json:"attempt,omitempty"`
-	// Reason is the error of an attempt or an action.
+	// Reason is the error text of a failed attempt or of an operator's action.
 	Reason string `json:"reason,omitempty"`
-	// Due is when the attempt was due, and Next when the next one is.
+	// Due is when this attempt was due. Next is when the next attempt is due.
 	Due  int64 `json:"due,omitempty"`
 	Next int64 `json:"next,omitempty"`
-	// Again is true if the message came as a retry. The note then ends the wait that began with the
-	// note whose Queue and ID are the same, and whose Next is this one's Due.
+	// Again is true if the message was delivered as a retry, so that retry is no longer waiting.
+	// The note that announced the retry has the same Queue and ID, and its Next equals this note's
+	// Due.
 	Again bool `json:"again,omitempty"`
 
-	// Ref is a random text that all notes of a hold or an action share, and Since is when that began.
+	// Ref is a random ID that links the notes about one trip of a circuit breaker, or about one
+	// operator's action. Since is when the trip or the action began.
 	Ref   string `json:"ref,omitempty"`
 	Since int64  `json:"since,omitempty"`
 
@@ -87,32 +92,34 @@ type Note struct {
 	Unfinished bool   `json:"unfinished,omitempty"`
 }
 
-// MaxText is the most bytes of each text in a note.
+// MaxText is the maximum length in bytes of each string in a note.
 const MaxText = 1 << 10
 
-// maxBodyBytes is the size of the largest batch that a reader accepts. A writer's have about 64 KiB.
+// maxBodyBytes is the size of the largest batch that a reader accepts. Writers send up to about 64
+// KiB.
 const maxBodyBytes = 1 << 20
 
-// MaxInstant is the end of the year 9998. Later times can have no spelling in RFC 3339.
+// MaxInstant is the end of the year 9998 in Unix milliseconds. RFC 3339 has four digits for the
+// year, so it may be unable to express later times.
 const MaxInstant = 253370764800000
 
-// encodeLine returns a value as a line of JSON.
 func encodeLine[T Header | Note](value *T) []byte {
-	text, _ := json.Marshal(value) //nolint:errchkjson // both have only texts, finite numbers and booleans
+	text, _ := json.Marshal(value) //nolint:errchkjson // both types have only strings, finite numbers and booleans
 	return append(text, '\n')
 }
 
 // A Batch is a message of the stream.
 type Batch struct {
 	Offset int64
-	Header Header // zero if it was not understood
+	Header Header // zero if the header is invalid or has another version
 	Notes  []Note
-	// Skipped counts the lines that were not understood, or 1 for the whole message.
+	// Skipped counts the lines that could not be decoded. It is 1 if the whole message was skipped.
 	Skipped int
 }
 
-// Decode reads a message into the batch, and reuses its memory. It accepts any body. A text of a note
-// about a message can keep the whole body in memory.
+// Decode parses a stream message into b, and reuses b.Notes. Invalid input is counted in Skipped.
+// The notes' strings can point into one copy of body, so keeping a string keeps the whole copy in
+// memory.
 func (b *Batch) Decode(offset int64, body []byte) {
 	*b = Batch{Offset: offset, Notes: b.Notes[:0]}
 	first, rest, _ := bytes.Cut(body, []byte("\n"))
@@ -172,7 +179,8 @@ func (n *Note) stringFields() [9]*string {
 
 func isValidTime(ms int64) bool { return ms > 0 && ms < MaxInstant }
 
-// Instant returns ms if a note can have it, and otherwise 0. A publisher can claim any due time.
+// ValidTimeOrZero returns ms if it is in the range that notes allow, and otherwise 0. Due times
+// need this check, because they come from headers that any publisher can set.
 func Instant(ms int64) int64 {
 	if !isValidTime(ms) {
 		return 0

@@ -41,7 +41,7 @@ func TestDecodeSkipsWhatItDoesNotUnderstand(t *testing.T) {
 	}
 }
 
-// FuzzDecode checks that the quick way agrees with encoding/json.
+// FuzzDecode checks that decodeFast agrees with encoding/json.
 func FuzzDecode(f *testing.F) {
 	f.Add(someNote)
 	f.Add(`{"kind":"retried","time":5,"queue":"q","destination":"d","id":"ü","attempt":2,"reason":"Post \"a\": \u003c\ud800","due":3,"next":9,"again":true}` + "\n")
@@ -56,7 +56,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// FuzzNote checks that a consumer's note comes back as it was written, the quick way.
+// FuzzNote checks that decodeFast returns a consumer's note as it was written.
 func FuzzNote(f *testing.F) {
 	f.Add("order-17", "Post \"https://a\": dial tcp a->b\n\x00\xff", uint16(3))
 	f.Fuzz(func(t *testing.T, id, reason string, attempt uint16) {

@@ -7,10 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// This file reads a consumer's note as a Writer spells it, several times faster than encoding/json.
-
-// decodeFast returns false for any other line, and may then have changed the note. The note's
-// texts can be parts of the line.
+// decodeFast decodes a note about a message several times faster than encoding/json. It accepts
+// only the exact layout that a Writer produces. For any other line it returns false, and may have
+// changed n. The strings in n can be substrings of line.
 func decodeFast(line string, n *Note) bool {
 	s := scanner{rest: line, ok: strings.HasPrefix(line, `{"kind":`) && utf8.ValidString(line)}
 	n.Kind = Kind(s.readString(`{"kind":`))
@@ -22,7 +21,8 @@ func decodeFast(line string, n *Note) bool {
 	return s.ok && s.rest == "}\n" && int64(n.Attempt) == attempt
 }
 
-// A scanner reads members in a given order. Each is optional.
+// A scanner reads the fields of a JSON object in a fixed order. An absent field gives its zero
+// value. ok becomes false after a syntax error.
 type scanner struct {
 	rest string
 	ok   bool

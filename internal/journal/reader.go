@@ -14,13 +14,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// offsetKey is the consumer's argument that says where to begin, and the header with the offset.
+// offsetKey names both the consumer argument that says where to start reading, and the header that
+// has a delivery's offset.
 const offsetKey = "x-stream-offset"
 
 const (
 	// prefetch is how many messages a reader has in memory.
 	prefetch = 200
-	// emptyStreamTimeout is how long a stream that counts no messages gets to deliver one.
+	// emptyStreamTimeout is how long a reader waits for a first delivery before it asks the broker
+	// whether the stream is empty.
 	emptyStreamTimeout = time.Second
 )
 
@@ -29,19 +31,20 @@ const (
 type Reader struct {
 	On     *session.Session
 	Stream string
-	// Patience limits each wait for the broker.
+	// Timeout limits each wait for the broker.
 	Patience time.Duration
 }
 
-// A Span is the offsets from First to Last. It has none if First is greater.
+// A Span is an inclusive range of stream offsets. It is empty if First is greater than Last.
 type Span struct{ First, Last int64 }
 
-// Span returns the messages that the stream has now, from a time on, or all for the zero time.
+// Span returns the offsets of the messages that were written since the given time. The zero time
+// selects all messages.
 //
-// A stream does not tell a consumer that it has reached the end. But a consumer that begins at "last"
-// gets the whole last chunk at once, before the broker answers its cancellation. The broker serves
-// all consumers of a channel together, so by then another one has got its first message, or there is
-// none for it.
+// A stream does not tell a consumer that it has reached the end, so Span starts two consumers and
+// cancels them. The tail consumer starts at "last", and gets the whole last chunk before the broker
+// confirms the cancellation. The broker serves all consumers of a channel together, so by then the
+// head consumer has got the first message of the span, if there is one.
 func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	from := amqp.Table{offsetKey: "first"}
 	if since.Unix() > 0 {
@@ -69,14 +72,15 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	for d := range head {
 		first = min(first, offsetOf(&d))
 	}
-	if r.On.Channel.IsClosed() { // that ends the loops too
+	if r.On.Channel.IsClosed() { // the loops above may have ended early
 		return Span{}, r.dropSession()
 	}
 	return Span{min(first, last+1), last}, nil
 }
 
-// awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. The broker's count
-// is some seconds old, so it only keeps a slow stream from passing for an empty one.
+// awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. The
+// broker's message count is some seconds old, so it is used only if nothing arrives, to tell a slow
+// stream from an empty one.
 func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.Delivery) (int64, error) {
 	d, err := r.next(ctx, deliveries, time.After(emptyStreamTimeout))
 	if errors.Is(err, errNoDelivery) {
@@ -167,7 +171,7 @@ func (r *Reader) call(ctx context.Context, f func(*amqp.Channel) error) error {
 	return session.Explain(r.On.Call(ctx, func() error { return f(r.On.Channel) }))
 }
 
-// dropSession returns why the channel has ended.
+// dropSession ends the session after its channel has closed, and returns the reason.
 func (r *Reader) dropSession() error {
 	r.On.Drop(amqp.ErrClosed)
 	return session.NotConnected(r.On.Err())

@@ -13,19 +13,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Stream is a journal on its broker.
+// A Stream says where a journal is stored, and how to connect to its broker.
 type Stream struct {
-	// Name is that of the stream and of its exchange.
+	// Name is the name of both the stream and its exchange.
 	Name    string
 	Session session.Config
 	Logger  *slog.Logger
 }
 
-// confirmTimeout limits the wait for a confirm.
 const confirmTimeout = 10 * time.Second
 
-// A Sender publishes batches, one at a time. It has its own connection, because a stream without a
-// majority can block or end a whole connection.
+// A Sender publishes batches, one at a time. It has its own connection, because a stream that lacks
+// a majority of its replicas can block or close a whole connection.
 type Sender struct {
 	Stream
 	// Declare is called for each new connection. It can be nil.
@@ -85,7 +84,8 @@ func (s *Sender) publish(ctx context.Context, batch []byte) error {
 		case <-confirm.Done():
 			waiting = false
 		case <-time.After(confirmTimeout):
-			// In an alarm, the broker would keep each connection that we gave up.
+			// Keep waiting during a resource alarm. The broker does not notice that a blocked
+			// connection was closed, so reconnecting would pile up connections there.
 			if alarm, _ := conn.Blocked(); alarm == nil {
 				return fmt.Errorf("stream %s has not confirmed within %v: it may lack a majority of its replicas", s.Name, confirmTimeout)
 			}
@@ -105,7 +105,7 @@ func (s *Sender) publish(ctx context.Context, batch []byte) error {
 // Close closes the connection, if there is one. The next Send opens another.
 func (s *Sender) Close(ctx context.Context) {
 	if s.conn != nil {
-		_ = s.conn.Close(ctx) // nothing is in flight that anybody waits for
+		_ = s.conn.Close(ctx) // no publish is waiting, so the error does not matter
 		s.conn = nil
 	}
 }

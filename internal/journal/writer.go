@@ -15,40 +15,42 @@ import (
 const (
 	// batchDelay is how long a batch waits for more notes.
 	batchDelay = 200 * time.Millisecond
-	// After burst batches that were not full, a writer sends one such batch in each trickle. The
-	// time to read a stream depends more on its messages than on their notes.
+	// Batches that are not full are rate-limited: after a burst of partialBatchBurst, a writer
+	// sends one per partialBatchInterval. A few large batches are faster to read than many small
+	// ones.
 	partialBatchBurst, partialBatchInterval = 25, 5 * time.Second
 	// idleTimeout is how long an unused connection stays open.
 	idleTimeout = time.Minute
-	// minRetryDelay and maxRetryDelay limit the time between two tries, which doubles.
+	// The delay before a failed batch is sent again doubles from minRetryDelay to maxRetryDelay.
 	minRetryDelay, maxRetryDelay = 250 * time.Millisecond, 30 * time.Second
-	// maxReconnectDelay is the longest while the broker cannot be reached.
+	// maxReconnectDelay replaces maxRetryDelay while the broker cannot be reached.
 	maxReconnectDelay = 2 * time.Second
 )
 
-// HoldingEvery is how often a consumer repeats that it holds back.
+// HoldingInterval is how often a consumer repeats its Holding note while its circuit breaker is
+// tripped.
 const HoldingEvery = time.Minute
 
-// A Transport takes batches; see [Sender].
+// A Transport sends batches to the stream. [Sender] implements it.
 type Transport interface {
 	Send(ctx context.Context, batch []byte) error
 	Close(context.Context)
 }
 
-// WriterConfig configures a Writer. The writer's goroutine calls the functions.
+// WriterConfig configures a Writer. The callbacks run in the writer's goroutine.
 type WriterConfig struct {
 	Transport Transport
-	// Program is the program's name.
-	Program string
-	// Slack is for the Header.
+	Program   string
+	// Slack is copied to [Header.Slack] in each batch.
 	Slack float64
-	// Patience limits how long Close waits for the last notes.
+	// CloseTimeout limits how long Close waits for the last notes to be confirmed.
 	Patience time.Duration
-	// Greet makes the writer send an empty batch at once, so that a fault shows at the start.
+	// SendEmptyAtStart makes the writer send an empty batch at once, to detect problems early.
 	Greet bool
-	// Changed gets the error when a batch has failed twice, and nil when it is confirmed after all.
+	// OnHealthChange is called with the error when a batch has failed twice, and with nil when that
+	// batch is finally confirmed.
 	Changed func(error)
-	// Dropped gets the number of notes that were given up, and why.
+	// OnDrop is called when the writer discards notes.
 	Dropped func(notes int, cause error)
 }
 
@@ -56,19 +58,19 @@ type WriterConfig struct {
 type Writer struct {
 	config  WriterConfig
 	buffer  buffer
-	wake    chan struct{} // holds a token after a batch has begun
+	wake    chan struct{} // signals that the buffer has a new batch
 	closing chan struct{}
 	done    chan struct{}
 	cancel  context.CancelFunc
 
-	// These belong to the goroutine.
+	// Only the run goroutine uses the next three fields.
 
 	header          Header
-	burstRefilledAt time.Time // when the writer has its whole burst again
-	lastErr         error     // of the last try
+	burstRefilledAt time.Time // when the rate limit allows a full burst again
+	lastErr         error     // the result of the last Send
 
 	mu           sync.Mutex
-	sendingSince time.Time // since when a batch waits for its confirm, or zero
+	sendingSince time.Time // when the unconfirmed batch was sent; zero if there is none
 }
 
 var (
@@ -91,7 +93,7 @@ func NewWriter(config WriterConfig) *Writer {
 	return w
 }
 
-// Text returns a text as a note has it: valid UTF-8 of at most MaxText bytes.
+// Truncate makes s fit into a note: it returns valid UTF-8 of at most MaxText bytes.
 func Text(s string) string { return wire.Cut(s, MaxText) }
 
 // Add adds a note. It never waits for the broker.
@@ -108,8 +110,8 @@ func (w *Writer) Add(n *Note) {
 }
 
 // Close sends the remaining notes and disconnects. It gives up at the first error, when ctx ends,
-// or when Patience has passed since the call or since the oldest unconfirmed batch was sent. So it
-// does not wait for a stream that is known to fail.
+// or after CloseTimeout. If a batch is already waiting for its confirm, the timeout counts from
+// when that batch was sent, so Close does not wait for a stream that is known to fail.
 func (w *Writer) Close(ctx context.Context) error {
 	close(w.closing)
 	timeout := w.config.Patience
@@ -145,7 +147,8 @@ func (w *Writer) run(ctx context.Context) {
 	w.reportDropped(left, errUnconfirmedAtClose)
 }
 
-// awaitBatch waits until a batch is to be sent. It returns false if the writer closes and has none.
+// awaitBatch waits until a batch is due to be sent. It returns false if the writer is closing and
+// the buffer is empty.
 func (w *Writer) awaitBatch(ctx context.Context) bool {
 	for w.buffer.length() == 0 {
 		select {
@@ -170,7 +173,7 @@ func (w *Writer) awaitBatch(ctx context.Context) bool {
 	return true
 }
 
-// sendWithRetry sends a batch until it is confirmed. It returns false if the writer closes before that.
+// sendWithRetry sends a batch until it is confirmed. It returns false if the writer closes first.
 func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 	w.countDropped()
 	w.header.Number++
@@ -183,12 +186,14 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 		if err != nil && (last || ctx.Err() != nil) {
 			return false
 		}
-		// One failure is ordinary: after a restart of the broker, or while others declare the stream.
+		// Report only the second failure, and the recovery from it. A single failure is normal
+		// after a restart of the broker, or while another client declares the stream.
 		if err == nil && failures > 1 || err != nil && failures == 1 {
 			w.config.Changed(err)
 		}
 		w.lastErr, failures = err, failures+1
-		// A broker that was away says nothing about the stream, and the consumer is back in seconds.
+		// A lost connection does not mean that the stream is broken. Retry soon, because the
+		// consumer reconnects within seconds too, and do not count the wait towards CloseTimeout.
 		disconnected := errors.Is(err, session.ErrNotConnected)
 		if err == nil || disconnected {
 			w.setSending(false)
@@ -218,7 +223,8 @@ func (w *Writer) setSending(on bool) {
 	}
 }
 
-// countDropped reports the notes that the buffer has dropped, and tells readers in the next batch.
+// countDropped reports the notes that the buffer has dropped, and adds their number to the header
+// of the next batch.
 func (w *Writer) countDropped() {
 	dropped := w.buffer.takeDropped()
 	w.header.Dropped += dropped

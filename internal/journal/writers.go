@@ -20,7 +20,8 @@ type Key struct {
 	Passive bool
 }
 
-// Join returns a writer, and starts it for its first user. leave closes it after the last.
+// Join returns the shared writer for key, and starts it if necessary. Each caller must call leave,
+// and the last such call closes the writer.
 func (all *Writers) Join(key Key, config WriterConfig) (w *Writer, leave func(context.Context) error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -34,15 +34,16 @@ type Config struct {
 	TLS *tls.Config
 	// Timeout limits each request, including the time to read the answer. Defaults to 10 seconds.
 	Timeout time.Duration
-	// Accept checks the cluster before the first request, and again before each request until it
-	// returns nil. It gets a client without this check. Defaults to no check.
+	// Accept, if not nil, decides whether the client may use this cluster. It is called before each
+	// request until it has returned nil once, and its error fails the request. The client that is
+	// passed to Accept skips this check.
 	Accept func(context.Context, *Client) error
 }
 
 // A Client calls the API. It is safe for concurrent use.
 type Client struct {
 	baseURL        string // without a slash at the end
-	redactURL      bool   // base may contain a part of the password
+	redactURL      bool   // baseURL may contain a part of the password
 	user, password string
 	timeout        time.Duration
 	http           *http.Client
@@ -53,11 +54,11 @@ type Client struct {
 
 	lastTimeout *atomic.Pointer[cachedTimeout]
 
-	mustListExchanges atomic.Bool // the broker cannot show a single exchange
+	mustListExchanges atomic.Bool // the broker fails on a GET of a single exchange
 }
 
-// A cachedTimeout is the error of a request that timed out. Until it ends, other requests fail at once
-// with the same error, so that an operation with many requests does not wait for each.
+// A cachedTimeout is the error of a request that timed out. For a while, other requests fail at
+// once with the same error, so that an operation with many requests waits for only one timeout.
 type cachedTimeout struct {
 	err   error
 	until time.Time
@@ -70,7 +71,7 @@ func New(config Config) (*Client, error) {
 	}
 	u, err := url.Parse(config.URL)
 	if err != nil || redact.Mangled(config.URL) {
-		// The parser's error contains the URL with its password.
+		// Do not wrap the parser's error: it contains the URL with its password.
 		return nil, errors.New("management URL: must be like http://user:password@host:15672; percent-encode special characters in user and password")
 	}
 	if u.Scheme != "http" && u.Scheme != "https" {
@@ -89,7 +90,7 @@ func New(config Config) (*Client, error) {
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
 	c.baseURL, c.redactURL = strings.TrimSuffix(u.String(), "/"), redact.Ambiguous(config.URL)
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
+	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // net/http defines it so
 	transport.MaxIdleConnsPerHost = maxConnections
 	transport.MaxConnsPerHost = maxConnections
 	if config.TLS != nil {
@@ -102,7 +103,7 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// maxConnections is the most requests at the same time. Others wait.
+// maxConnections limits the concurrent requests. Further requests wait.
 const maxConnections = 8
 
 // Close closes idle connections.
@@ -116,14 +117,14 @@ func (c *Client) String() string {
 	return c.baseURL
 }
 
-// Errors of all methods can wrap these.
+// Any method's error can wrap one of these errors.
 var (
 	// ErrNotFound means that the object or its virtual host does not exist.
 	ErrNotFound = errors.New("not found")
 	// ErrRefused means that the user or password is wrong, or that the user lacks a tag or access
 	// to the virtual host.
 	ErrRefused = errors.New("refused")
-	// ErrUnreachable means that nothing answers, or something other than RabbitMQ.
+	// ErrUnreachable means that no server answers, or that the server is not RabbitMQ.
 	ErrUnreachable = errors.New("the management API cannot be reached")
 )
 
@@ -134,7 +135,7 @@ type StatusError struct {
 	Status int
 	// Reason is the broker's explanation. It can be empty.
 	Reason string
-	// Needs describes the user that the request needs.
+	// Needs describes the tags and permissions that a user needs for the request.
 	Needs string
 	body  []byte
 }
@@ -161,7 +162,6 @@ func (e *StatusError) Is(target error) bool {
 	return false
 }
 
-// maxResponseBytes is the most bytes that an answer may have.
 const maxResponseBytes = 64 << 20
 
 // get makes a GET request and decodes its answer.
@@ -171,8 +171,8 @@ func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 	return answer, err
 }
 
-// do makes a request after the check of Config.Accept. It sends in as JSON and decodes the answer
-// into out. Either may be nil.
+// do runs the check of Config.Accept and then makes a request. It encodes the parameter in as the
+// JSON body, and decodes the response into out. Both may be nil.
 func (c *Client) do(ctx context.Context, method, path, needs string, in, out any) error {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return err
@@ -221,7 +221,7 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	if c.user != "" || c.password != "" {
 		request.SetBasicAuth(c.user, c.password)
 	}
-	response, text, err := c.roundTrip(request) //nolint:bodyclose // answer has closed it
+	response, text, err := c.roundTrip(request) //nolint:bodyclose // roundTrip has closed the body
 	if err != nil {
 		cause := context.Cause(ctx)
 		if cause != nil {
@@ -257,7 +257,7 @@ func (c *Client) roundTrip(request *http.Request) (*http.Response, []byte, error
 	if err != nil {
 		return nil, nil, err
 	}
-	defer response.Body.Close() //nolint:errcheck // it was read
+	defer response.Body.Close() //nolint:errcheck // the body was only read
 	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
 	if err == nil && len(text) > maxResponseBytes {
 		err = fmt.Errorf("the answer is longer than %d bytes", maxResponseBytes)

@@ -21,8 +21,9 @@ func (c *Client) Connections(ctx context.Context, vhost, user string) (names []s
 	return names, err
 }
 
-// QuorumQueues returns the quorum queues that match a pattern by name, with their current Leader,
-// Members and Online. Other requests mix in statistics, which a stopped queue keeps for a minute.
+// QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name.
+// Their Leader, Members and Online are current. Other requests take these fields partly from
+// statistics, which stay unchanged for a minute after a queue has stopped.
 func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[string]Queue, error) {
 	all, err := listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
 	queues := map[string]Queue{}

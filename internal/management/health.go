@@ -8,7 +8,7 @@ import (
 	"net/url"
 )
 
-// An Alarm is a node that lacks a resource, such as "memory" or "disk space".
+// An Alarm says that a node is low on a resource, such as "memory" or "disk space".
 type Alarm struct {
 	Node     string `json:"node"`
 	Resource string `json:"resource"`
@@ -26,11 +26,12 @@ func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	return nil, err
 }
 
-// LacksDeadLetterWorkers tells whether a node's dead-letter workers and their supervisor have
-// ended. They then use no memory. The node visits all its processes to answer.
+// LacksDeadLetterWorkers reports whether a node's dead-letter workers and their supervisor have
+// exited, which shows as a memory use of 0. The request is expensive, because the node inspects all
+// its processes.
 func (c *Client) LacksDeadLetterWorkers(ctx context.Context, node string) (bool, error) {
 	type use struct {
-		Memory any `json:"memory"` // a text if the node does not answer
+		Memory any `json:"memory"` // an object, or a string if the node does not answer
 	}
 	answer, err := get[use](ctx, c, "/api/nodes/"+url.PathEscape(node)+"/memory", needsMonitoring)
 	bytes, _ := answer.Memory.(map[string]any)

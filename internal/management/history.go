@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// A Sample has the numbers of a queue at an instant. Unknown numbers are 0.
+// A Sample holds a queue's statistics at one point in time. Unknown numbers are 0.
 type Sample struct {
 	At                              int64 // in ms since 1970
 	Messages, Ready, Unacknowledged int64
-	Reductions                      int64 // as in a [Queue]
+	Reductions                      int64 // Erlang's measure of the work that the queue has done
 }
 
-// Repeats tells whether two samples come from one measurement. RabbitMQ fills the gaps between
-// measurements with copies. With the retention of its example configuration, counting the copies
-// made 24 of 86 inspections of a healthy ladder fail.
+// Repeats reports whether two samples are copies of one measurement. RabbitMQ fills the gaps
+// between measurements with copies, which callers must not count as new evidence. With the sample
+// retention of RabbitMQ's example configuration, counting them caused false alarms in 24 of 86
+// inspections.
 func (s Sample) Repeats(other Sample) bool {
 	s.At = other.At
 	return s == other && s.Reductions != 0
@@ -27,7 +28,7 @@ type series struct {
 	Samples []struct{ Timestamp, Sample int64 } `json:"samples"`
 }
 
-// at returns the latest value at an instant.
+// at returns the value of the newest sample that is not later than instant, or 0.
 func (s series) at(instant int64) int64 {
 	for _, sample := range s.Samples {
 		if sample.Timestamp <= instant {
@@ -37,9 +38,9 @@ func (s series) at(instant int64) int64 {
 	return 0
 }
 
-// History returns a queue and its samples, newest first. The newest instant can be up to a step in
-// the future. By default, RabbitMQ keeps ten minutes in steps of five seconds, and an hour in steps
-// of a minute. The whole answer has the resolution of its oldest sample.
+// History returns a queue and its samples, newest first. The newest sample's time can be up to one
+// step in the future. By default, RabbitMQ keeps ten minutes in steps of five seconds, and an hour
+// in steps of a minute. All samples have the resolution that applies to the oldest one.
 func (c *Client) History(ctx context.Context, vhost, queue string, age, step time.Duration) (Queue, []Sample, error) {
 	path, err := objectPath("queues", vhost, queue)
 	if err != nil {
@@ -62,16 +63,19 @@ func (c *Client) History(ctx context.Context, vhost, queue string, age, step tim
 	return h.Queue, samples, err
 }
 
-// A Course has the past of a queue, oldest first. The last samples cover only a part of a step.
+// A Course is the history of a queue as time series, oldest first. The last point of a series
+// covers only a part of a step.
 type Course struct {
 	Name string
-	// Messages has the lengths. Settled has the numbers of messages that consumers have finished so far.
+	// Messages is the queue's length over time. Settled is the running total of messages that were
+	// acked, or delivered with automatic acks.
 	Messages, Settled []Point
-	// Published counts the messages that clients have published to the queue. It lacks dead letters.
+	// Published counts the messages that clients have published to the queue. It excludes messages
+	// that were dead-lettered into the queue.
 	Published int64
 }
 
-// A Point is a number at an instant, in ms since 1970.
+// A Point is the value N at the time At, which is in Unix milliseconds.
 type Point struct{ At, N int64 }
 
 type queueHistoryJSON struct {
@@ -86,8 +90,8 @@ type queueHistoryJSON struct {
 
 func (c queueHistoryJSON) name() string { return c.Name }
 
-// Courses lists the past of the queues whose names match a regular expression. A queue without
-// statistics has no samples. See [Client.History] for what RabbitMQ keeps.
+// Courses returns the history of each queue whose name matches a regular expression. A queue
+// without statistics has no samples. See [Client.History] for how long RabbitMQ keeps samples.
 func (c *Client) Courses(ctx context.Context, vhost, pattern string, age, step time.Duration) ([]Course, error) {
 	const columns = "columns=name,messages_details,message_stats.publish,message_stats.ack_details,message_stats.deliver_no_ack_details"
 	options := fmt.Sprintf("%s&lengths_age=%d&lengths_incr=%d&msg_rates_age=%[2]d&msg_rates_incr=%[3]d", columns, age/time.Second, step/time.Second)

@@ -42,8 +42,8 @@ func (c *Client) Totals(ctx context.Context, vhost string) (map[string]Queue, er
 const (
 	// pageSize is the largest page that RabbitMQ allows.
 	pageSize = 500
-	// RabbitMQ filters only pages, and sorts all objects for each. Beyond maxPages, one listing of
-	// all objects is faster.
+	// RabbitMQ filters by name only in paginated requests, and sorts all objects again for each
+	// page. Beyond maxPages, it is faster to fetch all objects at once and filter them here.
 	maxPages = 4
 )
 
@@ -71,7 +71,7 @@ func listMatching[T interface{ name() string }](ctx context.Context, c *Client, 
 	if pages > maxPages {
 		all, err = get[[]T](ctx, c, path, needsManagement)
 	}
-	// Pages need this too, because the broker ignores case.
+	// Filter paginated results too, because the broker's filter ignores case.
 	return slices.DeleteFunc(all, func(found T) bool { return !pattern.MatchString(found.name()) }), err
 }
 

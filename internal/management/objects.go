@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The users that requests need.
+// These texts say which permissions a request needs. They appear in the error if it is refused.
 const (
 	needsManagement  = "a user with the tag management and any permission in the virtual host"
 	needsMonitoring  = "a user with the tag monitoring"
@@ -88,9 +88,9 @@ type Queue struct {
 	Ready          *int64 `json:"messages_ready"`
 	ReadyBytes     *int64 `json:"message_bytes_ready"`
 	Unacknowledged *int64 `json:"messages_unacknowledged"`
-	// Delayed is how many messages a quorum queue keeps until an instant. They count in Messages,
-	// but are neither ready nor [Queue.Held]. NextDelayed and LastDelayed are the first and the
-	// last such instant, in ms since 1970.
+	// Delayed is how many messages a quorum queue withholds until their delivery time. They count
+	// in Messages, but not in Ready or [Queue.Held]. NextDelayed and LastDelayed are the earliest
+	// and the latest delivery time, in Unix milliseconds.
 	Delayed     *int64 `json:"messages_delayed"`
 	NextDelayed *int64 `json:"next_delayed_at"`
 	LastDelayed *int64 `json:"last_delayed_at"`
@@ -98,14 +98,13 @@ type Queue struct {
 	// DeadLetteringBytes is their size.
 	DeadLettering      *int64 `json:"messages_dlx"`
 	DeadLetteringBytes *int64 `json:"message_bytes_dlx"`
-	// Reductions is the work that the queue's process has done. It differs in each measurement, even
-	// if the queue is idle.
-	Reductions int64 `json:"reductions"`
-	// Consumers is the number of consumers.
-	Consumers *int64 `json:"consumers"`
-	// Subscribers are these consumers. Only [Client.Queue] returns them.
+	// Reductions is Erlang's measure of the work that the queue's process has done. It differs in
+	// each measurement, even if the queue is idle.
+	Reductions int64  `json:"reductions"`
+	Consumers  *int64 `json:"consumers"`
+	// Subscribers lists the queue's consumers. Only [Client.Queue] fills it in.
 	Subscribers []Subscriber `json:"consumer_details"`
-	// Leader, Members and Online are those of a quorum queue.
+	// Leader, Members and Online name the nodes of a quorum queue's replicas.
 	Leader  string   `json:"leader"`
 	Members []string `json:"members"`
 	Online  []string `json:"online"`
@@ -193,7 +192,8 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 		if failed, ok := errors.AsType[*StatusError](err); !ok || failed.Status != http.StatusInternalServerError {
 			return e, err
 		}
-		// RabbitMQ 3.10.8 fails like that without statistics, and logs a crash each time.
+		// With statistics off, RabbitMQ 3.10.8 answers 500 and logs a crash each time. Use the
+		// listing from now on.
 		c.mustListExchanges.Store(true)
 	}
 	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), "^"+regexp.QuoteMeta(name)+"$", "disable_stats=true")
@@ -233,7 +233,8 @@ func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Bi
 	return get[[]Binding](ctx, c, path+"/bindings/source", needsManagement)
 }
 
-// BindingsTo lists the bindings that lead to a queue, including that of the default exchange.
+// BindingsTo lists the bindings that lead to a queue, including the binding from the default
+// exchange.
 func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
 	path, err := objectPath("queues", vhost, queue)
 	if err != nil {
@@ -295,9 +296,9 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	return get[[]Node](ctx, c, "/api/nodes?columns=name,running,uptime", needsMonitoring)
 }
 
-// ClockDifference returns how far this machine's clock is ahead of the broker's, with an error of
-// up to half a second. It takes a second, because the dates of answers have whole seconds and the
-// broker updates them once a second.
+// ClockDifference returns how far this machine's clock is ahead of the broker's, accurate to half a
+// second. It polls for a second, because the Date header has whole seconds and the broker updates
+// it once a second.
 func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return 0, err

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Is reports whether a binding key has a wildcard: the word "*" or "#".
+// HasWildcard reports whether a binding key has the word "*" or "#".
 func Is(key string) bool {
 	if !strings.ContainsAny(key, "*#") {
 		return false

@@ -1,5 +1,5 @@
-// Package redact keeps the passwords of mangled URLs out of errors and logs. A parser takes such a
-// password for another part of the URL, such as the host or the path, which errors name.
+// Package redact keeps the passwords of malformed URLs out of errors and logs. A parser can mistake
+// such a password for the host or the path, and error messages quote those parts.
 package redact
 
 import (
@@ -14,16 +14,17 @@ import (
 	"syscall"
 )
 
-// Address stands for the host and the path of a URL that is [Ambiguous].
+// Address is printed in place of the host and the path of a URL that is [Ambiguous].
 const Address = "(address hidden: write each @ and / in the URL's password, and each later @, as %40 and %2F)"
 
 const passwordSetting = `(?i:password|pwd)\s*=`
 
 var (
 	urlList = regexp.MustCompile(`(?is)amqps?://.*amqps?://|https?://.*https?://`)
-	// credentials matches a login or a setting. An @ alone can belong to a name.
+	// credentials matches text that looks like user:password@host or password=. A lone @ does not
+	// match, because names can contain one.
 	credentials = regexp.MustCompile(`(?s):.*@|@.*[:/]|` + passwordSetting)
-	// credentialsInUserName is for the names of users, where IAM:me@example.com is valid.
+	// credentialsInUserName replaces credentials for user names, where IAM:me@example.com is valid.
 	credentialsInUserName = regexp.MustCompile(`:/|` + passwordSetting)
 	atSignInQueryKey      = regexp.MustCompile(`(^|&)[^=]*@`)
 	hostName              = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
@@ -36,7 +37,8 @@ var (
 func IsList(text string) bool { return urlList.MatchString(text) }
 
 // Mangled reports whether an AMQP or HTTP URL is invalid, or has credentials in the wrong place. If
-// a password has a "/", "?" or "#" without encoding, its rest looks like a path, query or fragment.
+// a password has an unencoded "/", "?" or "#", the rest of the password is parsed as a path, query
+// or fragment.
 func Mangled(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil || u.User == nil && strings.Contains(text, "@") {
@@ -79,8 +81,9 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 	return credentialsInUserName.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
 }
 
-// Error wraps the error of a failed connection in one that names no address. Its text is only the
-// cause, if that is a usual one or among known.
+// Error wraps a connection error so that its text reveals no address. The new text is only the
+// cause: a DNS, system or context error, or one of known. For any other cause it is "cannot
+// connect".
 func Error(err error, known ...error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
 		return redactedError{lookup.Err, err}

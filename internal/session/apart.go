@@ -9,24 +9,26 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// ErrGarbled is wrapped when the broker has closed the connection, probably instead of refusing a
-// call; see [Session.DoForQueue].
+// ErrRefusalLost means that the broker has closed the connection with an internal error, probably
+// because it failed to encode its refusal of a call; see [Session.DoForQueue].
 var ErrGarbled = errors.New("the broker could not send its refusal")
 
-// DoForQueue is Do for a call about a queue that the broker may refuse. RabbitMQ 4.3.6 closes the
-// connection if it has to cut a character in two to shorten its refusal. If the name is long enough
-// for that and not ASCII, f therefore gets another connection.
+// DoForQueue is like Do, for a call that names a queue and that the broker may refuse. RabbitMQ
+// truncates long error texts, and 4.3.6 closes the whole connection if the cut splits a UTF-8
+// character. If the queue's name is long and not ASCII, f therefore runs on a temporary connection.
 func (s *Session) DoForQueue(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
 	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
 }
 
-// PipelineForQueue is to Ask what DoForQueue is to Do.
+// PipelineForQueue is like Pipeline, but uses a temporary connection when DoForQueue would.
 func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Request) error {
 	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
 }
 
+// isolateIfUnsafeName calls f with s, or with a temporary session if an error text with the queue's
+// name could be truncated inside a character.
 func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
-	const maxSafeBytes = 160 // a refusal has 255 bytes, and up to 80 come before the name
+	const maxSafeBytes = 160 // an error text has up to 255 bytes, and up to 80 precede the name
 	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return f(s)
 	}

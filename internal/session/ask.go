@@ -7,19 +7,20 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// A Request is a call that leaves nothing behind on its channel, such as a declaration or a binding.
-// Its only result is whether the broker refuses it.
+// A Request is a call that does not change the state of its channel, such as a declaration or a
+// binding. Its only result is whether the broker refuses it.
 type Request func(ch *amqp.Channel, noWait bool) error
 
-// Pipeline makes requests in one round trip. The broker handles them in order, and ignores those after
-// one that it refuses. The error does not say which that was, except in the broker's words.
+// Pipeline sends several requests in one round trip. The broker handles them in order. If it
+// refuses a request, it ignores the rest, and only the text of its error shows which request
+// failed.
 //
-// Otherwise Ask is like Do, but it keeps its channel for the next call.
+// Otherwise Pipeline is like Do, but it leaves its channel open for reuse.
 func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
 	return s.Try(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
 }
 
-// PipelineBestEffort is to Ask what DoBestEffort is to Do.
+// PipelineBestEffort is like Pipeline, but never drops the session or retries with a new login.
 func (s *Session) PipelineBestEffort(ctx context.Context, requests ...Request) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -31,7 +32,7 @@ func (s *Session) pipeline(ctx context.Context, requests []Request) error {
 	return s.withChannel(ctx, func(ch *pooledChannel) error {
 		for i, request := range requests {
 			if err := request(ch.Channel, i < len(requests)-1); err != nil {
-				_ = ch.Close() // most errors have already closed it
+				_ = ch.Close() // most errors have already closed the channel
 				return ch.closeReasonOr(err)
 			}
 		}

@@ -10,16 +10,16 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// minChannels is the smallest channel_max that a publisher can use: a channel for calls, one for
-// messages, and one for those that the broker may refuse.
+// minChannels is the smallest channel_max that a publisher can use. It needs one channel for calls
+// such as declarations, one for messages, and one to isolate messages that the broker may refuse.
 const minChannels = 3
 
-// channelSlots divides the channels that the broker allows on a connection. Each field holds a token
-// for each open channel.
+// channelSlots has the semaphores that divide a connection's channel_max between short calls and
+// long-lived channels.
 type channelSlots struct {
-	calls          chan struct{} // a quarter: calls need a channel for a moment, and wait for one
-	longLived      chan struct{} // the others, which stay open
-	consumerStarts chan struct{} // not channels, but the consumers that Admit has let in
+	calls          chan struct{} // a quarter of the channels, for short calls such as declarations
+	longLived      chan struct{} // the other channels, for OpenChannel
+	consumerStarts chan struct{} // counts starting consumers, not channels; see AcquireStartSlot
 }
 
 func newChannelSlots(limit int) channelSlots {
@@ -27,7 +27,6 @@ func newChannelSlots(limit int) channelSlots {
 	return channelSlots{make(chan struct{}, calls), make(chan struct{}, limit-calls), make(chan struct{}, maxConcurrentStarts)}
 }
 
-// checkChannelMax returns an error if the broker allows too few channels on a connection.
 func checkChannelMax(limit int) error {
 	if limit >= minChannels {
 		return nil
@@ -50,7 +49,7 @@ func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 	}
 	ended := ch.NotifyClose(make(chan *amqp.Error, 1))
 	go func() {
-		for range ended { // amqp091-go closes it when the channel's number is free again
+		for range ended { // amqp091-go closes ended when the channel's number is free again
 		}
 		<-s.slots.longLived
 	}()
@@ -61,14 +60,14 @@ func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 func (s *Session) InUse() bool { return len(s.slots.longLived) > 0 }
 
 const (
-	// maxConcurrentStarts is how many consumers may declare their objects on a session at the same time. With
-	// hundreds, the broker would be too slow for all of them.
+	// maxConcurrentStarts is how many consumers may declare their objects on a session at the same
+	// time. If hundreds did, the broker would answer all of them too slowly.
 	maxConcurrentStarts = 64
-	// startSlotTimeout is how long one of them can keep another waiting.
+	// startSlotTimeout is how long a starting consumer keeps its slot at most.
 	startSlotTimeout = 5 * time.Second
 )
 
-// Admit waits until a consumer may declare its objects. Call done afterwards.
+// AcquireStartSlot waits until a starting consumer may declare its objects. Call done afterwards.
 func (s *Session) Admit(ctx context.Context) (done func(), err error) {
 	select {
 	case s.slots.consumerStarts <- struct{}{}:
@@ -80,21 +79,21 @@ func (s *Session) Admit(ctx context.Context) (done func(), err error) {
 	}
 }
 
-// A Quota is how many channels a publisher may keep open. A broker can limit the channels of a user
-// or a node. It does not announce this limit, and closes the connection that exceeds it. All
-// connections of a program share a Quota, because a consumer can be refused a channel while a
-// publisher has many.
+// A Quota limits how many channels a publisher may keep open. A broker can limit the channels of a
+// user or a node. It does not announce this limit, and closes the connection that exceeds it, so
+// the Quota is lowered after each such close. All connections of a program share a Quota, because a
+// publisher's channels can be the reason why a consumer's connection is closed.
 type Quota struct {
 	mu      sync.Mutex
 	limit   int           // 0 means no limit
-	lowered chan struct{} // closed and replaced when most gets lower
+	lowered chan struct{} // closed and replaced when limit is lowered
 }
 
 // initialQuota is the quota after the broker has refused a channel. Each further refusal halves it.
 const initialQuota = 16
 
-// Lasting returns how many channels can stay open in this session. The second result is closed when
-// that becomes too many.
+// ChannelLimit returns how many long-lived channels this session may have open. lowered is closed
+// when the Quota lowers that limit.
 func (s *Session) Lasting() (limit int, lowered <-chan struct{}) {
 	q := s.config.Quota
 	limit = cap(s.slots.longLived)
@@ -112,7 +111,7 @@ func (s *Session) Lasting() (limit int, lowered <-chan struct{}) {
 	return limit, q.lowered
 }
 
-// isLimited reports whether the broker has refused a channel.
+// isLimited reports whether the broker has ever refused a channel, so that the quota has a limit.
 func (q *Quota) isLimited() bool {
 	if q == nil {
 		return false

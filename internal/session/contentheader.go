@@ -6,10 +6,10 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// This file decides whether amqp091-go can read a content header. It follows read.go of that
-// module, decodes no value and allocates nothing. FuzzHeaderFilter compares the two.
+// This file decides whether amqp091-go can read a content header. The code mirrors amqp091-go's
+// read.go, but decodes no value and allocates nothing. FuzzHeaderFilter checks that both agree.
 
-// A defect is why amqp091-go cannot read a header.
+// A defect is the reason why amqp091-go cannot read a header.
 type defect string
 
 const (
@@ -23,17 +23,18 @@ const (
 
 const (
 	maxNesting = 32
-	// flagsOffset is where a content header has its flags, after the class, the weight and the size of
-	// the body. Each flag, from the highest bit down, announces a property.
+	// flagsOffset is the position of the property flags in a content header frame, after the class,
+	// the weight and the body size. Each flag, from the highest bit down, says whether a property
+	// is present.
 	flagsOffset      = frameHeaderSize + 2 + 2 + 8
 	propertiesOffset = flagsOffset + 2
 	headersIndex     = 2
 )
 
-// The size of a value is a number of bytes, or one of these.
+// These pseudo-sizes stand for values of variable length.
 const (
-	shortPrefixed = -1 // the first byte has the size of the rest
-	longPrefixed  = -4 // the first four bytes have it
+	shortPrefixed = -1 // the value begins with a one-byte length
+	longPrefixed  = -4 // the value begins with a four-byte length
 )
 
 // propertySizes has the sizes of the properties, from content-type to cluster-id.
@@ -42,7 +43,7 @@ var propertySizes = [...]int{
 	shortPrefixed, shortPrefixed, shortPrefixed, shortPrefixed,
 }
 
-// properties has the encoded properties of a message. Those that it lacks are nil.
+// properties holds the encoded properties of a message. Absent properties are nil.
 type properties [len(propertySizes)][]byte
 
 func flagOf(property int) uint16 { return 1 << (15 - property) }
@@ -64,7 +65,8 @@ func splitValue(b []byte, size int) (value, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
-// parse takes the properties of a whole frame. It returns false if the frame ends before they do.
+// parse fills p from a whole content header frame. It returns false if the properties are
+// truncated.
 func (p *properties) parse(frame []byte) bool {
 	if len(frame) <= propertiesOffset {
 		return false
@@ -78,7 +80,7 @@ func (p *properties) parse(frame []byte) bool {
 	return ok
 }
 
-// headers returns the entries of the table of headers.
+// headers returns the encoded entries of the headers table, without its length prefix.
 func (p *properties) headers() []byte {
 	if p[headersIndex] == nil {
 		return nil
@@ -92,7 +94,7 @@ func isReadable(frame []byte, frameSize int) bool {
 	return len(frame) <= frameSize && p.parse(frame) && checkValues(p.headers(), true, 0) == noDefect
 }
 
-// checkValues checks the contents of a table if named is true, and otherwise those of an array.
+// checkValues returns the first defect in the encoded contents of a table or an array.
 func checkValues(b []byte, isTable bool, depth int) (found defect) {
 	if depth > maxNesting {
 		return tooDeep
@@ -102,7 +104,7 @@ func checkValues(b []byte, isTable bool, depth int) (found defect) {
 			return tooMany
 		}
 		if isTable {
-			_, b, _ = splitValue(b, shortPrefixed) // skipValue notices if nothing is left
+			_, b, _ = splitValue(b, shortPrefixed) // skip the name; skipValue reports a truncated entry
 		}
 		b, found = skipValue(b, depth)
 	}

@@ -18,11 +18,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/redact"
 )
 
-// Config configures a session. All fields except TLS, SASL, Quota, Holds and Dial are required.
+// Config configures a session. All fields except TLS, SASL, Quota, MayHold and Dial are required.
 type Config struct {
 	// URLs are AMQP URLs of one broker or of the nodes of a cluster.
 	URLs []string
-	// TLS is used for amqps URLs; nil means the URL's parameters.
+	// TLS is used for amqps URLs. If it is nil, the URL's query parameters configure TLS.
 	TLS *tls.Config
 	// SASL returns the login mechanisms for each dial; nil means the URL's user and password.
 	SASL func(context.Context) ([]amqp.Authentication, error)
@@ -36,10 +36,11 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits opening a channel, and each Setup.
 	SetupTimeout time.Duration
-	// Quota is shared by the connections of a program; nil means no quota.
+	// Quota limits the channels of publishers. All connections of a program share it. It can be
+	// nil.
 	Quota *Quota
-	// Holds takes the place of the broker's version in [Session.MayHold]. Only tests and benchmarks
-	// set it.
+	// MayHold, if not nil, replaces the version check in [Session.MayHold]. Only tests and
+	// benchmarks set it.
 	Holds Holds
 	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
 	Dial DialFunc
@@ -48,9 +49,9 @@ type Config struct {
 // A DialFunc opens a socket, as [net.Dialer.DialContext] does.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// CheckURL returns an error if amqp091-go cannot parse the URL, or if the URL means plain text
-// although certificates are configured, in its parameters or elsewhere. The error does not quote
-// the URL: any part of a malformed one may be the password.
+// CheckURL returns an error if amqp091-go cannot parse the URL, or if its scheme is the unencrypted
+// amqp although certificates are configured. The error does not quote the URL, because any part of
+// a malformed URL may be the password.
 func CheckURL(url string, withTLS bool) error {
 	if url == "" {
 		return errors.New("is empty: it must be an AMQP URL, such as amqp://user:password@host:5672/vhost")
@@ -86,15 +87,14 @@ func Redact(url string) string {
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
 }
 
-// dialResult is a connection with its socket and the URL that led to it.
 type dialResult struct {
 	conn   *amqp.Connection
 	socket *transport
 	url    string
 }
 
-// dial tries all URLs in random order, except that failed comes last. It returns the first
-// connection, or all errors.
+// dial tries all URLs in random order, but tries failedURL last. It returns the first connection
+// that succeeds, or the errors of all URLs.
 func dial(ctx context.Context, config Config, failedURL string) (dialResult, error) {
 	urls := slices.Clone(config.URLs)
 	rand.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
@@ -169,7 +169,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 			if err != nil {
 				return nil, err
 			}
-			// The handshakes that follow take no context.
+			// The TLS and AMQP handshakes must stop when ctx ends, and amqp091-go takes no context.
 			stopWatching = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			socket = newTransport(conn, config.WriteTimeout)
 			if secure == nil {
@@ -184,7 +184,8 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
 		return nil, nil, fmt.Errorf("credentials: %w", err)
 	}
-	// With the scheme amqps, amqp091-go would add TLS again. Dial uses the port of the real scheme.
+	// Always pass the scheme amqp: Dial above has set up TLS and chosen the port, and with amqps,
+	// amqp091-go would add a second layer of TLS.
 	conn, err := amqp.DialConfig("amqp"+url[len(uri.Scheme):], amqpConfig)
 	if !stopWatching() && err == nil {
 		err = context.DeadlineExceeded // the socket is closed already
@@ -194,7 +195,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 			_ = socket.Close() // ends amqp091-go's reader
 		}
 		if ctx.Err() != nil {
-			// Not wrapped: amqp091-go reports an interrupted handshake as a refusal.
+			// Do not wrap err: amqp091-go reports an interrupted handshake as refused access.
 			return nil, nil, fmt.Errorf("%w (%v)", ctx.Err(), err) //nolint:errorlint // see above
 		}
 		return nil, nil, loginError(conn, err)

@@ -10,7 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Package ladder exports these under its own names, and documents them there.
+// Package ladder exports these errors under its own names, and documents them there.
 var (
 	ErrNotConnected  = errors.New("ladder: not connected")
 	ErrAccessRefused = errors.New("ladder: access refused by the broker")
@@ -18,7 +18,8 @@ var (
 	ErrClosed        = errors.New("ladder: closed")
 )
 
-// Explain adds ErrAccessRefused or ErrMissing to an error of the broker with that meaning.
+// Explain wraps a broker's error in ErrAccessRefused or ErrMissing if its reply code has that
+// meaning. It returns other errors unchanged.
 func Explain(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	if !ok {
@@ -41,7 +42,7 @@ func withSentinel(sentinel, err error) error {
 	return fmt.Errorf("%w: %w", sentinel, err)
 }
 
-// NotConnected adds ErrNotConnected to the reason why there is no session, which can be nil.
+// NotConnected returns an error that wraps ErrNotConnected and reason. reason can be nil.
 func NotConnected(reason error) error {
 	if reason == nil {
 		return ErrNotConnected
@@ -49,16 +50,16 @@ func NotConnected(reason error) error {
 	return withSentinel(ErrNotConnected, reason)
 }
 
-// The broker's texts contain names of queues, virtual hosts and users, which can contain any words.
-// These expressions match only the parts that cannot be names.
+// The broker's error texts include the names of queues, virtual hosts and users, and a name can
+// contain any words. These patterns therefore rely only on the fixed parts of a text.
 var (
-	// queueUnreachablePattern matches RabbitMQ's reasons for not finding a queue that exists. If the queue is
-	// missing, the text begins with "no queue".
+	// queueUnreachablePattern matches RabbitMQ's NOT_FOUND errors for a queue that exists but
+	// cannot be reached. The error for a missing queue begins with "no queue", and does not match.
 	queueUnreachablePattern = regexp.MustCompile(`^NOT_FOUND - (?:home node|failed to perform operation on|queue) `)
 
-	// overLimitPattern matches the refusal of a connection or channel because there are too many. RabbitMQ
-	// truncates a text to 255 bytes, with dots at the end. If the virtual host is missing, the text
-	// begins with "vhost".
+	// overLimitPattern matches the errors for too many connections or channels, even if RabbitMQ
+	// has truncated them to 255 bytes that end in "...". The error for a missing virtual host
+	// begins with "vhost", and does not match.
 	overLimitPattern = regexp.MustCompile(`(?s)^NOT_ALLOWED - (?:access|connection|number) .*(?:limit (?:of )?(?:\(\d+\)|\d+)(?: is reached)?|\.\.\.)$`)
 )
 
@@ -71,10 +72,10 @@ func NodeDown(refused *amqp.Error) bool {
 // errNoAnswer is the reason for dropping a session when the broker does not answer a call.
 var errNoAnswer = errors.New("no answer from the broker")
 
-// Harmful reports whether a call or a consumer failed for a reason that ends its session, and would
-// end the next one too. Either the broker closes the connection or does not answer because of a
-// queue, or amqp091-go cannot read a message. It also returns true if the session has no channel
-// left.
+// BreaksSession reports whether a call or a consumer failed for a reason that ends its session, and
+// would end the next session too. That happens if a queue makes the broker close the connection or
+// stop answering, or if amqp091-go cannot read a message. BreaksSession also returns true if the
+// session has no channel left.
 func Harmful(err error) bool {
 	if errors.Is(err, errNoAnswer) || errors.Is(err, amqp.ErrChannelMax) {
 		return true

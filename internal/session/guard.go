@@ -9,23 +9,24 @@ import (
 	"sync/atomic"
 )
 
-// A headerFilter is the connection that amqp091-go reads, above TLS. amqp091-go closes the connection over
-// a message whose headers it cannot read, and the broker then delivers that message again. The
-// guard passes on a stand-in for such a content header, and all other bytes unchanged. What
-// amqp091-go writes goes through a closedChannelFilter.
+// A headerFilter is the net.Conn between amqp091-go and TLS or the socket. amqp091-go closes the
+// connection if it cannot read a message's headers, and the broker then delivers the same message
+// again. To break that loop, the filter removes the unreadable headers from content header frames.
+// It passes all other incoming bytes unchanged. Outgoing bytes go through a closedChannelFilter.
 type headerFilter struct {
 	net.Conn
-	// frameSize is the negotiated size. It is 0 during the handshake, when all bytes pass.
+	// frameSize is the negotiated frame_max. It is 0 during the handshake, when nothing is
+	// filtered.
 	frameSize atomic.Int64
 
 	out *closedChannelFilter
 
 	in          *bufio.Reader
-	passThrough int64        // bytes of the current frame that are still to be read from in
-	buffered    bytes.Buffer // the rest of the current frame, if it was taken out of in
+	passThrough int64        // bytes of the current frame that Read has yet to pass on unchanged
+	buffered    bytes.Buffer // the unread part of a frame that nextFrame has copied or sanitized
 }
 
-// A frame has a type, a channel and the size of its payload, then the payload and an end mark.
+// A frame consists of a header (type, channel and payload size), the payload and an end byte.
 const (
 	frameHeaderSize    = 1 + 2 + 4
 	frameOverhead      = frameHeaderSize + 1
@@ -52,7 +53,9 @@ func (hf *headerFilter) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// nextFrame waits for the next frame, and either lets it pass or holds it.
+// nextFrame waits for the next frame. If the frame is a content header that is unreadable, or too
+// large to peek at, nextFrame puts a readable version into hf.buffered. Otherwise it sets
+// hf.passThrough.
 func (hf *headerFilter) nextFrame() error {
 	start, err := hf.in.Peek(frameHeaderSize)
 	if err != nil {
@@ -74,13 +77,14 @@ func (hf *headerFilter) nextFrame() error {
 			return nil
 		}
 	}
-	// The buffer grows with the bytes that arrive, whatever size the frame claims.
+	// CopyN allocates only for bytes that really arrive, even if the frame claims a huge size.
 	if _, err := io.CopyN(&hf.buffered, hf.in, size); err != nil {
 		hf.buffered.Reset()
 		return err
 	}
 	if frame := hf.buffered.Bytes(); !isReadable(frame, limit) {
-		hf.buffered = *bytes.NewBuffer(sanitizeHeader(frame, limit)) // frees the memory of a huge frame
+		// Replace the whole buffer, to free the memory of a huge frame.
+		hf.buffered = *bytes.NewBuffer(sanitizeHeader(frame, limit))
 	}
 	return nil
 }

@@ -177,7 +177,7 @@ func TestHeaderFilterPassesOtherFramesInAnyPieces(t *testing.T) {
 	}
 }
 
-// FuzzHeaderFilter checks that amqp091-go reads every message through the guard.
+// FuzzHeaderFilter checks that amqp091-go reads every message through the header filter.
 func FuzzHeaderFilter(f *testing.F) {
 	for _, c := range headerCases {
 		if len(c.entries) < smallestFrame {

@@ -5,24 +5,24 @@ import (
 	"io"
 )
 
-// A closedChannelFilter is what amqp091-go writes to, above TLS. It drops frames for a channel that the broker
-// has closed.
+// A closedChannelFilter receives the bytes that amqp091-go writes, before TLS encrypts them. It
+// drops frames for a channel that the broker has closed.
 //
-// amqp091-go confirms the end of a channel before it marks the channel as closed. A call that does
-// not wait for an answer can slip in between, and RabbitMQ then closes the whole connection.
+// amqp091-go sends channel.close-ok before it marks the channel as closed. A call that does not
+// wait for an answer can send a frame in between, and RabbitMQ then closes the whole connection.
 type closedChannelFilter struct {
 	to io.Writer
 
-	closed    map[uint16]bool // the channels whose end was confirmed, until they are opened again
-	partial   []byte          // of a frame, if a write has ended before its method
+	closed    map[uint16]bool // channels that have sent close-ok and were not opened again
+	partial   []byte          // the first bytes of a frame, if too few for startFrame
 	remaining int             // bytes of the current frame that are still to come
-	dropping  bool            // the current frame
+	dropping  bool            // whether the current frame is dropped
 }
 
 const (
 	protocolHeaderSize = 8 // the bytes before a client's first frame
 	methodFrame        = 1
-	methodIDEnd        = frameHeaderSize + 4 // a method's frame begins with its class and number
+	methodIDEnd        = frameHeaderSize + 4 // a method's payload begins with its class ID and method ID
 
 	channelOpen    = 20<<16 | 10
 	channelCloseOk = 20<<16 | 41
@@ -68,7 +68,8 @@ func (f *closedChannelFilter) forward(b []byte) (err error) {
 	return err
 }
 
-// startFrame decides about the frame at the start of b. It returns false if b is too short for that.
+// startFrame decides whether to drop the frame at the start of b. It returns false if b is too
+// short to decide.
 func (f *closedChannelFilter) startFrame(b []byte) bool {
 	if len(b) < frameHeaderSize || b[0] == methodFrame && len(b) < methodIDEnd {
 		return false

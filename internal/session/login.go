@@ -9,18 +9,20 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// authFailureCapability is the capability of a client that wants to know why the broker refuses its
-// login, and of a broker that tells. Without it, the broker just closes the connection, which looks
-// like a network failure. RabbitMQ and LavinMQ have it, but amqp091-go does not ask for it.
+// authFailureCapability is the capability with which a client asks the broker to say why it refuses
+// a login. Without it, the broker just closes the connection, which looks like a network failure.
+// RabbitMQ and LavinMQ support the capability, but amqp091-go does not ask for it.
 const authFailureCapability = "authentication_failure_close"
 
-// A authWithReason is a login mechanism that asks the broker for the reason if it refuses the login.
+// An authWithReason wraps a SASL mechanism, and asks the broker to give a reason if it refuses the
+// login.
 type authWithReason struct {
 	amqp.Authentication
-	properties amqp.Table // the client's, which amqp091-go sends with the response
+	properties amqp.Table // the client properties, which amqp091-go sends with the response
 }
 
-// Response is called after amqp091-go has set the client's capabilities, and before it sends them.
+// Response adds authFailureCapability to the client properties. amqp091-go calls Response after it
+// has set its own capabilities, and before it sends them.
 func (l authWithReason) Response() string {
 	if capabilities, ok := l.properties["capabilities"].(amqp.Table); ok {
 		capabilities[authFailureCapability] = true
@@ -28,7 +30,7 @@ func (l authWithReason) Response() string {
 	return l.Authentication.Response()
 }
 
-// authMechanisms returns the login mechanisms for a URL.
+// authMechanisms returns the SASL mechanisms from config, or else from the URL.
 func authMechanisms(ctx context.Context, config Config, url string, properties amqp.Table) ([]amqp.Authentication, error) {
 	var given []amqp.Authentication
 	var err error
@@ -70,7 +72,7 @@ func urlAuthMechanisms(url string) ([]amqp.Authentication, error) {
 	return all, nil
 }
 
-// loggedInUser returns the name of the user that logged in, or "".
+// loggedInUser returns the user's name, or "" if the SASL mechanism does not reveal it.
 func loggedInUser(conn *amqp.Connection) string {
 	for _, mechanism := range conn.Config.SASL {
 		if l, ok := mechanism.(authWithReason); ok {
@@ -86,14 +88,16 @@ func loggedInUser(conn *amqp.Connection) string {
 	return ""
 }
 
-// errClosedDuringLogin means that a broker without authFailureCapability closed the connection during the
-// login. It counts as a refusal after maxLoginAttempts logins in a row.
+// errClosedDuringLogin means that a broker without authFailureCapability closed the connection
+// during the login. The cause can be the credentials or the network. After maxLoginAttempts such
+// failures in a row, the credentials count as refused.
 var errClosedDuringLogin = errors.New("connection closed during login without a reason")
 
 const maxLoginAttempts = 4
 
-// loginError returns why amqp091-go could not open a connection. amqp091-go reports a connection
-// that was lost during the handshake as a refusal. conn is nil if the broker was not reached.
+// loginError returns the real reason why amqp091-go could not open a connection. amqp091-go blames
+// the credentials or the virtual host even if the connection was merely lost during the handshake.
+// conn is nil if the broker was not reached.
 func loginError(conn *amqp.Connection, err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
@@ -106,7 +110,7 @@ func loginError(conn *amqp.Connection, err error) error {
 		}
 		return errors.New("connection lost during login")
 	case errors.Is(err, amqp.ErrVhost):
-		// To refuse a virtual host, brokers send a reason.
+		// A broker that refuses a virtual host sends its own error, so this is not a refusal.
 		return errors.New("connection lost while opening the virtual host")
 	}
 	return err

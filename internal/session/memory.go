@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// A ExpiringSet remembers names for a limited time.
+// An ExpiringSet is a set of names, each of which expires after its own time.
 type ExpiringSet struct {
 	mu        sync.Mutex
 	expiresAt map[string]time.Time
 }
 
-// Add remembers names for the given time.
+// Add adds names that expire after ttl.
 func (s *ExpiringSet) Add(ttl time.Duration, names ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,7 +27,7 @@ func (s *ExpiringSet) Add(ttl time.Duration, names ...string) {
 	}
 }
 
-// Has reports whether the Memory still has one of the names.
+// Has reports whether any of the names is in the set and has not expired.
 func (s *ExpiringSet) Has(names ...string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

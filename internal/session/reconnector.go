@@ -17,8 +17,9 @@ const (
 	backoffBase = 200 * time.Millisecond
 	backoffMax  = 5 * time.Second
 
-	// stableUptime is how long a session must be up to reset the count of failures. If it ends sooner,
-	// the wait grows, but only up to that of failure number soon, because the broker is reachable.
+	// A session that stays up for stableUptime resets the failure count. Shorter sessions count as
+	// failures, but the back-off stops growing after maxFlappingFailures of them, because the
+	// broker is reachable.
 	stableUptime        = 5 * time.Second
 	maxFlappingFailures = 4
 )
@@ -41,8 +42,8 @@ func (e Events) notifyBlocking(generation uint64, b amqp.Blocking) {
 	}
 }
 
-// A Reconnector maintains one session: when it ends, the Keeper dials the next one, with exponential
-// back-off and full jitter, until Close.
+// A Reconnector maintains one session until Close. When the session ends, the Reconnector dials a
+// new one, with exponential back-off and full jitter.
 type Reconnector struct {
 	config Config
 	logger *slog.Logger
@@ -55,13 +56,13 @@ type Reconnector struct {
 
 	mu      sync.Mutex
 	closed  bool          // Close was called
-	session *Session      // nil if there is none
-	lastErr error         // why there is none
+	session *Session      // nil while disconnected
+	lastErr error         // why session is nil
 	refused bool          // the broker refused the last attempt; see Refused
 	changed chan struct{} // closed and replaced when one of the fields above changes
 }
 
-// NewReconnector starts a Keeper, which dials in the background.
+// NewReconnector starts a Reconnector, which dials in the background.
 func NewReconnector(config Config, logger *slog.Logger, events Events) *Reconnector {
 	r := &Reconnector{config: config, logger: logger, events: events, done: make(chan struct{}), changed: make(chan struct{})}
 	r.reauth.lock, r.reauth.handoff = make(chan struct{}, 1), make(chan struct{})
@@ -87,8 +88,8 @@ func (r *Reconnector) Current(ctx context.Context) (*Session, error) { return r.
 // Refused.
 func (r *Reconnector) Ready(ctx context.Context) (*Session, error) { return r.Wait(ctx, true, nil) }
 
-// Wait is Ready if failIfRefused is true, and otherwise Current. If tell is not nil, Wait calls it
-// with each new reason why there is no session.
+// Wait behaves like Ready if failIfRefused is true, and otherwise like Current. While it waits, it
+// passes each connection error to onError, which can be nil.
 func (r *Reconnector) Wait(ctx context.Context, failIfRefused bool, onError func(error)) (*Session, error) {
 	for {
 		r.mu.Lock()
@@ -113,8 +114,8 @@ func (r *Reconnector) Wait(ctx context.Context, failIfRefused bool, onError func
 	}
 }
 
-// Present returns the current session without waiting, or an error that wraps ErrNotConnected and
-// the reason why there is none.
+// TryCurrent returns the current session without waiting. If there is no session, the error wraps
+// ErrNotConnected and the last connection error.
 func (r *Reconnector) Present() (*Session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +125,8 @@ func (r *Reconnector) Present() (*Session, error) {
 	return r.session, nil
 }
 
-// run creates the sessions, one after the other. It is the only goroutine that does.
+// run dials a session, waits for its end and dials again, until Close. No other goroutine replaces
+// the current session.
 func (r *Reconnector) run() {
 	defer close(r.done)
 	failures := 0
@@ -178,7 +180,7 @@ func (r *Reconnector) run() {
 	}
 }
 
-// connect dials a new session and returns the URL that answered. It tries the URL in failed last.
+// connect dials a new session and returns the URL that answered. It tries failedURL last.
 func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
 	d, err := dial(ctx, config, failedURL)
 	if err != nil {
@@ -229,7 +231,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return await.Sleep(ctx, d) == nil && ctx.Err() == nil
 }
 
-// Close ends the session in an orderly way, or drops it when ctx ends. It returns when the Keeper's
+// Close closes the session gracefully, or drops it when ctx ends. It returns when the Reconnector's
 // goroutines have ended. Closing again does nothing.
 func (r *Reconnector) Close(ctx context.Context) error {
 	r.cancel()

@@ -22,9 +22,9 @@ import (
 
 // A Session is one connection to a broker.
 type Session struct {
-	// Generation counts the sessions of a Keeper, from 1.
+	// Generation numbers the sessions of a Reconnector, from 1.
 	Generation uint64
-	// Channel is the channel that Open has opened, or nil. Topology calls go through Do.
+	// Channel is nil unless Open has created the session. Use Do for declarations and bindings.
 	Channel *amqp.Channel
 	// User is the user that logged in, or "" if the login mechanism does not reveal it.
 	User string
@@ -36,21 +36,22 @@ type Session struct {
 
 	slots       channelSlots
 	idle        idleChannels
-	reconnector *Reconnector // nil if it does not make the next session
+	reconnector *Reconnector // nil if no Reconnector owns the session
 
 	setupMu sync.Mutex
-	setups  map[Setup]*setupRun // the last run of each
+	setups  map[Setup]*setupRun // the latest run of each setup
 
 	done chan struct{}
 	err  error // set before done is closed
 
-	blockedMu     sync.Mutex    // guards the state of an alarm
+	blockedMu     sync.Mutex    // guards blocked and blockedReason
 	blocked       chan struct{} // nil unless blocked, closed when unblocked
 	blockedReason string
 
 	dropOnce   sync.Once
-	dropReason error // why it was dropped here
+	dropReason error // the argument of the first call of Drop
 
+	// timeoutCause is set when a call has timed out; see ExplainTimeout.
 	timeoutCause atomic.Pointer[error]
 }
 
@@ -67,7 +68,7 @@ func newSession(conn *amqp.Connection, socket *transport, config Config, generat
 	return s
 }
 
-// closeReason returns the reason for a close notification of amqp091-go.
+// closeReason converts a close notification of amqp091-go, which can be nil, to a non-nil error.
 func closeReason(err *amqp.Error) error {
 	if err == nil {
 		return errConnectionClosed
@@ -140,7 +141,8 @@ func (s *Session) Err() error {
 	return s.err
 }
 
-// Drop ends the session at once by closing its socket. Err returns the reason of the first call.
+// Drop ends the session at once by closing its socket. If Drop is called several times, Err returns
+// the first reason.
 func (s *Session) Drop(reason error) {
 	s.dropOnce.Do(func() { s.dropReason = reason })
 	// Close the socket, not the connection: amqp091-go's Close waits for a writer that is stuck in
@@ -186,7 +188,7 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 		return timedOut
 	}
 	stop := context.AfterFunc(ctx, func() {
-		recordTimeout() // f may still succeed, and then the next call fails
+		recordTimeout() // even if f still succeeds, the next call fails because of this timeout
 		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
 	})
 	defer stop()
@@ -197,8 +199,8 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 	return err
 }
 
-// ExplainTimeout adds to an error that a call has run out of time, if one has. Later calls fail
-// only with a closed connection.
+// ExplainTimeout adds the timeout's cause to err if any call on this session has timed out. A
+// timeout drops the session, so later calls would otherwise report only a closed connection.
 func (s *Session) ExplainTimeout(err error) error {
 	if cause := s.timeoutCause.Load(); cause != nil && err != nil {
 		return withSentinel(*cause, err)
@@ -206,14 +208,15 @@ func (s *Session) ExplainTimeout(err error) error {
 	return err
 }
 
-// Do is Call with a channel for f alone, which it closes afterwards. On a shared channel, two calls
-// could get each other's answers: 158 of 19,200 concurrent calls did. If the broker refuses f for
-// lack of permission, see Try.
+// Do is like Call, but gives f its own channel and closes the channel afterwards. On a shared
+// channel, two calls could get each other's answers: in a test, 158 of 19,200 concurrent calls did.
+// If the broker refuses f for lack of permission, Do may call f again; see WithReauth.
 func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
 	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
 }
 
-// DoBestEffort is like Do for optional work. It never ends the session and makes no new login.
+// DoBestEffort is like Do, but never drops the session or retries with a new login. Once it has
+// started, it ignores the end of ctx.
 func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -224,19 +227,20 @@ func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error)
 func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 	return s.withChannel(ctx, func(ch *pooledChannel) error {
 		if err := f(ch.Channel); err != nil {
-			_ = ch.Close() // most errors have already closed it
+			_ = ch.Close() // most errors have already closed the channel
 			return err
 		}
 		return ch.Close()
 	})
 }
 
-// withChannel is Call with a channel that f must close or keep.
+// withChannel is like Call, but gives f a channel. f must close the channel or pass it to
+// putIdleChannel.
 func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error) error {
 	select {
 	case s.slots.calls <- struct{}{}:
 		defer func() { <-s.slots.calls }()
-	case <-s.done: // the call fails
+	case <-s.done: // getChannel returns the error below
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -252,10 +256,10 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 // lingerDelay is how long the broker gets to forward acknowledgements to its queues.
 const lingerDelay = 250 * time.Millisecond
 
-// Linger keeps a channel open for a moment after its last acknowledgement. While 32
-// acknowledgements are on their way to a quorum queue's log, RabbitMQ holds further ones back, and
-// forgets them when the channel closes. Without Linger, up to 97 of 100 messages were delivered
-// again.
+// Linger waits a moment for the broker to process a channel's last acks. Call it before closing the
+// channel. While 32 acks are on their way to a quorum queue's log, RabbitMQ buffers further acks,
+// and discards them if the channel closes. Without Linger, up to 97 of 100 messages were
+// redelivered.
 func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	if ctx.Err() != nil {
 		return // the caller closes the channel now
@@ -263,12 +267,12 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
 	answered := make(chan error, 1)
-	// The broker answers after it has read everything that was written before.
+	// channel.flow is only a barrier: the broker answers after it has read all earlier frames.
 	go func() { answered <- channel.Flow(true) }()
 	select {
 	case err := <-answered:
 		if err != nil {
-			return // the channel has ended, and with it the acknowledgements
+			return // the channel is already closed, so waiting cannot save any acks
 		}
 	case <-ctx.Done():
 		return
@@ -279,10 +283,11 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	}
 }
 
-// Holds decides whether a ladder may try holding queues in a virtual host of a broker.
+// A MayHoldFunc replaces the version check in [Session.MayHold].
 type Holds func(brokerVersion, vhost, ladder string) bool
 
-// MayHold reports whether a ladder may try holding queues on this connection.
+// MayHold reports whether the named ladder may try to use holding queues on this connection. These
+// are quorum queues that hold each message until its delivery time, which needs RabbitMQ 4.4.
 func (s *Session) MayHold(ladder string) bool {
 	if s.config.Holds != nil {
 		return s.config.Holds(s.Version(), s.VHost(), ladder)

@@ -8,19 +8,19 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// A Setup declares objects on the broker that some messages need. Equal values are the same setup,
-// so it must be comparable.
+// A Setup declares the exchanges, queues and bindings that some messages need. Setups are used as
+// map keys, so they must be comparable.
 type Setup interface {
 	SetUp(context.Context, *Session) error
-	// Needs returns the setup that must run first, or nil. When that one runs again, so does this
-	// one.
+	// Needs returns the prerequisite: the setup that must run first, or nil. After the prerequisite
+	// has run again, this setup must run again too.
 	Needs() Setup
 }
 
-// HelpKey is the attribute of log lines that has the command for the next step.
+// HelpKey is the key of the log attribute that suggests a shell command to the operator.
 const HelpKey = "help"
 
-// WithHelp appends that attribute for a problem with the objects of a setup, if it has a command.
+// WithHelp appends a HelpKey attribute to log attributes, if setup has a Help method.
 func WithHelp(setup Setup, attributes ...any) []any {
 	if helper, ok := setup.(interface{ Help() string }); ok {
 		return append(attributes, HelpKey, helper.Help())
@@ -32,13 +32,13 @@ func WithHelp(setup Setup, attributes ...any) []any {
 type setupRun struct {
 	startedAt time.Time
 	done      chan struct{}
-	// These are set before done is closed.
+	// The fields below are set before done is closed.
 
-	prerequisiteDoneAt time.Time // when Needs had succeeded
+	prerequisiteDoneAt time.Time
 	err                error
 }
 
-// setupRetryInterval is the minimum time from a failed run to the next one.
+// setupRetryInterval is the minimum time from the start of a failed run to the next run.
 const setupRetryInterval = time.Second
 
 // SetUp runs a setup, unless it has already succeeded in this session. After a failure, it runs
@@ -47,10 +47,11 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 	return s.SetUpAgain(ctx, setup, time.Time{}, nil)
 }
 
-// SetUpAgain is like SetUp, but also runs a setup whose last run began before since, because one of
-// its objects was missing then. The log shows missing as the reason.
+// SetUpAgain is like SetUp, but also repeats a successful setup whose last run started before
+// since. Call it if one of the setup's objects was missing at that time. missing is the error to
+// log as the reason.
 func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, missing error) error {
-	r := s.ensureSetupRun(setup, since, missing) //nolint:contextcheck // others wait for it too
+	r := s.ensureSetupRun(setup, since, missing) //nolint:contextcheck // other callers share the run
 	select {
 	case <-r.done:
 		return r.err
@@ -65,7 +66,7 @@ func (s *Session) StartSetUp(setup Setup) bool {
 	return isClosed(r.done) && r.err == nil
 }
 
-// ensureSetupRun returns the last run of a setup, or a new one if that is outdated.
+// ensureSetupRun returns the latest run of a setup. It first starts a new run if one is needed.
 func (s *Session) ensureSetupRun(setup Setup, since time.Time, missing error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()
@@ -91,7 +92,7 @@ func (s *Session) needsRerun(setup Setup, last *setupRun, since time.Time) bool 
 func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing error) {
 	defer close(r.done)
 	for until, _ := s.Blocked(); until != nil; until, _ = s.Blocked() {
-		<-until // until then the broker does not read
+		<-until // the broker does not read from a blocked connection
 	}
 	if prerequisite := setup.Needs(); prerequisite != nil {
 		if r.err = s.SetUpAgain(context.Background(), prerequisite, since, missing); r.err != nil {
@@ -102,7 +103,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing er
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.SetupTimeout)
 	defer cancel()
 	switch r.err = setup.SetUp(ctx, s); {
-	case errors.Is(r.err, amqp.ErrClosed): // the session has ended, and the Keeper says why
+	case errors.Is(r.err, amqp.ErrClosed): // the Reconnector logs why the session has ended
 	case r.err != nil:
 		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
 	case missing != nil && setup.Needs() == nil:
@@ -110,7 +111,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing er
 	}
 }
 
-// SetUpErr returns the error of a setup's last run, if that has ended.
+// SetUpErr returns the error of a setup's latest run, or nil if the run has not finished.
 func (s *Session) SetUpErr(setup Setup) error {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()

@@ -10,17 +10,18 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// channelIdleTimeout is how long a channel waits for the next request.
 const channelIdleTimeout = 30 * time.Second
 
-// A pooledChannel is an open channel on which nothing but requests has happened.
+// A pooledChannel is an open channel that can be reused, because it has no state such as consumers
+// or confirm mode.
 type pooledChannel struct {
 	*amqp.Channel
 	closed    <-chan *amqp.Error
-	idleTimer *time.Timer // while it is a idle
+	idleTimer *time.Timer // closes the channel after channelIdleTimeout
 }
 
-// closeReasonOr returns the broker's reason for the channel's end, if a call has only noticed the end.
+// closeReasonOr returns the broker's reason for closing the channel if err is merely
+// amqp.ErrClosed. Otherwise it returns err.
 func (ch *pooledChannel) closeReasonOr(err error) error {
 	if errors.Is(err, amqp.ErrClosed) {
 		if reason := <-ch.closed; reason != nil && reason.Server {
@@ -30,14 +31,15 @@ func (ch *pooledChannel) closeReasonOr(err error) error {
 	return err
 }
 
-// idleChannels are the channels that requests have left. No channel is opened while there is one, so they
-// fit into the share of the calls.
+// idleChannels holds the channels that finished calls have left open for reuse. Idle channels need
+// no slots: a new channel is opened only if none is idle, so they cannot push the connection over
+// channel_max.
 type idleChannels struct {
 	mu    sync.Mutex
-	stack []*pooledChannel // the last one is used first, so that those expire that are not needed
+	stack []*pooledChannel // the newest is reused first, so that surplus channels time out
 }
 
-// getChannel returns a spare channel, or a new one.
+// getChannel returns an idle channel, or opens a new one.
 func (s *Session) getChannel() (*pooledChannel, error) {
 	if idle := s.idle.pop(); idle != nil && !idle.IsClosed() && !s.Closed() {
 		return idle, nil
@@ -61,7 +63,7 @@ func (ic *idleChannels) pop() *pooledChannel {
 	return ch
 }
 
-// remove reports whether ch was a spare.
+// remove takes ch out of the pool, and reports whether it was there.
 func (ic *idleChannels) remove(ch *pooledChannel) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
@@ -70,8 +72,8 @@ func (ic *idleChannels) remove(ch *pooledChannel) bool {
 	return len(ic.stack) < before
 }
 
-// putIdleChannel makes a channel a spare. It closes the channel instead if the broker has ever refused one.
-// Call it with a token for calls.
+// putIdleChannel stores a channel for reuse. If the broker is known to limit channels, it closes
+// the channel instead. The caller must hold a slot of s.slots.calls.
 func (s *Session) putIdleChannel(ch *pooledChannel) {
 	if s.config.Quota.isLimited() {
 		_ = ch.Close()
@@ -82,7 +84,7 @@ func (s *Session) putIdleChannel(ch *pooledChannel) {
 	s.idle.stack = append(s.idle.stack, ch)
 	ch.idleTimer = time.AfterFunc(channelIdleTimeout, func() {
 		select {
-		case s.slots.calls <- struct{}{}: // its number is in use until it is closed
+		case s.slots.calls <- struct{}{}: // a closing channel still counts towards channel_max
 			defer func() { <-s.slots.calls }()
 		case <-s.done:
 		}

@@ -13,30 +13,31 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// droppedHeadersKey marks a stand-in, and says what it lacks. Its name is random, so a publisher cannot
-// forge it. Headers with its prefix are not republished.
+// droppedHeadersKey is the name of the header in which sanitizeHeader lists the headers that it has
+// dropped. The name is random, so a publisher cannot forge it. Like all headers that start with
+// "ladder-", it is removed when the message is republished.
 var droppedHeadersKey = "ladder-cut." + rand.Text()
 
-// Cut reports whether these are the headers of a stand-in: a message that amqp091-go could not have
-// read, without the headers that are to blame. what names them, each with the cause. A stand-in has
-// the message's body and other properties, and settling it settles the message.
+// DroppedHeaders reports whether headers were removed from a received message because amqp091-go
+// could not have read them. summary names these headers and their defects. The message still has
+// its body and its other properties, and can be acked or rejected as usual.
 func Cut(headers amqp.Table) (summary string, dropped bool) {
 	summary, dropped = headers[droppedHeadersKey].(string)
 	return summary, dropped
 }
 
-// A stand-in leaves room for the headers that it gets on its way into a failed queue: a quarter of
-// the frame, but at least reservedBytes.
+// A sanitized message gets more headers when it is moved to a failed queue. sanitizeHeader leaves
+// room for them: reservedHeaders entries, and a quarter of the frame but at least reservedBytes.
 const (
 	reservedBytes   = 2048
 	reservedHeaders = 128
 )
 
-// sanitizeHeader returns a readable frame in place of a content header that is not readable. It drops the
-// headers that have a flaw, and then the largest ones until the others fit.
+// sanitizeHeader returns a readable version of an unreadable content header frame. It drops the
+// headers that have a defect, and then the largest headers until the rest fit.
 func sanitizeHeader(frame []byte, frameSize int) []byte {
 	if len(frame) <= propertiesOffset {
-		return frame // without the size of the body, no message can be made of it
+		return frame // too short to repair: even the fixed fields are incomplete
 	}
 	var p properties
 	var dropped dropSummary
@@ -76,7 +77,8 @@ func appendLongPrefixed(b, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
 }
 
-// readableEntries returns the entries of a table that amqp091-go can read, and notes the others.
+// readableEntries returns the entries of a table that amqp091-go can read, and adds the other
+// entries to dropped.
 func readableEntries(b []byte, dropped *dropSummary) (entries [][]byte) {
 	for len(b) > 0 {
 		_, value, _ := splitValue(b, shortPrefixed)
@@ -95,7 +97,8 @@ func readableEntries(b []byte, dropped *dropSummary) (entries [][]byte) {
 	return entries
 }
 
-// dropSummary describes what a stand-in lacks, briefly enough for the smallest frame.
+// A dropSummary describes the dropped headers. It names only the first few, so that its text fits
+// into the smallest frame.
 type dropSummary struct {
 	listed   []string
 	unlisted int

@@ -8,13 +8,13 @@ type throttle struct {
 	lifted    chan struct{}
 }
 
-// throttledReadDelay is the wait before a throttled read. Both sides would give up a connection that stands
-// still.
+// throttledReadDelay is the delay of each throttled read. Reading must not stop altogether, because
+// client and broker would both consider the connection dead.
 const throttledReadDelay = 50 * time.Millisecond
 
-// Throttle reads allowance more bytes from the broker, and then only a trickle until lift is called.
-// Nothing else limits deliveries by size: RabbitMQ's prefetch counts messages, and amqp091-go
-// buffers all that arrive. Answers to calls are slowed down, too.
+// Throttle lets the session read allowance more bytes at full speed, and then delays each read
+// until lift is called. Nothing else limits deliveries by size: RabbitMQ's prefetch counts
+// messages, and amqp091-go buffers all messages that arrive. Answers to calls are slowed down, too.
 func (s *Session) Throttle(allowance int) (lift func()) {
 	t := &throttle{allowance, make(chan struct{})}
 	s.socket.throttle.Store(t)

@@ -10,8 +10,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// tlsFor returns the TLS configuration for a URL, or nil if the URL means plain text. It follows
-// the rules of amqp091-go, whose own TLS would lie above the guard.
+// tlsFor returns the TLS configuration for a URL by the same rules as amqp091-go, or nil if the
+// scheme is not amqps. This package sets up TLS itself, because the header filter must see
+// decrypted frames before amqp091-go does.
 func tlsFor(uri amqp.URI, given *tls.Config) (config *tls.Config, err error) {
 	if uri.Scheme != "amqps" {
 		return nil, nil //nolint:nilnil // plain text
@@ -25,7 +26,8 @@ func tlsFor(uri amqp.URI, given *tls.Config) (config *tls.Config, err error) {
 	return config, nil
 }
 
-// tlsFromParameters reads the files that a URL names. Each dial reads them, so they can be renewed.
+// tlsFromParameters loads the certificate files that a URL's parameters name. It runs for each
+// dial, so renewed certificates take effect.
 func tlsFromParameters(uri amqp.URI) (*tls.Config, error) {
 	config := &tls.Config{ServerName: uri.ServerName, MinVersion: tls.VersionTLS12}
 	if uri.CACertFile != "" {

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// A transport is the socket below amqp091-go and TLS. It buffers writes and sends them in a
-// separate goroutine, for two reasons. Everything that is written while the socket is busy goes out
-// together: a system call for each frame would cost more than the rest of a publish. And a stalled
-// peer cannot block amqp091-go's writer forever, or the lock that closing needs.
+// A transport wraps the socket, below amqp091-go and TLS. It buffers writes and flushes them in a
+// separate goroutine, for two reasons. First, frames that are written while the socket is busy go
+// out together: a system call for each frame would cost more than the rest of a publish. Second, a
+// stalled peer cannot block amqp091-go's writer forever, which holds a lock that Close needs.
 type transport struct {
 	net.Conn
-	writeTimeout time.Duration // of each write to the socket
+	writeTimeout time.Duration
 
 	throttle atomic.Pointer[throttle]
 
-	mu       sync.Mutex // guards the bytes that wait for the socket
+	mu       sync.Mutex // guards the fields below
 	hasRoom  *sync.Cond
 	pending  []byte
 	spare    []byte // the previous buffer of pending, for reuse
@@ -82,7 +82,7 @@ func (t *transport) fail(err error) {
 	_ = t.Conn.Close()
 }
 
-// Close drops the pending bytes.
+// Close closes the socket and discards the pending bytes.
 func (t *transport) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

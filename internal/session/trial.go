@@ -9,33 +9,37 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// reauth repeat refused calls on a new connection, the login. RabbitMQ before 4 keeps a connection
-// open when its token expires, and refuses every call on it.
+// reauth holds the temporary session on which calls are retried after ACCESS_REFUSED. When a
+// connection's token expires, RabbitMQ before 4 keeps the connection open and refuses every call.
+// Only a new login shows whether the permission is really missing.
 type reauth struct {
-	lock    chan struct{} // a lock for login and began: it holds a token while a call has its turn
-	handoff chan struct{} // hands the lock to a waiting call, which can use the same login
+	lock    chan struct{} // guards session and dialedAt; a send locks it
+	handoff chan struct{} // passes the lock to a waiting call, which may reuse session
 
-	session  *Session // nil if there is none
+	session  *Session // the temporary session, or nil
 	dialedAt time.Time
 
-	forbidden ExpiringSet // what was refused to a new login
+	forbidden ExpiringSet // error texts and names of calls that a new login did not help
 }
 
 const (
-	// minReauthInterval is the minimum time between two logins.
+	// minReauthInterval is the minimum time between two new logins.
 	minReauthInterval = time.Second
-	// forbiddenTTL is how long a refusal to a new login is final.
+	// forbiddenTTL is how long an entry stays in reauth.forbidden.
 	forbiddenTTL = 5 * time.Second
 )
 
 var errStaleLogin = errors.New("a new login has permissions that this connection lacks")
 
-// Try calls f. If the broker refuses f for lack of permission, Try calls f again with a new login.
-// If the new login has the permission, Try ends the session, and the Keeper makes the next one. If
-// not, the session continues. For five seconds, Try then accepts refusals with the same text, or of
-// calls with one of the names, without another login.
+// WithReauth calls f. If the broker refuses f for lack of permission, WithReauth logs in on a
+// temporary connection and calls f again there. If the new login has the permission, WithReauth
+// drops s, and the Reconnector replaces it.
 //
-// An error that wraps ErrNotConnected, from f or Try, means that the broker has not decided.
+// If the new login is refused too, s stays open. For the next five seconds, a call is then not
+// retried if it fails with the same error text or has one of the same names. names identify what f
+// accesses, such as a message's destination.
+//
+// If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
 func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...string) error {
 	err := f(s)
 	refused, since := asAccessRefused(err), time.Now()
@@ -54,7 +58,7 @@ func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...stri
 		return NotConnected(ctx.Err())
 	}
 	defer func() { go ra.unlock(r.ctx) }()
-	switch { // another call may have found the answer
+	switch { // another call may have tried a new login while this call waited for the lock
 	case isClosed(s.done):
 		return NotConnected(amqp.ErrClosed)
 	case ra.forbidden.Has(names...):
@@ -74,9 +78,9 @@ func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...stri
 	switch {
 	case asAccessRefused(err) != nil:
 		ra.forbidden.Add(forbiddenTTL, names...)
-	case err == nil || Refused(err): // not for lack of permission
+	case err == nil || Refused(err): // the new login has passed the permission check
 		s.Drop(errStaleLogin)
-		<-s.done // the waiting calls need no login
+		<-s.done // so that waiting calls see that s has ended, and do not log in
 	}
 	return err
 }
@@ -89,8 +93,9 @@ func asAccessRefused(err error) *amqp.Error {
 	return nil
 }
 
-// reauthSession returns a login that began after the given time. Setups that have succeeded in s do not
-// run again. Call it with a turn.
+// reauthSession returns a temporary session that was dialed after the given time. The session
+// inherits the setups that have succeeded in s, so they do not run again. The caller must hold
+// reauth.lock.
 func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session, error) {
 	r, ra := s.reconnector, &s.reconnector.reauth
 	if ra.session != nil && ra.dialedAt.After(after) {
@@ -120,7 +125,8 @@ func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session,
 	return login, nil
 }
 
-// unlock ends a call's turn. If no other call waits, pass closes the login.
+// unlock hands the lock to a waiting call. If no call waits, it closes the temporary session and
+// releases the lock.
 func (ra *reauth) unlock(ctx context.Context) {
 	select {
 	case ra.handoff <- struct{}{}:

@@ -9,8 +9,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// ForJSON returns a copy of headers for output. Text replaces the values that JSON cannot have. The
-// copy lacks the proof of a UserId, with which a reader could guess the consumer's password.
+// ForJSON returns a copy of headers in which strings replace the values that JSON cannot represent.
+// It omits the "proof" in the header ladder.origin: that signature can be derived from the
+// consumer's password, so a reader could use it to guess the password.
 func ForJSON(headers amqp.Table) amqp.Table {
 	if headers == nil {
 		return nil

@@ -1,7 +1,7 @@
 // Package version compares versions of RabbitMQ, such as "4.3.6" or "4.4.0-rc.1".
 //
-// A version of an unknown form is neither before nor at least any other. Each caller chooses the
-// function for which false is the safe answer.
+// Before and AtLeast both return false for a version that cannot be parsed. Callers should choose
+// the function for which false is the safe answer.
 package version
 
 import (
@@ -22,22 +22,23 @@ func AtLeast(version string, major, minor, patch int) bool {
 	return known && slices.Compare(numbers[:], []int{major, minor, patch}) >= 0
 }
 
-// Holds reports whether the quorum queues of a version hold a message until its delivery time.
+// SupportsDeliveryTime reports whether the quorum queues of a version can hold a message until its
+// delivery time.
 func Holds(version string) bool { return AtLeast(version, 4, 4, 0) }
 
-// RequeuesFreely reports whether the quorum queues of a version requeue a message after basic.nack
-// without counting that towards their delivery limit.
+// NackSkipsDeliveryLimit reports whether the quorum queues of a version requeue a message after
+// basic.nack without counting that towards their delivery limit.
 func RequeuesFreely(version string) bool { return AtLeast(version, 4, 3, 0) }
 
-// parse returns the major, minor and patch number. A missing patch number is 0. It does not
-// allocate, because each publish asks.
+// parse returns the major, minor and patch number. A missing patch number is 0. parse does not
+// allocate, because it runs for each publish.
 func parse(version string) (numbers [3]int, known bool) {
 	for i := range numbers {
 		rest := strings.TrimLeft(version, "0123456789")
 		if rest == version {
 			return numbers, i == 2
 		}
-		numbers[i], _ = strconv.Atoi(version[:len(version)-len(rest)]) // too large a number gives the largest
+		numbers[i], _ = strconv.Atoi(version[:len(version)-len(rest)]) // returns MaxInt on overflow
 		var more bool
 		if version, more = strings.CutPrefix(rest, "."); !more {
 			return numbers, i > 0

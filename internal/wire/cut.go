@@ -8,13 +8,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// CutReason begins the failure's reason of a message that a consumer has stored without its
-// unreadable headers. It is part of the wire contract.
+// DroppedHeadersReason is the prefix of the failure reason when a consumer has moved a message to
+// the failed queue without its unreadable headers. The text is stored in messages, so it must not
+// change.
 const CutReason = "ladder: unreadable headers were cut: "
 
-// CheckWhole returns an error if a message would be republished without some of its headers, unless
-// the operator has accepted that. reason is that of the message's failure. A message that goes
-// through the ladder keeps its reason, so it still says what it lacks.
+// CheckComplete returns an error if a message would be republished without some of its original
+// headers, unless AllowIncomplete is set. reason is the failure reason that is stored in the
+// message. Headers that were dropped earlier matter only for ToQueue: with other targets the
+// message keeps its reason, which still says what is missing.
 func (m *Republished) CheckWhole(reason string) error {
 	what, cut := session.Cut(m.Delivery.Headers)
 	switch {

@@ -1,4 +1,5 @@
-// Package wire checks, copies and measures messages, and keeps their headers clean. It does no I/O.
+// Package wire checks, copies and measures messages, and removes headers that must not be
+// republished. It does no I/O.
 package wire
 
 import (
@@ -10,8 +11,8 @@ import (
 // int64, milliseconds since 1970 UTC.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
-// HeaderHandledIn is the queue of the handler that got a message's other headers. It is on the broker
-// only if that handler has forwarded them.
+// HeaderHandledIn is added to the headers that a handler receives, and names the consumer's queue.
+// A message on the broker has it only if a handler has copied its headers into that message.
 const HeaderHandledIn = "ladder-handled-in"
 
 // IsReserved reports whether only this library may set a header.
@@ -19,8 +20,8 @@ func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || k
 
 // IsBrokerHeader reports whether a header is the broker's record of a message's history. Such
 // headers must not be published again. RabbitMQ before 4.0 trusts an x-death header from a client,
-// and drops the message as a cycle when it reaches a level that the header names. A delivery time
-// would keep a message in a level beyond its wait.
+// and drops the message as a dead-letter cycle when it reaches a delay queue that the header names.
+// An old delivery time could keep a message in a delay queue for too long.
 func IsBrokerHeader(key string) bool {
 	switch key {
 	case "x-death", "x-delivery-count", "x-acquired-count", HeaderDeliveryTime:
@@ -29,8 +30,8 @@ func IsBrokerHeader(key string) bool {
 	return strings.HasPrefix(key, "x-first-death-") || strings.HasPrefix(key, "x-last-death-")
 }
 
-// Cut truncates s to at most n bytes of valid UTF-8. Other bytes are legal in a header, but many
-// programs cannot show them.
+// Truncate shortens s to at most n bytes, and replaces invalid UTF-8. Invalid UTF-8 is legal in a
+// header, but many programs cannot show it.
 func Cut(s string, n int) string {
 	s = strings.ToValidUTF8(s, "\uFFFD")
 	if len(s) <= n {

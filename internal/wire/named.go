@@ -1,6 +1,6 @@
 package wire
 
-// Named returns what an error calls the message with an identifier.
+// DescribeMessage returns the words with which error texts refer to the message with this ID.
 func Named(id string) string {
 	if id == "" {
 		return "a message without an ID"

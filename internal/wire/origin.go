@@ -10,22 +10,26 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// HeaderOrigin holds an Origin. Its name does not start with "ladder-", because earlier versions
-// drop such headers when they retry or replay a message.
+// HeaderOrigin holds an Origin. Its name does not start with "ladder-", because older releases of
+// this library drop such headers when they retry or replay a message.
 const HeaderOrigin = "ladder.origin"
 
-// An Origin is what a message came with, and what publishing it again would take from it.
+// An Origin records the facts about a message's first delivery that republishing would lose, such
+// as its exchange, routing key and user.
 type Origin struct {
-	// Destination ties the origin to its message. An earlier version passes on a forged or forwarded
-	// origin, but writes the true destination beside it.
+	// Destination must equal the message's own destination, or ParseOrigin ignores the origin. This
+	// catches an origin that was forged or copied from another message: older releases of this
+	// library pass such a header on unchecked, but always give the message its true destination.
 	Destination string
 	// Routed is true if the message came from an exchange that is not a ladder's.
 	Routed               bool
 	Exchange, RoutingKey string
-	// CC has the further routing keys of a routed message. RabbitMQ hides those of BCC.
+	// CC has the routing keys from the CC header. BCC keys are unknown, because RabbitMQ removes
+	// them.
 	CC       []string
 	Priority uint8
-	// User is only a claim, until a Signer has checked Proof.
+	// User is the original UserId. Do not trust it until a Signer has verified Proof, its
+	// signature.
 	User, Proof string
 	Deaths      []Death // the latest first
 }
@@ -41,7 +45,7 @@ type Death struct {
 // maxListLength limits the deaths and the CC keys of an Origin, so that its header stays small.
 const maxListLength = 16
 
-// Route notes the exchange and the routing keys that a message has come with.
+// SetRoute records the exchange and the routing keys with which a message arrived.
 func (o *Origin) Route(exchange, key string, headers amqp.Table) {
 	o.Routed, o.Exchange, o.RoutingKey = true, exchange, key
 	if cc := parseKeys(headers["CC"]); cc != nil {
@@ -67,7 +71,7 @@ func parseKeys(value any) (keys []string) {
 	return keys
 }
 
-// Array returns routing keys as the value of a header.
+// Array converts routing keys to an AMQP array.
 func Array(keys []string) []any {
 	array := make([]any, len(keys))
 	for i, key := range keys {
@@ -76,7 +80,8 @@ func Array(keys []string) []any {
 	return array
 }
 
-// AddDeaths adds later deaths. Like RabbitMQ, it keeps one entry for each queue and reason.
+// AddDeaths merges newer x-death entries into o.Deaths. Like RabbitMQ, it keeps one entry for each
+// queue and reason.
 func (o *Origin) AddDeaths(later []Death) {
 	all := slices.Clone(later)
 	for _, old := range o.Deaths {
@@ -90,7 +95,7 @@ func (o *Origin) AddDeaths(later []Death) {
 	o.Deaths = all[:min(len(all), maxListLength)]
 }
 
-// AddTo adds the header of the origin, unless there is nothing to keep.
+// AddTo stores the origin in headers as HeaderOrigin, unless the origin is empty.
 func (o *Origin) AddTo(headers amqp.Table) {
 	t := amqp.Table{}
 	if o.Routed {
@@ -118,8 +123,8 @@ func (o *Origin) AddTo(headers amqp.Table) {
 	}
 }
 
-// OriginIn is the inverse of AddTo. It returns false if the message has no origin for this
-// destination. Texts that AMQP could not have carried count as missing.
+// ParseOrigin is the inverse of AddTo. It returns false if the message has no origin for this
+// destination. It ignores strings that are too long for an AMQP short string.
 func OriginIn(headers amqp.Table, destination string) (Origin, bool) {
 	t, _ := headers[HeaderOrigin].(amqp.Table)
 	if named, ok := t["destination"].(string); !ok || named != destination {

@@ -14,35 +14,36 @@ type Republished struct {
 	Destination string
 	NotBefore   time.Time // when it is due; the zero time means now
 
-	// The following fields are for ToQueue.
+	// The following fields apply only if Target is ToQueue.
 
 	Queue string
-	// Received is the message as the broker delivered it to that queue.
+	// Received is the message as it originally arrived in Queue.
 	Received *amqp.Delivery
 	// Exchange, if not "", is a fanout exchange that leads to the queue. The message then keeps the
 	// routing key of Delivery.
 	Exchange string
-	// Incomplete lets it go without headers that could not be read.
+	// AllowIncomplete allows sending the message without headers that could not be read.
 	Incomplete bool
-	// Bare sends it without the ladder's headers, through the default exchange.
+	// Bare sends the message without the ladder's headers, through the default exchange.
 	Bare bool
 }
 
-// ReplayInfix follows the ladder's name in the Exchange of a Republished message.
+// ReplayInfix follows the ladder's name in the name of a replay exchange; see Republished.Exchange.
 const ReplayInfix = ".ladder-replay-"
 
-// IsReplay reports whether an operator of any ladder has declared an exchange for a replay.
+// IsReplay reports whether exchange is the name of a replay exchange of any ladder.
 func IsReplay(exchange string) bool { return strings.Contains(exchange, ReplayInfix) }
 
-// A Way says where a Republished message goes.
+// A Target says where a Republished message goes.
 type Way int
 
 const (
-	// ThroughLadder leads to the destination when the message is due. It keeps the ladder's headers.
+	// ThroughLadder delays the message until it is due, and then delivers it to its destination.
+	// The message keeps the ladder's headers.
 	ThroughLadder Way = iota
-	// ToParking leads to the parking queue at once, in a ladder of this library's format. The message
-	// keeps the ladder's headers.
+	// ToParking sends the message straight to the parking queue, which stores unroutable messages.
+	// The ladder must have this library's own format. The message keeps the ladder's headers.
 	ToParking
-	// ToQueue leads straight into a queue, where the message begins with its first attempt.
+	// ToQueue sends the message straight to Queue, and resets its count of attempts.
 	ToQueue
 )

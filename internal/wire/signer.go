@@ -17,24 +17,26 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// A Signer lets a consumer recognise a user that it has recorded itself. RabbitMQ lets a connection
-// publish only under its own user, and any publisher can write a header. The key comes from the
-// consumer's password or signing key, which its replicas share and publishers don't know.
+// A Signer signs and verifies the original UserId of a retried message. RabbitMQ lets a connection
+// publish only under its own user, so a consumer must move the UserId into a header, which any
+// publisher could forge. The key is derived from the consumer's password or signing key, which its
+// replicas share and publishers don't know.
 type Signer struct {
-	keys []func() []byte // the last one signs
+	keys []func() []byte // all keys verify, and the last key signs
 }
 
-// pbkdf2Iterations makes guessing the password from a proof as slow as from a stored password hash. It is
-// OWASP's number for PBKDF2 with SHA-512.
+// pbkdf2Iterations makes guessing the password from a signature as slow as from a stored password
+// hash. OWASP recommends this number for PBKDF2 with SHA-512.
 const pbkdf2Iterations = 210_000
 
-// NewSigner returns a signer for a login. Without a password it signs and believes nothing.
+// NewSigner returns a signer whose key is derived from a login. If password is empty, the signer
+// makes no signatures and accepts none.
 func NewSigner(user, password string) Signer {
 	return Signer{}.withSecret(password, "ladder: proof of a user: "+user)
 }
 
-// WithKey returns a signer that signs with a key, unless that is empty. It still believes the proofs
-// of s.
+// WithKey returns a signer that signs with key, and still accepts the signatures of s. If key is
+// empty, it returns s.
 func (s Signer) WithKey(key string) Signer { return s.withSecret(key, "ladder: signing key") }
 
 func (s Signer) withSecret(secret, salt string) Signer {
@@ -48,7 +50,8 @@ func (s Signer) withSecret(secret, salt string) Signer {
 	}))}
 }
 
-// Proof returns the proof that o.User has published the message, or "" if the signer has no key.
+// Proof returns a signature which attests that o.User published the message, or "" if the signer
+// has no key.
 func (s Signer) Proof(o *Origin, d *amqp.Delivery) string {
 	if len(s.keys) == 0 {
 		return ""
@@ -75,22 +78,22 @@ func sign(key []byte, o *Origin, d *amqp.Delivery) string {
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// Believes reports whether a signer with the same login or key has made the origin's proof for this
-// message.
+// Verify reports whether o.Proof is a valid signature of this message under one of the signer's
+// keys.
 func (s Signer) Believes(o *Origin, d *amqp.Delivery) bool {
 	return o.Proof != "" && slices.ContainsFunc(s.keys, func(key func() []byte) bool {
 		return hmac.Equal([]byte(o.Proof), []byte(sign(key(), o, d)))
 	})
 }
 
-// isVolatileHeader reports whether a header can differ between attempts. RabbitMQ can be configured
-// to set timestamp_in_ms and x-routed-by at each publish.
+// isVolatileHeader reports whether a header can differ between attempts, and so must not be signed.
+// RabbitMQ can be configured to set timestamp_in_ms and x-routed-by at each publish.
 func isVolatileHeader(name string) bool {
 	return IsReserved(name) || IsBrokerHeader(name) || strings.HasPrefix(name, "NServiceBus.") ||
 		name == "CC" || name == "timestamp_in_ms" || name == "x-routed-by"
 }
 
-// writeCanonical writes a value so that different values give different texts, on any machine.
+// writeCanonical writes an unambiguous encoding of value that is the same on every machine.
 func writeCanonical(w io.Writer, value any) {
 	switch v := value.(type) {
 	case amqp.Table:
