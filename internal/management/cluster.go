@@ -2,8 +2,76 @@ package management
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
 	"net/url"
+	"time"
 )
+
+// An Overview describes the cluster.
+type Overview struct {
+	Version     string `json:"rabbitmq_version"`
+	ClusterName string `json:"cluster_name"`
+	// StatisticsOff is true if the broker collects no statistics.
+	StatisticsOff bool `json:"disable_stats"`
+}
+
+const overviewPath = "/api/overview"
+
+// Overview returns the overview of the cluster.
+func (c *Client) Overview(ctx context.Context) (Overview, error) {
+	return get[Overview](ctx, c, overviewPath, needsManagement)
+}
+
+// A FeatureFlag is a feature flag of the cluster.
+type FeatureFlag struct {
+	Name string `json:"name"`
+	// State is "enabled", "disabled" or "unavailable".
+	State string `json:"state"`
+}
+
+// FeatureFlags lists the feature flags that the broker knows.
+func (c *Client) FeatureFlags(ctx context.Context) ([]FeatureFlag, error) {
+	return get[[]FeatureFlag](ctx, c, "/api/feature-flags", needsAdmin)
+}
+
+// A Node is a node of the cluster.
+type Node struct {
+	Name    string `json:"name"`
+	Running bool   `json:"running"`
+	// Uptime is in milliseconds.
+	Uptime int64 `json:"uptime"`
+}
+
+// Nodes lists the nodes of the cluster.
+func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
+	return get[[]Node](ctx, c, "/api/nodes?columns=name,running,uptime", needsMonitoring)
+}
+
+// ClockDifference returns how far this machine's clock is ahead of the broker's, accurate to half a
+// second. It polls for a second, because the Date header has whole seconds and the broker updates
+// it once a second.
+func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
+	if err := c.ensureAccepted(ctx); err != nil {
+		return 0, err
+	}
+	least := time.Duration(math.MaxInt64)
+	for begin := time.Now(); time.Since(begin) < 1100*time.Millisecond; time.Sleep(100 * time.Millisecond) {
+		header, err := c.request(ctx, http.MethodGet, "/api/whoami", needsManagement, nil, nil)
+		if err != nil {
+			return 0, err
+		}
+		date, err := http.ParseTime(header.Get("Date"))
+		if err != nil {
+			return 0, fmt.Errorf("%w: the answers have no valid date: %w", ErrUnreachable, err)
+		}
+		least = min(least, time.Since(date))
+	}
+	return least - time.Second/2, nil
+}
 
 // Connections returns the names of a user's connections to a virtual host, on all nodes. A name has
 // the form "client:port -> broker:port". The list is current, and needs no statistics.
@@ -21,16 +89,32 @@ func (c *Client) Connections(ctx context.Context, vhost, user string) (names []s
 	return names, err
 }
 
-// QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name.
-// Their Leader, Members and Online are current. Other requests take these fields partly from
-// statistics, which stay unchanged for a minute after a queue has stopped.
-func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[string]Queue, error) {
-	all, err := listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
-	queues := map[string]Queue{}
-	for _, q := range all {
-		if q.Type == "quorum" && len(q.Members) > 0 {
-			queues[q.Name] = q
-		}
+// An Alarm says that a node is low on a resource, such as "memory" or "disk space".
+type Alarm struct {
+	Node     string `json:"node"`
+	Resource string `json:"resource"`
+}
+
+// Alarms lists the alarms of the cluster. It needs no statistics, and is current.
+func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
+	err := c.do(ctx, http.MethodGet, "/api/health/checks/alarms", needsManagement, nil, nil)
+	var answer struct {
+		Alarms []Alarm `json:"alarms"`
 	}
-	return queues, err
+	if failed, ok := errors.AsType[*StatusError](err); ok && json.Unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
+		return answer.Alarms, nil
+	}
+	return nil, err
+}
+
+// LacksDeadLetterWorkers reports whether a node's dead-letter workers and their supervisor have
+// exited, which shows as a memory use of 0. The request is expensive, because the node inspects all
+// its processes.
+func (c *Client) LacksDeadLetterWorkers(ctx context.Context, node string) (bool, error) {
+	type use struct {
+		Memory any `json:"memory"` // an object, or a string if the node does not answer
+	}
+	answer, err := get[use](ctx, c, "/api/nodes/"+url.PathEscape(node)+"/memory", needsMonitoring)
+	bytes, _ := answer.Memory.(map[string]any)
+	return bytes["quorum_queue_dlx_procs"] == 0.0, err
 }

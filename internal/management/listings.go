@@ -17,6 +17,20 @@ func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, er
 const queueColumns = "name,type,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
 	"messages,messages_ready,messages_unacknowledged,messages_delayed,last_delayed_at,messages_dlx,message_bytes_ready,message_bytes_dlx"
 
+// QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name.
+// Their Leader, Members and Online are current. Other requests take these fields partly from
+// statistics, which stay unchanged for a minute after a queue has stopped.
+func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[string]Queue, error) {
+	all, err := listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
+	queues := map[string]Queue{}
+	for _, q := range all {
+		if q.Type == "quorum" && len(q.Members) > 0 {
+			queues[q.Name] = q
+		}
+	}
+	return queues, err
+}
+
 // Names lists the "queues" or "exchanges" of a virtual host whose names match a pattern.
 func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.Regexp) (names []string, err error) {
 	all, err := listMatching[Queue](ctx, c, "/api/"+kind+"/"+url.PathEscape(vhost), pattern.String(), "columns=name")

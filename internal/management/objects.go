@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -21,33 +20,6 @@ const (
 	needsPolicies    = "a user with the tag policymaker, or monitoring, or administrator"
 	needsPolicymaker = "a user with the tag policymaker or administrator"
 )
-
-// An Overview describes the cluster.
-type Overview struct {
-	Version     string `json:"rabbitmq_version"`
-	ClusterName string `json:"cluster_name"`
-	// StatisticsOff is true if the broker collects no statistics.
-	StatisticsOff bool `json:"disable_stats"`
-}
-
-const overviewPath = "/api/overview"
-
-// Overview returns the overview of the cluster.
-func (c *Client) Overview(ctx context.Context) (Overview, error) {
-	return get[Overview](ctx, c, overviewPath, needsManagement)
-}
-
-// A FeatureFlag is a feature flag of the cluster.
-type FeatureFlag struct {
-	Name string `json:"name"`
-	// State is "enabled", "disabled" or "unavailable".
-	State string `json:"state"`
-}
-
-// FeatureFlags lists the feature flags that the broker knows.
-func (c *Client) FeatureFlags(ctx context.Context) ([]FeatureFlag, error) {
-	return get[[]FeatureFlag](ctx, c, "/api/feature-flags", needsAdmin)
-}
 
 // A Definition has the keys and values of a policy, or the arguments of an object. RabbitMQ writes
 // an empty one as {}, [] or "".
@@ -138,6 +110,22 @@ func (q Queue) Held() int64 {
 		held += *q.Unacknowledged
 	}
 	return held
+}
+
+// A Subscriber is a consumer of a queue.
+type Subscriber struct {
+	Tag string `json:"consumer_tag"`
+	// Channel is a JSON object. Until RabbitMQ has statistics for the channel, it can be an empty
+	// array.
+	Channel any `json:"channel_details"`
+}
+
+// Connection returns the name of the consumer's connection, or "" if it is unknown. The name
+// includes the client's address.
+func (s Subscriber) Connection() string {
+	details, _ := s.Channel.(map[string]any)
+	name, _ := details["connection_name"].(string)
+	return name
 }
 
 // Queue returns a queue.
@@ -281,39 +269,4 @@ func (c *Client) DeletePolicy(ctx context.Context, vhost, name string) error {
 		return err
 	}
 	return c.do(ctx, http.MethodDelete, path, needsPolicymaker, nil, nil)
-}
-
-// A Node is a node of the cluster.
-type Node struct {
-	Name    string `json:"name"`
-	Running bool   `json:"running"`
-	// Uptime is in milliseconds.
-	Uptime int64 `json:"uptime"`
-}
-
-// Nodes lists the nodes of the cluster.
-func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
-	return get[[]Node](ctx, c, "/api/nodes?columns=name,running,uptime", needsMonitoring)
-}
-
-// ClockDifference returns how far this machine's clock is ahead of the broker's, accurate to half a
-// second. It polls for a second, because the Date header has whole seconds and the broker updates
-// it once a second.
-func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
-	if err := c.ensureAccepted(ctx); err != nil {
-		return 0, err
-	}
-	least := time.Duration(math.MaxInt64)
-	for begin := time.Now(); time.Since(begin) < 1100*time.Millisecond; time.Sleep(100 * time.Millisecond) {
-		header, err := c.request(ctx, http.MethodGet, "/api/whoami", needsManagement, nil, nil)
-		if err != nil {
-			return 0, err
-		}
-		date, err := http.ParseTime(header.Get("Date"))
-		if err != nil {
-			return 0, fmt.Errorf("%w: the answers have no valid date: %w", ErrUnreachable, err)
-		}
-		least = min(least, time.Since(date))
-	}
-	return least - time.Second/2, nil
 }

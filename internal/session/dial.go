@@ -1,13 +1,17 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	neturl "net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,6 +89,40 @@ func Redact(url string) string {
 		return redact.Address
 	}
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
+}
+
+// Open connects to the first URL that answers, and opens a channel for all work of the session. The
+// session ends when the channel does. The caller must close it.
+func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, error) {
+	s, url, err := connect(ctx, config, "", 1, logger, Events{})
+	if err == nil {
+		opening, cancel := context.WithTimeout(ctx, config.SetupTimeout)
+		defer cancel()
+		var closed <-chan *amqp.Error
+		err = s.Call(opening, func() (err error) {
+			s.Channel, closed, err = s.OpenChannel()
+			return err
+		})
+		if err == nil {
+			go func() { s.Drop(closeReason(<-closed)) }()
+			return s, nil
+		}
+		s.Drop(err)
+		err = Explain(fmt.Errorf("%s: %w", Redact(url), s.ExplainTimeout(err)))
+	}
+	if !Refused(err) {
+		err = NotConnected(err)
+	}
+	return nil, err
+}
+
+// connect dials a new session and returns the URL that answered. It tries failedURL last.
+func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
+	d, err := dial(ctx, config, failedURL)
+	if err != nil {
+		return nil, "", Explain(err)
+	}
+	return newSession(d.conn, d.socket, config, generation, logger, events), d.url, nil
 }
 
 type dialResult struct {
@@ -206,4 +244,42 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	}
 	frames.frameSize.Store(int64(conn.Config.FrameSize))
 	return conn, socket, nil
+}
+
+// tlsFor returns the TLS configuration for a URL by the same rules as amqp091-go, or nil if the
+// scheme is not amqps. This package sets up TLS itself, because the header filter must see
+// decrypted frames before amqp091-go does.
+func tlsFor(uri amqp.URI, given *tls.Config) (config *tls.Config, err error) {
+	if uri.Scheme != "amqps" {
+		return nil, nil //nolint:nilnil // plain text
+	}
+	if config = given.Clone(); config == nil {
+		if config, err = tlsFromParameters(uri); err != nil {
+			return nil, fmt.Errorf("create TLS config from URI: %w", err)
+		}
+	}
+	config.ServerName = cmp.Or(config.ServerName, uri.Host)
+	return config, nil
+}
+
+// tlsFromParameters loads the certificate files that a URL's parameters name. It runs for each
+// dial, so renewed certificates take effect.
+func tlsFromParameters(uri amqp.URI) (*tls.Config, error) {
+	config := &tls.Config{ServerName: uri.ServerName, MinVersion: tls.VersionTLS12}
+	if uri.CACertFile != "" {
+		authorities, err := os.ReadFile(uri.CACertFile)
+		if err != nil {
+			return nil, fmt.Errorf("read CA certificate: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		config.RootCAs.AppendCertsFromPEM(authorities)
+	}
+	if uri.CertFile != "" && uri.KeyFile != "" {
+		certificate, err := tls.LoadX509KeyPair(uri.CertFile, uri.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("load client certificate: %w", err)
+		}
+		config.Certificates = []tls.Certificate{certificate}
+	}
+	return config, nil
 }

@@ -109,3 +109,9 @@ func Refused(err error) bool {
 	}
 	return false
 }
+
+// ChannelRefused reports whether the broker has refused a call, and has closed only its channel.
+func ChannelRefused(err error) bool {
+	e, ok := errors.AsType[*amqp.Error](err)
+	return ok && e.Server && e.Recover
+}

@@ -180,40 +180,6 @@ func (r *Reconnector) run() {
 	}
 }
 
-// connect dials a new session and returns the URL that answered. It tries failedURL last.
-func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
-	d, err := dial(ctx, config, failedURL)
-	if err != nil {
-		return nil, "", Explain(err)
-	}
-	return newSession(d.conn, d.socket, config, generation, logger, events), d.url, nil
-}
-
-// Open connects to the first URL that answers, and opens a channel for all work of the session. The
-// session ends when the channel does. The caller must close it.
-func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, error) {
-	s, url, err := connect(ctx, config, "", 1, logger, Events{})
-	if err == nil {
-		opening, cancel := context.WithTimeout(ctx, config.SetupTimeout)
-		defer cancel()
-		var closed <-chan *amqp.Error
-		err = s.Call(opening, func() (err error) {
-			s.Channel, closed, err = s.OpenChannel()
-			return err
-		})
-		if err == nil {
-			go func() { s.Drop(closeReason(<-closed)) }()
-			return s, nil
-		}
-		s.Drop(err)
-		err = Explain(fmt.Errorf("%s: %w", Redact(url), s.ExplainTimeout(err)))
-	}
-	if !Refused(err) {
-		err = NotConnected(err)
-	}
-	return nil, err
-}
-
 // randomWait returns a random time up to a limit that doubles with each failure, so that clients of
 // the same broker do not reconnect all at once.
 func randomWait(failures int) time.Duration {

@@ -8,7 +8,6 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -16,7 +15,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -173,84 +171,6 @@ func (s *Session) Close(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return nil
-}
-
-// Call runs f, which waits for an answer from the broker. If ctx ends before f is done, it drops
-// the session: nothing else makes amqp091-go stop waiting.
-func (s *Session) Call(ctx context.Context, f func() error) error {
-	ctx, cancel := deadline.ForCall(ctx)
-	defer cancel()
-	recordTimeout := func() bool {
-		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
-		if timedOut {
-			s.timeoutCause.Store(new(context.Cause(ctx)))
-		}
-		return timedOut
-	}
-	stop := context.AfterFunc(ctx, func() {
-		recordTimeout() // even if f still succeeds, the next call fails because of this timeout
-		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
-	})
-	defer stop()
-	err := f()
-	if err != nil && recordTimeout() {
-		return fmt.Errorf("%w: %w", errNoAnswer, err)
-	}
-	return err
-}
-
-// ExplainTimeout adds the timeout's cause to err if any call on this session has timed out. A
-// timeout drops the session, so later calls would otherwise report only a closed connection.
-func (s *Session) ExplainTimeout(err error) error {
-	if cause := s.timeoutCause.Load(); cause != nil && err != nil {
-		return withSentinel(*cause, err)
-	}
-	return err
-}
-
-// Do is like Call, but gives f its own channel and closes the channel afterwards. On a shared
-// channel, two calls could get each other's answers: in a test, 158 of 19,200 concurrent calls did.
-// If the broker refuses f for lack of permission, Do may call f again; see WithReauth.
-func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
-	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
-}
-
-// DoBestEffort is like Do, but never drops the session or retries with a new login. Once it has
-// started, it ignores the end of ctx.
-func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	return s.do(context.WithoutCancel(ctx), f)
-}
-
-func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
-	return s.withChannel(ctx, func(ch *pooledChannel) error {
-		if err := f(ch.Channel); err != nil {
-			_ = ch.Close() // most errors have already closed the channel
-			return err
-		}
-		return ch.Close()
-	})
-}
-
-// withChannel is like Call, but gives f a channel. f must close the channel or pass it to
-// putIdleChannel.
-func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error) error {
-	select {
-	case s.slots.calls <- struct{}{}:
-		defer func() { <-s.slots.calls }()
-	case <-s.done: // getChannel returns the error below
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return s.Call(ctx, func() error {
-		ch, err := s.getChannel()
-		if err != nil {
-			return err
-		}
-		return f(ch)
-	})
 }
 
 // lingerDelay is how long the broker gets to forward acknowledgements to its queues.

@@ -1,0 +1,160 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/deadline"
+)
+
+// Call runs f, which waits for an answer from the broker. If ctx ends before f is done, it drops
+// the session: nothing else makes amqp091-go stop waiting.
+func (s *Session) Call(ctx context.Context, f func() error) error {
+	ctx, cancel := deadline.ForCall(ctx)
+	defer cancel()
+	recordTimeout := func() bool {
+		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
+		if timedOut {
+			s.timeoutCause.Store(new(context.Cause(ctx)))
+		}
+		return timedOut
+	}
+	stop := context.AfterFunc(ctx, func() {
+		recordTimeout() // even if f still succeeds, the next call fails because of this timeout
+		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
+	})
+	defer stop()
+	err := f()
+	if err != nil && recordTimeout() {
+		return fmt.Errorf("%w: %w", errNoAnswer, err)
+	}
+	return err
+}
+
+// ExplainTimeout adds the timeout's cause to err if any call on this session has timed out. A
+// timeout drops the session, so later calls would otherwise report only a closed connection.
+func (s *Session) ExplainTimeout(err error) error {
+	if cause := s.timeoutCause.Load(); cause != nil && err != nil {
+		return withSentinel(*cause, err)
+	}
+	return err
+}
+
+// Do is like Call, but gives f its own channel and closes the channel afterwards. On a shared
+// channel, two calls could get each other's answers: in a test, 158 of 19,200 concurrent calls did.
+// If the broker refuses f for lack of permission, Do may call f again; see WithReauth.
+func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
+	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
+}
+
+// DoBestEffort is like Do, but never drops the session or retries with a new login. Once it has
+// started, it ignores the end of ctx.
+func (s *Session) DoBestEffort(ctx context.Context, f func(*amqp.Channel) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.do(context.WithoutCancel(ctx), f)
+}
+
+func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
+	return s.withChannel(ctx, func(ch *pooledChannel) error {
+		if err := f(ch.Channel); err != nil {
+			_ = ch.Close() // most errors have already closed the channel
+			return err
+		}
+		return ch.Close()
+	})
+}
+
+// withChannel is like Call, but gives f a channel. f must close the channel or pass it to
+// putIdleChannel.
+func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error) error {
+	select {
+	case s.slots.calls <- struct{}{}:
+		defer func() { <-s.slots.calls }()
+	case <-s.done: // getChannel returns the error below
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return s.Call(ctx, func() error {
+		ch, err := s.getChannel()
+		if err != nil {
+			return err
+		}
+		return f(ch)
+	})
+}
+
+// A Request is a call that does not change the state of its channel, such as a declaration or a
+// binding. Its only result is whether the broker refuses it.
+type Request func(ch *amqp.Channel, noWait bool) error
+
+// Pipeline sends several requests in one round trip. The broker handles them in order. If it
+// refuses a request, it ignores the rest, and only the text of its error shows which request
+// failed.
+//
+// Otherwise Pipeline is like Do, but it leaves its channel open for reuse.
+func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
+	return s.Try(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
+}
+
+// PipelineBestEffort is like Pipeline, but never drops the session or retries with a new login.
+func (s *Session) PipelineBestEffort(ctx context.Context, requests ...Request) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.pipeline(context.WithoutCancel(ctx), requests)
+}
+
+func (s *Session) pipeline(ctx context.Context, requests []Request) error {
+	return s.withChannel(ctx, func(ch *pooledChannel) error {
+		for i, request := range requests {
+			if err := request(ch.Channel, i < len(requests)-1); err != nil {
+				_ = ch.Close() // most errors have already closed the channel
+				return ch.closeReasonOr(err)
+			}
+		}
+		s.putIdleChannel(ch)
+		return nil
+	})
+}
+
+// ErrRefusalLost means that the broker has closed the connection with an internal error, probably
+// because it failed to encode its refusal of a call; see [Session.DoForQueue].
+var ErrGarbled = errors.New("the broker could not send its refusal")
+
+// DoForQueue is like Do, for a call that names a queue and that the broker may refuse. RabbitMQ
+// truncates long error texts, and 4.3.6 closes the whole connection if the cut splits a UTF-8
+// character. If the queue's name is long and not ASCII, f therefore runs on a temporary connection.
+func (s *Session) DoForQueue(ctx context.Context, queue string, f func(*amqp.Channel) error) error {
+	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Do(ctx, f) })
+}
+
+// PipelineForQueue is like Pipeline, but uses a temporary connection when DoForQueue would.
+func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Request) error {
+	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
+}
+
+// isolateIfUnsafeName calls f with s, or with a temporary session if an error text with the queue's
+// name could be truncated inside a character.
+func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
+	const maxSafeBytes = 160 // an error text has up to 255 bytes, and up to 80 precede the name
+	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return f(s)
+	}
+	separate, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
+	if err != nil { // for example at a connection limit
+		return f(s)
+	}
+	defer func() { _ = separate.Close(ctx) }()
+	err = f(separate)
+	if closed, ok := errors.AsType[*amqp.Error](err); ok && closed.Code == amqp.InternalError {
+		return withSentinel(ErrGarbled, err)
+	}
+	return err
+}
