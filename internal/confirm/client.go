@@ -59,7 +59,6 @@ func (c *Client) Session(ctx context.Context) (*session.Session, error) {
 	return c.reconnector.Current(ctx)
 }
 
-// connectionFor returns the connection for a session.
 func (c *Client) connectionFor(s *session.Session) *connection {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +66,7 @@ func (c *Client) connectionFor(s *session.Session) *connection {
 		return c.current
 	}
 	fresh := newConnection(s, c.config)
-	// s may have ended, and a newer session may exist.
+	// Do not replace the connection of a newer session: s may already have ended.
 	if c.current == nil || c.current.session.Generation < s.Generation {
 		c.current = fresh
 	}
@@ -99,14 +98,14 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 			case <-connection.session.Done():
 			case <-ctx.Done():
 			}
-			try = -1 // backOff adds no wait
+			try = -1 // the loop has just waited, so skip the next backOff
 		}
 	}
 	return fmt.Errorf("%w: %w", withSentinel(last), ctx.Err())
 }
 
-// withSentinel returns err if callers can test for it. Otherwise no connection or channel took the
-// message, and classified wraps ErrNotConnected and err, which can be nil.
+// withSentinel returns err if it wraps a sentinel error that callers can test for. Any other err,
+// or nil, means that no channel took the message, so withSentinel adds ErrNotConnected.
 func withSentinel(err error) error {
 	for _, known := range []error{ErrNacked, ErrUnroutable, ErrBlocked, ErrOutcomeUnknown, session.ErrMissing, session.ErrAccessRefused} {
 		if errors.Is(err, known) {
@@ -116,12 +115,12 @@ func withSentinel(err error) error {
 	return session.NotConnected(err)
 }
 
-// sendWithReauth sends a message once, or twice if a new login may have the permission for it. again is true if
-// another try can succeed.
+// sendWithReauth sends a message. If the broker refuses it for lack of permission, it may be sent
+// once more on a new connection, in case the credentials of s have expired.
 func (c *Client) sendWithReauth(ctx context.Context, s *session.Session, m *Message) (retry bool, err error) {
 	failed := s.Try(ctx, func(s *session.Session) error {
 		conn := c.connectionFor(s)
-		for range 3 { // the exchange can change while its channel opens
+		for range 3 { // repeat at once if the message's route changed while its channel opened
 			if retry, err = conn.sendOnce(ctx, m); !retry || err != nil {
 				break
 			}
@@ -192,7 +191,7 @@ func (c *Client) Ready(ctx context.Context, setup Setup) error {
 		if until, _ := s.Blocked(); until != nil {
 			return nil
 		}
-		short, cancel := context.WithTimeout(ctx, time.Second) // an alarm may begin
+		short, cancel := context.WithTimeout(ctx, time.Second) // then check Blocked again
 		_, err = c.awaitConnection(short, setup)
 		cancel()
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -228,7 +227,8 @@ func (c *Client) HealthErr(setup Setup) error {
 	}
 	err = s.SetUpErr(setup)
 	if err != nil {
-		go func() { _ = s.SetUp(context.Background(), setup) }() // retry it even if no message needs it
+		// Retry the failed setup, so that an idle publisher can become healthy again.
+		go func() { _ = s.SetUp(context.Background(), setup) }()
 	}
 	return cmp.Or(c.connectionFor(s).blockedErr(), err)
 }
@@ -241,7 +241,7 @@ func (c *Client) Healthy(setup Setup) error {
 	if err != nil {
 		return err
 	}
-	last := s.SetUpErr(setup) // the next run forgets it
+	last := s.SetUpErr(setup) // read first, because StartSetUp can clear the error
 	if s.StartSetUp(setup) {
 		return c.connectionFor(s).blockedErr()
 	}

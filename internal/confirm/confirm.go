@@ -1,5 +1,4 @@
-// Package confirm sends messages to a broker until they are confirmed. It knows nothing about
-// ladders.
+// Package confirm publishes messages, and retries until the broker confirms them.
 //
 // A Client has one connection, with a separate channel for each exchange. RabbitMQ closes a channel
 // when it refuses a publish, and stops reading from a channel whose queue does not answer. Separate
@@ -136,8 +135,7 @@ type Sender interface {
 	Ready(ctx context.Context, setup Setup) error
 	// Ping is like Ready, but also waits while the broker blocks the connection.
 	Ping(ctx context.Context, setup Setup) error
-	// HealthErr returns the reason why messages that need setup cannot be sent now, or nil if no
-	// problem is known.
+	// HealthErr returns an error if messages that need setup cannot be sent now.
 	HealthErr(setup Setup) error
 	// Healthy is like HealthErr, but also returns an error until setup has succeeded on the present
 	// connection. It starts setup if necessary.

@@ -45,9 +45,8 @@ func newConnection(s *session.Session, config Config) *connection {
 
 var errTooManyChannels = errors.New("the broker allows fewer channels, connecting again")
 
-// drainAndDrop waits up to stallTimeout for the confirms of all messages in flight, and then drops
-// the session. It is called when the channel limit gets lower: the next session opens fewer
-// channels.
+// drainAndDrop waits up to stallTimeout for all outstanding confirms, and then drops the session.
+// It is called when the channel limit is lowered, so that a new session opens fewer channels.
 func (c *connection) drainAndDrop() {
 	c.mu.Lock()
 	channels := slices.Collect(maps.Values(c.channels))
@@ -160,8 +159,7 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 // suspect messages one at a time.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
-// overflowKey maps key to a channel that several exchanges share. It is used when no more dedicated
-// channels can be opened.
+// overflowKey maps key to a shared channel, for use when all dedicated channels are taken.
 func (c *connection) overflowKey(key channelKey) channelKey {
 	if key.isolated {
 		return quarantineKey
@@ -245,7 +243,6 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	return true, fmt.Errorf("%w: %w", ErrOutcomeUnknown, pc.closeErr)
 }
 
-// setUpAgain runs the message's setup again, after a publish has failed with err.
 func (c *connection) setUpAgain(ctx context.Context, m *Message, err error) (retry bool, _ error) {
 	if failed := c.session.SetUpAgain(ctx, m.Setup, m.writtenAt, err); failed != nil && ctx.Err() == nil {
 		return !session.Refused(failed), failed

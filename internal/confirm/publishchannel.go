@@ -60,7 +60,7 @@ type publishChannel struct {
 	channel  *amqp.Channel // set before opened is closed
 	returns  returnTracker
 	closed   chan struct{}
-	closeErr error // valid once the field closed is closed
+	closeErr error // read it only after <-closed
 }
 
 // A channelKey identifies a publishChannel within its connection.
@@ -70,13 +70,11 @@ type channelKey struct {
 	// overflow numbers, from 1, the channels that exchanges must share when the broker allows too
 	// few channels. It is 0 for all other channels.
 	overflow int
-	// isolated allows one message in flight at a time, so it is clear which message the broker
-	// refuses.
+	// isolated allows only one message in flight, so a refusal must be about that message.
 	isolated bool
 }
 
-// quarantineKey selects the channel for messages that may have caused the broker to close a
-// connection.
+// quarantineKey selects the channel for messages that may have made the broker close a connection.
 var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
@@ -136,7 +134,6 @@ func (pc *publishChannel) openChannel() (refused <-chan *amqp.Error, err error) 
 	return refused, nil
 }
 
-// An outcome is the result of one attempt to send a message.
 type outcome int
 
 const (
@@ -148,7 +145,6 @@ const (
 	abandoned                    // the caller's context ended before the confirm
 )
 
-// send sends a message and waits for the outcome, or until ctx ends.
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := pc.startAttempt(ctx, m)
 	if a == nil {
@@ -327,8 +323,7 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	msg.Body, a.body = a.body, nil
 	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, key, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
-		// The channel was closed before the last frame was written, so the broker cannot have the
-		// message.
+		// The channel closed before the last frame was written, so the message was not sent.
 		pc.unconfirmed.Add(-1)
 		return nil
 	}
@@ -433,8 +428,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// awaitClosed waits until c is closed, and returns false if end is closed first. If both are closed, it
-// returns true.
+// awaitClosed waits until c or end is closed, and reports whether c is closed.
 func awaitClosed(c, end <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -35,8 +35,7 @@ var topicRefusedPattern = regexp.MustCompile(`(?s)^ACCESS_REFUSED - (?:\w+ )?acc
 // maxReasonBytes is the length to which RabbitMQ truncates its error texts.
 const maxReasonBytes = 255
 
-// mentionsKey reports whether the broker has refused the topic permission for exactly this routing
-// key.
+// mentionsKey reports whether the refusal is about the topic permission for this routing key.
 func mentionsKey(refused *amqp.Error, key string) bool {
 	if refused == nil {
 		return false
@@ -45,7 +44,6 @@ func mentionsKey(refused *amqp.Error, key string) bool {
 	return len(found) == 2 && found[1] == key
 }
 
-// mayConcernKey reports whether a refusal can be about messages with this routing key.
 func mayConcernKey(refused *amqp.Error, key string) bool {
 	return mentionsKey(refused, key) || len(refused.Reason) >= maxReasonBytes || !topicRefusedPattern.MatchString(refused.Reason)
 }
@@ -77,7 +75,6 @@ func (l *knownLimits) recordMaxSize(refused *amqp.Error) bool {
 	return true
 }
 
-// checkSize rejects a message that exceeds the known max_message_size.
 func (l *knownLimits) checkSize(m *Message) error {
 	if limit := l.maxSize.Load(); limit > 0 && int64(len(m.Publishing.Body)) > limit {
 		return fmt.Errorf("%w: the body has %d bytes, the broker's max_message_size is %d", ErrMessageTooLarge, len(m.Publishing.Body), limit)

@@ -97,8 +97,7 @@ type Note struct {
 // MaxText is the maximum length in bytes of each string in a note.
 const MaxText = 1 << 10
 
-// maxBodyBytes is the size of the largest batch that a reader accepts. Writers send up to about 64
-// KiB.
+// maxBodyBytes is the largest batch size that a reader accepts. A full batch has about 64 KiB.
 const maxBodyBytes = 1 << 20
 
 // MaxInstant is the end of the year 9998 in Unix milliseconds. RFC 3339 has four digits for the

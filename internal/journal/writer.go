@@ -16,9 +16,8 @@ import (
 const (
 	// batchDelay is how long a batch waits for more notes.
 	batchDelay = 200 * time.Millisecond
-	// Batches that are not full are rate-limited: after a burst of partialBatchBurst, a writer
-	// sends one per partialBatchInterval. A few large batches are faster to read than many small
-	// ones.
+	// Batches that are not full are rate-limited, because many small batches are slow to read.
+	// After a burst of partialBatchBurst, a writer sends one per partialBatchInterval.
 	partialBatchBurst, partialBatchInterval = 25, 5 * time.Second
 	// idleTimeout is how long an unused connection stays open.
 	idleTimeout = time.Minute
@@ -28,8 +27,7 @@ const (
 	maxReconnectDelay = 2 * time.Second
 )
 
-// HoldingInterval is how often a consumer repeats its Holding note while its circuit breaker is
-// tripped.
+// HoldingInterval is how often a consumer with a tripped circuit breaker repeats its Holding note.
 const HoldingEvery = time.Minute
 
 // A Transport sends batches to the stream. [Sender] implements it.

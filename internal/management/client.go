@@ -96,8 +96,7 @@ func New(config Config) (*Client, error) {
 	if config.TLS != nil {
 		transport.TLSClientConfig = config.TLS.Clone()
 	}
-	// Do not follow redirects: they could send the password in plain text, and turn a DELETE into a
-	// GET.
+	// Following a redirect could send the password in plain text, or turn a DELETE into a GET.
 	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	c.http = &http.Client{Transport: transport, CheckRedirect: noRedirects}
 	return c, nil
@@ -164,7 +163,6 @@ func (e *StatusError) Is(target error) bool {
 
 const maxResponseBytes = 64 << 20
 
-// get makes a GET request and decodes its answer.
 func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 	var answer T
 	err := c.do(ctx, http.MethodGet, path, needs, nil, &answer)
@@ -251,7 +249,6 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	return response.Header, nil
 }
 
-// roundTrip sends a request and returns the response with its whole body.
 func (c *Client) roundTrip(request *http.Request) (*http.Response, []byte, error) {
 	response, err := c.http.Do(request)
 	if err != nil {
@@ -265,8 +262,8 @@ func (c *Client) roundTrip(request *http.Request) (*http.Response, []byte, error
 	return response, text, err
 }
 
-// parseReason returns RabbitMQ's explanation from the body of an error. It returns "" for other bodies,
-// such as a proxy's page.
+// parseReason returns RabbitMQ's explanation from an error response. It returns "" for other
+// bodies, such as a proxy's error page.
 func parseReason(body []byte) string {
 	var answer struct{ Error, Reason any }
 	if json.Unmarshal(body, &answer) != nil {

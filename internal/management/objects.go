@@ -115,8 +115,7 @@ func (q Queue) Held() int64 {
 // A Subscriber is a consumer of a queue.
 type Subscriber struct {
 	Tag string `json:"consumer_tag"`
-	// Channel is a JSON object. Until RabbitMQ has statistics for the channel, it can be an empty
-	// array.
+	// Channel is a JSON object, but can be an empty array until the channel has statistics.
 	Channel any `json:"channel_details"`
 }
 
@@ -221,8 +220,7 @@ func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Bi
 	return get[[]Binding](ctx, c, path+"/bindings/source", needsManagement)
 }
 
-// BindingsTo lists the bindings that lead to a queue, including the binding from the default
-// exchange.
+// BindingsTo lists a queue's bindings, including the binding from the default exchange.
 func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
 	path, err := objectPath("queues", vhost, queue)
 	if err != nil {

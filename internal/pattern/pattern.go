@@ -1,5 +1,4 @@
-// Package pattern matches routing keys as a topic exchange does, also against the bindings of a
-// ladder.
+// Package pattern matches routing keys against binding keys, as a topic exchange does.
 package pattern
 
 import (

@@ -71,8 +71,7 @@ func (s *Session) do(ctx context.Context, f func(*amqp.Channel) error) error {
 	})
 }
 
-// withChannel is like Call, but gives f a channel. f must close the channel or pass it to
-// putIdleChannel.
+// withChannel is like Call, but gives f a channel, which f must close or pass to putIdleChannel.
 func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error) error {
 	select {
 	case s.slots.calls <- struct{}{}:
@@ -94,9 +93,8 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 // binding. Its only result is whether the broker refuses it.
 type Request func(ch *amqp.Channel, noWait bool) error
 
-// Pipeline sends several requests in one round trip. The broker handles them in order. If it
-// refuses a request, it ignores the rest, and only the text of its error shows which request
-// failed.
+// Pipeline sends several requests in one round trip. The broker handles them in order, and stops at
+// the first request that it refuses. Only the error text shows which request failed.
 //
 // Otherwise Pipeline is like Do, but it leaves its channel open for reuse.
 func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {

@@ -82,8 +82,7 @@ func (s *Session) Admit(ctx context.Context) (done func(), err error) {
 
 const channelIdleTimeout = 30 * time.Second
 
-// A pooledChannel is an open channel that can be reused, because it has no state such as consumers
-// or confirm mode.
+// A pooledChannel is reusable, because it has no state such as consumers or confirm mode.
 type pooledChannel struct {
 	*amqp.Channel
 	closed    <-chan *amqp.Error
@@ -109,7 +108,6 @@ type idleChannels struct {
 	stack []*pooledChannel // the newest is reused first, so that surplus channels time out
 }
 
-// getChannel returns an idle channel, or opens a new one.
 func (s *Session) getChannel() (*pooledChannel, error) {
 	if idle := s.idle.pop(); idle != nil && !idle.IsClosed() && !s.Closed() {
 		return idle, nil

@@ -65,8 +65,7 @@ func splitValue(b []byte, size int) (value, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
-// parse fills p from a whole content header frame. It returns false if the properties are
-// truncated.
+// parse fills p from a content header frame. It returns false if the frame is truncated.
 func (p *properties) parse(frame []byte) bool {
 	if len(frame) <= propertiesOffset {
 		return false

@@ -40,11 +40,9 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits opening a channel, and each Setup.
 	SetupTimeout time.Duration
-	// Quota limits the channels of publishers. All connections of a program share it. It can be
-	// nil.
+	// Quota, if not nil, limits the channels of publishers. All connections of a program share it.
 	Quota *Quota
-	// MayHold, if not nil, replaces the version check in [Session.MayHold]. Only tests and
-	// benchmarks set it.
+	// MayHold lets tests and benchmarks replace the version check in [Session.MayHold].
 	Holds Holds
 	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
 	Dial DialFunc

@@ -34,7 +34,6 @@ func Explain(err error) error {
 	return err
 }
 
-// withSentinel adds a sentinel to an error, unless the error already wraps it.
 func withSentinel(sentinel, err error) error {
 	if errors.Is(err, sentinel) {
 		return err

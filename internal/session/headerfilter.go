@@ -24,8 +24,7 @@ import (
 // It passes all other incoming bytes unchanged. Outgoing bytes go through a closedChannelFilter.
 type headerFilter struct {
 	net.Conn
-	// frameSize is the negotiated frame_max. It is 0 during the handshake, when nothing is
-	// filtered.
+	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
 	frameSize atomic.Int64
 
 	out *closedChannelFilter
@@ -162,8 +161,7 @@ func appendLongPrefixed(b, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
 }
 
-// readableEntries returns the entries of a table that amqp091-go can read, and adds the other
-// entries to dropped.
+// readableEntries returns the table entries that amqp091-go can read, and adds the rest to dropped.
 func readableEntries(b []byte, dropped *dropSummary) (entries [][]byte) {
 	for len(b) > 0 {
 		_, value, _ := splitValue(b, shortPrefixed)

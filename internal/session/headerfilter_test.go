@@ -132,7 +132,7 @@ func TestHeaderFilterDropsUnreadableHeaders(t *testing.T) {
 			t.Parallel()
 			header := headerOf(between(c.entries))
 			plain, err := get(t, header, usualFrame, false)
-			require.Equal(t, c.cut != "", err != nil, "without the guard: %v", err)
+			require.Equal(t, c.cut != "", err != nil, "without the filter: %v", err)
 			d, err := get(t, header, usualFrame, true)
 			require.NoError(t, err)
 			what, cut := Cut(d.Headers)

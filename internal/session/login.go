@@ -14,8 +14,7 @@ import (
 // RabbitMQ and LavinMQ support the capability, but amqp091-go does not ask for it.
 const authFailureCapability = "authentication_failure_close"
 
-// An authWithReason wraps a SASL mechanism, and asks the broker to give a reason if it refuses the
-// login.
+// An authWithReason is a SASL mechanism that asks the broker to explain a refused login.
 type authWithReason struct {
 	amqp.Authentication
 	properties amqp.Table // the client properties, which amqp091-go sends with the response
@@ -30,7 +29,6 @@ func (l authWithReason) Response() string {
 	return l.Authentication.Response()
 }
 
-// authMechanisms returns the SASL mechanisms from config, or else from the URL.
 func authMechanisms(ctx context.Context, config Config, url string, properties amqp.Table) ([]amqp.Authentication, error) {
 	var given []amqp.Authentication
 	var err error

@@ -85,7 +85,6 @@ func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...stri
 	return err
 }
 
-// asAccessRefused returns the broker's error if it refused a call for lack of permission.
 func asAccessRefused(err error) *amqp.Error {
 	if e, ok := errors.AsType[*amqp.Error](err); ok && e.Server && e.Code == amqp.AccessRefused {
 		return e

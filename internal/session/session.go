@@ -53,7 +53,6 @@ type Session struct {
 	timeoutCause atomic.Pointer[error]
 }
 
-// newSession returns a session for a new connection, and starts to watch it.
 func newSession(conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
 	s := &Session{
 		Generation: generation, User: loggedInUser(conn), conn: conn, socket: socket, config: config, logger: logger,
@@ -143,8 +142,7 @@ func (s *Session) Err() error {
 // the first reason.
 func (s *Session) Drop(reason error) {
 	s.dropOnce.Do(func() { s.dropReason = reason })
-	// Close the socket, not the connection: amqp091-go's Close waits for a writer that is stuck in
-	// the socket.
+	// Do not call s.conn.Close, which would wait for a write that is stuck in the socket.
 	_ = s.socket.Close()
 }
 

@@ -79,8 +79,7 @@ func (s *Session) ensureSetupRun(setup Setup, since time.Time, missing error) *s
 	return r
 }
 
-// needsRerun reports whether a setup must run again. Call it with setupMu held, after its last run
-// has ended.
+// needsRerun must be called with setupMu held, and after last has finished.
 func (s *Session) needsRerun(setup Setup, last *setupRun, since time.Time) bool {
 	if last.err != nil {
 		return time.Since(last.startedAt) > setupRetryInterval

@@ -51,7 +51,6 @@ func (t *transport) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// flush writes to the socket until nothing is pending.
 func (t *transport) flush() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

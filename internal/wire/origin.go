@@ -24,12 +24,10 @@ type Origin struct {
 	// Routed is true if the message came from an exchange that is not a ladder's.
 	Routed               bool
 	Exchange, RoutingKey string
-	// CC has the routing keys from the CC header. BCC keys are unknown, because RabbitMQ removes
-	// them.
+	// CC has the routing keys from the CC header. RabbitMQ does not reveal the BCC keys.
 	CC       []string
 	Priority uint8
-	// User is the original UserId. Do not trust it until a Signer has verified Proof, its
-	// signature.
+	// User is the original UserId. Trust it only if a Signer accepts the signature in Proof.
 	User, Proof string
 	Deaths      []Death // the latest first
 }
