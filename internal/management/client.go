@@ -276,8 +276,8 @@ func parseReason(body []byte) string {
 	return text
 }
 
-// objectPath returns the path of an object in a virtual host. It fails for the names "." and "..": the
-// API treats them as relative path segments, even if they are encoded.
+// objectPath returns the path of an object in a virtual host. It fails for the names "." and "..":
+// the API treats them as relative path segments, even if they are encoded.
 func objectPath(kind, vhost, name string) (string, error) {
 	for _, segment := range []string{vhost, name} {
 		if segment == "." || segment == ".." {

@@ -61,7 +61,7 @@ const (
 	maxPages = 4
 )
 
-// listMatching lists the objects whose names match a regular expression. options is an encoded query.
+// listMatching lists objects whose names match a regular expression. options is an encoded query.
 func listMatching[T interface{ name() string }](ctx context.Context, c *Client, path, names, options string) (all []T, err error) {
 	pattern, err := regexp.Compile(names)
 	if err != nil {

@@ -168,7 +168,7 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 	return dialResult{}, &dialError{errs}
 }
 
-// A dialError has the error of each URL.
+// A dialError holds one error for each URL that was tried.
 type dialError struct{ errs []error }
 
 func (e *dialError) Error() string   { return errors.Join(e.errs...).Error() }
@@ -318,7 +318,6 @@ func authMechanisms(ctx context.Context, config Config, url string, properties a
 	return all, err
 }
 
-// urlAuthMechanisms returns the login mechanisms that a URL's auth_mechanism parameters name, or PLAIN.
 func urlAuthMechanisms(url string) ([]amqp.Authentication, error) {
 	uri, err := amqp.ParseURI(url)
 	if err != nil {
