@@ -1,10 +1,12 @@
 package table_test
 
 import (
+	"math"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/table"
@@ -31,4 +33,9 @@ func TestCopy(t *testing.T) {
 			require.Equal(t, []byte("abc"), given["bytes"], "the copy shares nothing")
 		})
 	}
+}
+
+func TestNumbersThatJSONLacks(t *testing.T) {
+	t.Parallel()
+	assert.Equal(t, amqp.Table{"a": []any{"NaN", "+Inf", 1.5}}, table.ForJSON(amqp.Table{"a": []any{math.NaN(), float32(math.Inf(1)), 1.5}}))
 }
