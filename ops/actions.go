@@ -91,62 +91,62 @@ func (o *Operator) With(intent Intent) *Operator {
 // operator's [Intent] says who did it. It does nothing if count is 0, or the broker has no journal.
 func (o *Operator) NoteAction(ctx context.Context, kind ActionKind, count int) {
 	if count > 0 {
-		_, end := o.recording(ctx, kind, "")
+		_, end := o.beginAction(ctx, kind, "")
 		end(count, nil)
 	}
 }
 
 const (
-	// notedMessages is how many messages of an action get a note. More could push all other notes out
+	// maxMessageNotes is how many messages of an action get a note. More could push all other notes out
 	// of the stream.
-	notedMessages = 10_000
-	// notingTime limits the look for a journal, and the wait for it at the end of an action.
-	notingTime = 5 * time.Second
+	maxMessageNotes = 10_000
+	// journalTimeout limits the look for a journal, and the wait for it at the end of an action.
+	journalTimeout = 5 * time.Second
 )
 
-// messageKinds are the kinds of the notes about the messages of an action.
-var messageKinds = map[ActionKind]journal.Kind{ActionReplay: journal.Replayed, ActionCorrect: journal.Corrected, ActionDrop: journal.Dropped}
+// noteKindByAction are the kinds of the notes about the messages of an action.
+var noteKindByAction = map[ActionKind]journal.Kind{ActionReplay: journal.Replayed, ActionCorrect: journal.Corrected, ActionDrop: journal.Dropped}
 
-// A record notes one action. Its methods do nothing if it is nil.
-type record struct {
-	open   func() *journal.Writer // returns nil if there is no journal
-	opened bool
-	writer *journal.Writer
-	action journal.Note
+// A actionRecorder notes one action. Its methods do nothing if it is nil.
+type actionRecorder struct {
+	openWriter func() *journal.Writer // returns nil if there is no journal
+	opened     bool
+	writer     *journal.Writer
+	action     journal.Note
 }
 
-// recording returns an operator that notes the messages that it takes, and a function that notes the
+// beginAction returns an operator that notes the messages that it takes, and a function that notes the
 // end of the action.
-func (o *Operator) recording(ctx context.Context, kind ActionKind, queue string) (_ *Operator, end func(count int, err error)) {
-	if o.dry {
+func (o *Operator) beginAction(ctx context.Context, kind ActionKind, queue string) (_ *Operator, end func(count int, err error)) {
+	if o.dryRun {
 		return o, func(int, error) {}
 	}
 	ctx = deadline.Detach(ctx) // an action that was interrupted is noted too
 	other := *o
-	r := &record{open: func() *journal.Writer { return o.journalWriter(ctx) }, action: journal.Note{
+	r := &actionRecorder{openWriter: func() *journal.Writer { return o.openJournalWriter(ctx) }, action: journal.Note{
 		Kind: journal.Acted, Ref: rand.Text(), Since: time.Now().UnixMilli(), Action: string(kind), Queue: queue,
 		By: o.intent.By, Filter: o.intent.Filter, Comment: o.intent.Note,
 	}}
-	other.record = r
+	other.recorder = r
 	return &other, func(count int, err error) {
-		if err != nil && count == 0 && !r.opened || !r.ready() {
+		if err != nil && count == 0 && !r.opened || !r.ensureWriter() {
 			return
 		}
 		r.action.Count, r.action.Unfinished = max(count, r.action.Count), false
 		if err != nil {
 			r.action.Reason = err.Error()
 		}
-		r.write()
+		r.writeAction()
 		_ = r.writer.Close(ctx) // it reports what it drops
 	}
 }
 
-// noted changes a queue, and notes that.
-func (o *Operator) noted(ctx context.Context, kind ActionKind, queue string, change func(context.Context, string) error) error {
-	if o.dry {
-		return errNoDryRun
+// runQueueAction changes a queue, and notes that.
+func (o *Operator) runQueueAction(ctx context.Context, kind ActionKind, queue string, change func(context.Context, string) error) error {
+	if o.dryRun {
+		return errDryRunUnsupported
 	}
-	_, end := o.recording(ctx, kind, queue)
+	_, end := o.beginAction(ctx, kind, queue)
 	err := change(ctx, queue)
 	if err == nil {
 		end(1, nil)
@@ -154,74 +154,74 @@ func (o *Operator) noted(ctx context.Context, kind ActionKind, queue string, cha
 	return err
 }
 
-// dropping is recording for a drop, which has its own note.
-func (o *Operator) dropping(ctx context.Context, queue, note string) (_ *Operator, end func(count int, err error)) {
-	return o.With(Intent{Note: note}).recording(ctx, ActionDrop, queue)
+// beginDrop is recording for a drop, which has its own note.
+func (o *Operator) beginDrop(ctx context.Context, queue, note string) (_ *Operator, end func(count int, err error)) {
+	return o.With(Intent{Note: note}).beginAction(ctx, ActionDrop, queue)
 }
 
-// journalWriter returns nil if the broker has no journal.
-func (o *Operator) journalWriter(ctx context.Context) *journal.Writer {
-	unnoted := func(err error) {
-		err = fmt.Errorf("ladder: the action was not noted in %s: %w", o.site.Ladder.JournalStream(), err)
+// openJournalWriter returns nil if the broker has no journal.
+func (o *Operator) openJournalWriter(ctx context.Context) *journal.Writer {
+	reportFailure := func(err error) {
+		err = fmt.Errorf("ladder: the action was not noted in %s: %w", o.client.Ladder.JournalStream(), err)
 		if o.intent.Unnoted != nil {
 			o.intent.Unnoted(err)
 			return
 		}
-		o.site.Logger.WarnContext(ctx, "ladder: an action was not noted in the journal", "error", err)
+		o.client.Logger.WarnContext(ctx, "ladder: an action was not noted in the journal", "error", err)
 	}
-	looking, cancel := deadline.Within(ctx, notingTime)
+	checkCtx, cancel := deadline.Within(ctx, journalTimeout)
 	defer cancel()
-	if exists, err := o.site.HasJournal(looking); !exists {
+	if exists, err := o.client.HasJournal(checkCtx); !exists {
 		switch {
-		case o.site.Ladder.Config().Journal:
-			unnoted(cmp.Or(err, noJournal(o.site.Ladder)))
+		case o.client.Ladder.Config().Journal:
+			reportFailure(cmp.Or(err, noJournalError(o.client.Ladder)))
 		case err != nil:
-			unnoted(fmt.Errorf("it is unknown whether the ladder has a journal: %w", err))
+			reportFailure(fmt.Errorf("it is unknown whether the ladder has a journal: %w", err))
 		}
 		return nil
 	}
 	return journal.NewWriter(journal.WriterConfig{ //nolint:contextcheck // it has its own goroutine
-		Transport: &journal.Sender{Stream: o.site.Journal()}, Program: strings.TrimSuffix(o.site.Session.Name, " operate"), Patience: notingTime,
-		Changed: func(error) {}, Dropped: func(_ int, cause error) { unnoted(cause) },
+		Transport: &journal.Sender{Stream: o.client.Journal()}, Program: strings.TrimSuffix(o.client.Session.Name, " operate"), Patience: journalTimeout,
+		Changed: func(error) {}, Dropped: func(_ int, cause error) { reportFailure(cause) },
 	})
 }
 
-// ready reports whether there is a journal. The first call looks for it.
-func (r *record) ready() bool {
+// ensureWriter reports whether there is a journal. The first call looks for it.
+func (r *actionRecorder) ensureWriter() bool {
 	if !r.opened {
-		r.opened, r.writer = true, r.open()
+		r.opened, r.writer = true, r.openWriter()
 	}
 	return r.writer != nil
 }
 
-func (r *record) write() {
+func (r *actionRecorder) writeAction() {
 	r.action.Time = time.Now().UnixMilli()
 	r.writer.Add(&r.action)
 }
 
-// message notes that the action has taken a message. From time to time it also notes the action as
+// recordMessage notes that the action has taken a message. From time to time it also notes the action as
 // unfinished, which leaves a trace if the program is killed.
-func (r *record) message(n journal.Note) {
-	if r == nil || !r.ready() {
+func (r *actionRecorder) recordMessage(n journal.Note) {
+	if r == nil || !r.ensureWriter() {
 		return
 	}
 	r.action.Count++
-	if r.action.Count == 1 || time.Since(instant(r.action.Time)) > 5*time.Second {
+	if r.action.Count == 1 || time.Since(timeFromMillis(r.action.Time)) > 5*time.Second {
 		r.action.Unfinished = true
-		r.write()
+		r.writeAction()
 	}
-	if r.action.Count <= notedMessages {
-		n.Kind, n.By, n.Comment = messageKinds[ActionKind(r.action.Action)], r.action.By, r.action.Comment
+	if r.action.Count <= maxMessageNotes {
+		n.Kind, n.By, n.Comment = noteKindByAction[ActionKind(r.action.Action)], r.action.By, r.action.Comment
 		r.writer.Add(&n)
 	}
 }
 
-// droppedNote returns the note of a message that is deleted from a failed or parking queue.
-func (o *Operator) droppedNote(queue, destination string, raw *amqp.Delivery) journal.Note {
+// newDropNote returns the note of a message that is deleted from a failed or parking queue.
+func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) journal.Note {
 	n := journal.Note{Time: time.Now().UnixMilli(), Queue: strings.TrimSuffix(queue, ladder.FailedQueue("")), Destination: destination, ID: raw.MessageId}
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
-		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.site.Ladder.ParkingQueue() {
+		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
 			n.Again, n.Due = true, journal.Instant(due) // it is a retry, whose wait ends here
 		}
 	}

@@ -33,8 +33,8 @@ type Backlog struct {
 }
 
 const (
-	rateStep   = 5 * time.Second // the broker's shortest
-	rateWindow = 30 * time.Second
+	rateSampleInterval = 5 * time.Second // the broker's shortest
+	rateWindow         = 30 * time.Second
 	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ accepts from 4.2.8 on.
 	maxPatternBytes = 1000
 )
@@ -44,35 +44,35 @@ const (
 // error wraps [ladder.ErrInvalidConfig] if the operator has no ManagementURL.
 func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...string) (map[string]Backlog, error) {
 	switch {
-	case o.site.Management == nil:
+	case o.client.Management == nil:
 		return nil, fmt.Errorf("%w: ManagementURL is empty: only the management API has the past of a queue", ladder.ErrInvalidConfig)
 	case age < 5*time.Minute || age > time.Hour:
 		return nil, fmt.Errorf("%w: age %s: must be from 5m to 1h", ladder.ErrInvalidConfig, age)
 	}
-	step := 2 * rateStep
+	step := 2 * rateSampleInterval
 	if age > 10*time.Minute {
 		step = time.Minute
 	}
 	all := map[string]Backlog{}
 	for _, pattern := range patternsFor(queues) {
-		long, err := o.site.Management.Courses(ctx, o.site.VHost, pattern, age.Truncate(step), step)
+		long, err := o.client.Management.Courses(ctx, o.client.VHost, pattern, age.Truncate(step), step)
 		if err != nil {
 			return nil, err
 		}
-		short, err := o.site.Management.Courses(ctx, o.site.VHost, pattern, rateWindow+rateStep, rateStep)
+		short, err := o.client.Management.Courses(ctx, o.client.VHost, pattern, rateWindow+rateSampleInterval, rateSampleInterval)
 		if err != nil {
 			return nil, err
 		}
 		for _, past := range long {
 			if i := slices.IndexFunc(short, func(c management.Course) bool { return c.Name == past.Name }); i >= 0 && len(past.Messages) > 0 {
-				all[past.Name] = backlogOf(past, short[i], step)
+				all[past.Name] = newBacklog(past, short[i], step)
 			}
 		}
 	}
 	return all, nil
 }
 
-func backlogOf(long, short management.Course, step time.Duration) Backlog {
+func newBacklog(long, short management.Course, step time.Duration) Backlog {
 	b := Backlog{From: time.UnixMilli(long.Messages[0].At), Step: step, Published: short.Published}
 	for _, p := range long.Messages {
 		b.Lengths = append(b.Lengths, p.N)
@@ -80,15 +80,15 @@ func backlogOf(long, short management.Course, step time.Duration) Backlog {
 	if n := len(short.Messages); n > 0 { // in steps of a minute, the last sample can be that old
 		b.Lengths[len(b.Lengths)-1] = short.Messages[n-1].N
 	}
-	from := turningPoint(short.Messages)
-	b.Growth, b.Out = slope(short.Messages, from), max(0, slope(short.Settled, from))
+	from := shrinkStartTime(short.Messages)
+	b.Growth, b.Out = changePerSecond(short.Messages, from), max(0, changePerSecond(short.Settled, from))
 	b.In = max(0, b.Out+b.Growth)
 	return b
 }
 
-// turningPoint returns the time of the greatest length, if the queue has shrunk in each of at least
+// shrinkStartTime returns the time of the greatest length, if the queue has shrunk in each of at least
 // two steps since. The growth before that says nothing about its future. Otherwise it returns 0.
-func turningPoint(lengths []management.Point) int64 {
+func shrinkStartTime(lengths []management.Point) int64 {
 	last := len(lengths) - 2 // as in slope
 	peak := last
 	for peak > 0 && lengths[peak-1].N > lengths[peak].N {
@@ -100,9 +100,9 @@ func turningPoint(lengths []management.Point) int64 {
 	return lengths[peak].At
 }
 
-// slope returns the change in a second, from an instant on. It ignores the last point, which covers a
+// changePerSecond returns the change in a second, from an instant on. It ignores the last point, which covers a
 // part of a step.
-func slope(points []management.Point, from int64) float64 {
+func changePerSecond(points []management.Point, from int64) float64 {
 	for len(points) > 3 && points[0].At < from {
 		points = points[1:]
 	}
@@ -123,5 +123,5 @@ func patternsFor(names []string) (patterns []string) {
 			patterns = append(patterns, quoted)
 		}
 	}
-	return each(patterns, func(names string) string { return "^(" + names + ")$" })
+	return mapSlice(patterns, func(names string) string { return "^(" + names + ")$" })
 }

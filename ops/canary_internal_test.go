@@ -33,7 +33,7 @@ func TestCanaryPassesFiveLevelsByDefault(t *testing.T) {
 		cancel()
 		require.NoError(t, err)
 		assert.Equal(t, c.want, config.MaxDelay, name)
-		probes := (&Operator{site: broker.Client{Ladder: l}}).probes(config)
+		probes := (&Operator{client: broker.Client{Ladder: l}}).planProbes(config)
 		assert.Equal(t, c.hops, slices.MaxFunc(probes, func(a, b Probe) int { return a.Hops - b.Hops }).Hops, name)
 	}
 }

@@ -10,31 +10,31 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// park tests that the parking queue takes a message that no queue is bound for. The broker's confirm
+// testParking tests that the parking queue takes a message that no queue is bound for. The broker's confirm
 // is the proof, so nobody reads the queue. The message expires on arrival, so a crash leaves nothing.
 // It has its own connection, which a queue without a leader or an alarm can block.
-func (c *canary) park(ctx context.Context) pathOutcome {
-	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryPatience))
+func (c *canary) testParking(ctx context.Context) pathOutcome {
+	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
 	defer cancel()
 	var v pathOutcome
-	err := c.site.Connected(ctx, func(s *session.Session) error {
+	err := c.client.Connected(ctx, func(s *session.Session) error {
 		return s.Call(ctx, func() (err error) {
-			v, err = c.parkOn(ctx, s.Channel)
+			v, err = c.publishUnroutable(ctx, s.Channel)
 			return err
 		})
 	})
 	if v == (pathOutcome{}) {
-		return outcomeOfStep("send a message to "+c.site.Ladder.ParkingQueue(), err)
+		return outcomeOfStep("send a message to "+c.client.Ladder.ParkingQueue(), err)
 	}
 	return v
 }
 
-func (c *canary) parkOn(ctx context.Context, ch *amqp.Channel) (pathOutcome, error) {
-	l, queue := c.site.Ladder, c.site.Ladder.ParkingQueue()
+func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathOutcome, error) {
+	l, queue := c.client.Ladder, c.client.Ladder.ParkingQueue()
 	withoutPolicy := pathOutcome{PathSkipped, "ladders of other formats park only after `ladder parking policy --apply`"}
 	state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 	switch {
-	case broker.IsNotFound(err) && !c.site.Format.Parks:
+	case broker.IsNotFound(err) && !c.client.Format.Parks:
 		return withoutPolicy, nil
 	case err != nil:
 		return pathOutcome{}, err
@@ -68,7 +68,7 @@ func (c *canary) parkOn(ctx context.Context, ch *amqp.Channel) (pathOutcome, err
 		return pathOutcome{PathFailed, queue + " refused a message"}, nil
 	case len(returned) == 0: // a return comes before the confirm
 		return pathOutcome{PathPassed, "a message into the parking queue"}, nil
-	case !c.site.Format.Parks:
+	case !c.client.Format.Parks:
 		return withoutPolicy, nil
 	}
 	return pathOutcome{PathFailed, "a message that no queue is bound for did not reach " + queue}, nil

@@ -76,12 +76,12 @@ type pathOutcome struct {
 	detail string
 }
 
-// judge counts the messages that were lost, early, late or doubled, and judges the paths.
-func (c *canary) judge() {
+// completeReport counts the messages that were lost, early, late or doubled, and judges the paths.
+func (c *canary) completeReport() {
 	r := c.report
 	var few, many []Probe
 	for _, p := range r.Probes {
-		if p.Hops < chainLevels {
+		if p.Hops < minChainLevels {
 			few = append(few, p)
 		} else {
 			many = append(many, p)
@@ -101,16 +101,16 @@ func (c *canary) judge() {
 		}
 	}
 	add := func(path Path, v pathOutcome) { r.Paths = append(r.Paths, PathReport{path, v.result, v.detail}) }
-	add(PathLevels, c.judgeProbes(few, fmt.Sprintf("each level up to %02d", bits.Len64(uint64(c.config.MaxDelay/c.site.Ladder.Config().Unit))-1)))
-	add(PathChain, c.judgeChain(many))
-	entry := c.judgeEntry()
+	add(PathLevels, c.evaluateProbes(few, fmt.Sprintf("each level up to %02d", bits.Len64(uint64(c.config.MaxDelay/c.client.Ladder.Config().Unit))-1)))
+	add(PathChain, c.evaluateChain(many))
+	entry := c.evaluateEntry()
 	add(PathEntry, entry)
-	add(PathHolding, c.judgeHolding())
-	add(PathParking, c.judgeParking(entry))
+	add(PathHolding, c.evaluateHolding())
+	add(PathParking, c.evaluateParking(entry))
 }
 
-// fault says what went wrong with a message, or returns "".
-func (c *canary) fault(p Probe) string {
+// describeProblem says what went wrong with a message, or returns "".
+func (c *canary) describeProblem(p Probe) string {
 	switch {
 	case p.Arrived == 0:
 		return "did not arrive"
@@ -124,37 +124,37 @@ func (c *canary) fault(p Probe) string {
 	return ""
 }
 
-// judgeProbes names the first message with a fault.
-func (c *canary) judgeProbes(probes []Probe, tested string) pathOutcome {
+// evaluateProbes names the first message with a fault.
+func (c *canary) evaluateProbes(probes []Probe, tested string) pathOutcome {
 	for _, p := range probes {
-		way := fmt.Sprintf("%d levels", p.Hops)
+		route := fmt.Sprintf("%d levels", p.Hops)
 		if p.Level >= 0 {
-			way = c.site.Ladder.Level(p.Level)
+			route = c.client.Ladder.Level(p.Level)
 		}
-		if fault := c.fault(p); fault != "" {
-			return pathOutcome{PathFailed, fmt.Sprintf("a message of %s through %s %s", p.Delay, cmp.Or(p.Queue, way), fault)}
+		if fault := c.describeProblem(p); fault != "" {
+			return pathOutcome{PathFailed, fmt.Sprintf("a message of %s through %s %s", p.Delay, cmp.Or(p.Queue, route), fault)}
 		}
 	}
 	return pathOutcome{PathPassed, tested}
 }
 
-func (c *canary) judgeChain(probes []Probe) pathOutcome {
-	switch config := c.site.Ladder.Config(); {
-	case config.Levels < chainLevels:
-		return pathOutcome{PathSkipped, fmt.Sprintf("the ladder has fewer than %d levels", chainLevels)}
+func (c *canary) evaluateChain(probes []Probe) pathOutcome {
+	switch config := c.client.Ladder.Config(); {
+	case config.Levels < minChainLevels:
+		return pathOutcome{PathSkipped, fmt.Sprintf("the ladder has fewer than %d levels", minChainLevels)}
 	case len(probes) == 0:
-		return pathOutcome{PathSkipped, fmt.Sprintf("%d levels take %s, but the longest delay to test is %s", chainLevels, chainUnits*config.Unit, c.config.MaxDelay)}
+		return pathOutcome{PathSkipped, fmt.Sprintf("%d levels take %s, but the longest delay to test is %s", minChainLevels, minChainUnits*config.Unit, c.config.MaxDelay)}
 	}
 	longest := slices.MaxFunc(probes, func(a, b Probe) int { return cmp.Compare(a.Hops, b.Hops) })
-	return c.judgeProbes(probes, fmt.Sprintf("one message through %d levels", longest.Hops))
+	return c.evaluateProbes(probes, fmt.Sprintf("one message through %d levels", longest.Hops))
 }
 
-func (c *canary) judgeHolding() pathOutcome {
-	v := c.judgeProbes(c.report.Holding, "each holding queue")
+func (c *canary) evaluateHolding() pathOutcome {
+	v := c.evaluateProbes(c.report.Holding, "each holding queue")
 	switch {
-	case len(c.site.Ladder.HoldingQueues()) == 0:
+	case len(c.client.Ladder.HoldingQueues()) == 0:
 		return pathOutcome{PathSkipped, "classic ladders and those of other formats have no holding queues"}
-	case !c.holds:
+	case !c.holdingSupported:
 		return pathOutcome{PathSkipped, "the broker is older than RabbitMQ 4.4"}
 	case v.result == PathPassed && c.report.HoldingUntested != "":
 		return pathOutcome{PathSkipped, c.report.HoldingUntested}
@@ -162,31 +162,31 @@ func (c *canary) judgeHolding() pathOutcome {
 	return v
 }
 
-func (c *canary) judgeEntry() pathOutcome {
-	switch fault := c.fault(c.retry); {
-	case c.entry.result != PathPassed:
-		return c.entry
-	case fault != "" && c.fault(c.report.Probes[0]) != "":
+func (c *canary) evaluateEntry() pathOutcome {
+	switch fault := c.describeProblem(c.retryProbe); {
+	case c.entrySetup.result != PathPassed:
+		return c.entrySetup
+	case fault != "" && c.describeProblem(c.report.Probes[0]) != "":
 		return pathOutcome{PathSkipped, "its message passes level 00, which has failed"}
 	case fault != "":
 		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " " + fault}
-	case c.rekeyed:
+	case c.retryKeyLost:
 		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " lost its routing key"}
 	}
 	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
 }
 
-// judgeParking joins the two halves of parking. The stray message counts only if the entry works.
-func (c *canary) judgeParking(entry pathOutcome) pathOutcome {
-	switch fault := c.fault(c.stray); {
-	case c.parking.result == PathFailed:
-		return c.parking
+// evaluateParking joins the two halves of parking. The stray message counts only if the entry works.
+func (c *canary) evaluateParking(entry pathOutcome) pathOutcome {
+	switch fault := c.describeProblem(c.strayProbe); {
+	case c.parkingOutcome.result == PathFailed:
+		return c.parkingOutcome
 	case entry.result == PathPassed && fault != "":
 		return pathOutcome{PathFailed, "a dead letter through an alternate exchange " + fault}
-	case entry.result == PathPassed && c.parking.result == PathPassed:
+	case entry.result == PathPassed && c.parkingOutcome.result == PathPassed:
 		return pathOutcome{PathPassed, "a message into the parking queue, and a dead letter through an alternate exchange"}
 	}
-	return c.parking
+	return c.parkingOutcome
 }
 
 // A Probe is one message of a canary.
@@ -206,8 +206,8 @@ type Probe struct {
 	Queue string `json:"queue,omitempty"`
 }
 
-// waits sets the level and the hops of a delay of this many units.
-func (p *Probe) waits(units uint64) {
+// setLevelAndHops sets the level and the hops of a delay of this many units.
+func (p *Probe) setLevelAndHops(units uint64) {
 	p.Hops, p.Level = bits.OnesCount64(units), -1
 	if p.Hops == 1 {
 		p.Level = bits.TrailingZeros64(units)

@@ -33,14 +33,14 @@ func (d *diagnosis) checkDeadLetterKeys() {
 		}
 		why := "Messages that were published to its destinations have only the ladder's routing keys, which differ for each delay and each retry."
 		if !hasDestinations[name] {
-			if why = d.whyKeysAreLost(name, q); why == "" {
+			if why = d.keyLossReason(name, q); why == "" {
 				continue
 			}
 		}
 		d.add(Error, DeadLetterKeyLost, "queue "+name,
 			fmt.Sprintf("It dead-letters to exchange %q with each message's routing keys, and no binding of that exchange matches the keys that the ladder gives to messages. "+
 				"A retry that has no other key is lost if it expires or overflows in this queue. %s", q.Exchange, why),
-			d.giveDeadLetterKey(name, q, exchange))
+			d.deadLetterKeyRemedy(name, q, exchange))
 	}
 }
 
@@ -68,8 +68,8 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 	})
 }
 
-// whyKeysAreLost says why retries cannot carry a routing key that leads to a queue, or "".
-func (d *diagnosis) whyKeysAreLost(queue string, q snapshot.KeyedQueue) string {
+// keyLossReason says why retries cannot carry a routing key that leads to a queue, or "".
+func (d *diagnosis) keyLossReason(queue string, q snapshot.KeyedQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
@@ -80,7 +80,7 @@ func (d *diagnosis) whyKeysAreLost(queue string, q snapshot.KeyedQueue) string {
 	keys := []string{queue}
 	for _, b := range q.Sources {
 		if !ladders[b.Source] {
-			keys = append(keys, withoutWildcards(b.Key, "1"))
+			keys = append(keys, replaceWildcards(b.Key, "1"))
 		}
 	}
 	c := d.ladder.Config()
@@ -92,7 +92,7 @@ func (d *diagnosis) whyKeysAreLost(queue string, q snapshot.KeyedQueue) string {
 	return ""
 }
 
-func withoutWildcards(key, word string) string {
+func replaceWildcards(key, word string) string {
 	words := topic.WordsOf(key)
 	for i := range words {
 		if topic.IsPattern(words[i : i+1]) {
@@ -102,9 +102,9 @@ func withoutWildcards(key, word string) string {
 	return strings.Join(words, ".")
 }
 
-// giveDeadLetterKey is the remedy. Only one policy applies to a queue, so the new one repeats that
+// deadLetterKeyRemedy is the remedy. Only one policy applies to a queue, so the new one repeats that
 // of today.
-func (d *diagnosis) giveDeadLetterKey(queue string, q snapshot.KeyedQueue, e snapshot.DeadLetterExchange) string {
+func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.KeyedQueue, e snapshot.DeadLetterExchange) string {
 	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
 	if len(e.Bindings) == 0 || !d.snapshot.Policies.Seen() {
 		return advice + ". Add dead-letter-routing-key to its policy."
@@ -125,6 +125,6 @@ func (d *diagnosis) giveDeadLetterKey(queue string, q snapshot.KeyedQueue, e sna
 		maps.Copy(p.Definition, present.Definition)
 		p.Priority = present.Priority + 1
 	}
-	p.Definition["dead-letter-routing-key"] = withoutWildcards(binding.Key, "dead")
+	p.Definition["dead-letter-routing-key"] = replaceWildcards(binding.Key, "dead")
 	return advice + ". This policy sends them to " + binding.DestinationType + " " + binding.Destination + ": `" + policy.Command(d.snapshot.VHost, p) + "`"
 }

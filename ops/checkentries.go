@@ -15,19 +15,19 @@ import (
 // checkEntries checks the entry queues and the bindings around them.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
-	ways := map[string][]snapshot.Way{}
+	bindings := map[string][]snapshot.Way{}
 	for _, w := range s.Ways(d.ladder) {
 		if w.DestinationType == "queue" {
-			ways[w.Destination] = append(ways[w.Destination], w)
+			bindings[w.Destination] = append(bindings[w.Destination], w)
 		}
 	}
 	for names, q := range s.Entries.Queues {
-		d.checkRunning("queue "+q.Name, q, blocksLevel)
+		d.checkRunning("queue "+q.Name, q, blocksLevelText)
 		switch queue := s.Behind(names); {
 		case queue == "":
-			d.checkDeadEnd(names)
+			d.checkEntryWithoutTarget(names)
 		case !s.Entries.Switching[names]: // otherwise its bindings change while they are read
-			d.checkDoubles(names, queue, ways[queue])
+			d.checkDuplicateRoutes(names, queue, bindings[queue])
 		}
 	}
 	for names, running := range s.Entries.Switching {
@@ -40,8 +40,8 @@ func (d *diagnosis) checkEntries() {
 	d.checkStuckEntries()
 }
 
-// checkDeadEnd checks an entry that leads to no queue. It is harmless if nothing uses it.
-func (d *diagnosis) checkDeadEnd(names entry.Names) {
+// checkEntryWithoutTarget checks an entry that leads to no queue. It is harmless if nothing uses it.
+func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
 	for _, b := range d.snapshot.Bindings[d.ladder.DeliveryExchange()] {
@@ -61,10 +61,10 @@ func (d *diagnosis) checkDeadEnd(names entry.Names) {
 	}
 }
 
-// checkDoubles finds messages that reach a queue both directly and through its entry.
-func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []snapshot.Way) {
+// checkDuplicateRoutes finds messages that reach a queue both directly and through its entry.
+func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindings []snapshot.Way) {
 	var doubled []string
-	for _, w := range ways {
+	for _, w := range bindings {
 		words := topic.WordsOf(w.Key)
 		retries := names.Address() // those that take the other way
 		if w.Isolated {
@@ -75,7 +75,7 @@ func (d *diagnosis) checkDoubles(names entry.Names, queue string, ways []snapsho
 		case topic.Overlap(words, topic.KeyWords(d.ladder, retries)):
 			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
 				"Bind each destination with `ladder bind`, then delete this binding.")
-		case !w.Isolated && slices.ContainsFunc(ways, func(other snapshot.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !snapshot.IsForRetries(d.ladder, w.Key):
+		case !w.Isolated && slices.ContainsFunc(bindings, func(other snapshot.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !snapshot.IsForRetries(d.ladder, w.Key):
 			doubled = append(doubled, d.destinationOf(&topic.Route{Key: w.Key, Words: words}))
 		}
 	}

@@ -13,7 +13,7 @@ func (d *diagnosis) checkFailedMessages() {
 	consumedQueue := d.snapshot.ConsumedQueues(d.ladder)
 	for _, q := range d.snapshot.Failed.Queues {
 		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
-		if !d.looked[q.Queue] {
+		if !d.checkedQueues[q.Queue] {
 			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
 		}
 		problem, repair := " that consumers have given up on.", "Repair the cause"
@@ -26,7 +26,7 @@ func (d *diagnosis) checkFailedMessages() {
 			name = q.Queue
 		}
 		if n := q.Ready + q.Unacknowledged; n > 0 {
-			d.add(Warning, FailedNotEmpty, object, messages(n)+problem,
+			d.add(Warning, FailedNotEmpty, object, describeCount(n)+problem,
 				commandline.For("failed list", name)+" shows why. "+repair+", then run "+commandline.For("failed replay", name)+
 					". If the consumer has a MaxAge, add --except 'message is too old' to leave out expired messages. "+
 					"To delete messages, run "+

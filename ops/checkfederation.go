@@ -14,21 +14,21 @@ import (
 // federationKeys are the keys with which a policy federates an object.
 var federationKeys = []string{"federation-upstream", "federation-upstream-set"}
 
-// federated has the objects that one policy federates.
-type federated struct {
-	exchanges, queues, failed []string
+// federatedObjects has the objects that one policy federates.
+type federatedObjects struct {
+	exchanges, queues, failedQueues []string
 }
 
 // checkFederation finds policies that federate objects of the ladder, or failed queues.
 func (d *diagnosis) checkFederation() {
-	s, found := d.snapshot, map[string]*federated{}
-	by := func(title string) *federated {
+	s, found := d.snapshot, map[string]*federatedObjects{}
+	by := func(title string) *federatedObjects {
 		if found[title] == nil {
-			found[title] = &federated{}
+			found[title] = &federatedObjects{}
 		}
 		return found[title]
 	}
-	prefixes, failed := d.prefixes(), map[string]bool{}
+	prefixes, failed := d.objectPrefixes(), map[string]bool{}
 	owned := func(name string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
@@ -44,14 +44,14 @@ func (d *diagnosis) checkFederation() {
 		switch values := slices.Concat(s.PolicyValues(q, federationKeys[0]), s.PolicyValues(q, federationKeys[1])); {
 		case len(values) == 0:
 		case failed[name]:
-			by(values[0].Source).failed = append(by(values[0].Source).failed, name)
+			by(values[0].Source).failedQueues = append(by(values[0].Source).failedQueues, name)
 		case owned(name):
 			by(values[0].Source).queues = append(by(values[0].Source).queues, name)
 		}
 	}
 	for title, f := range found {
 		severity, problem := f.describe()
-		d.add(severity, PolicyFederation, title, problem, d.unfederate(title, f.failed))
+		d.add(severity, PolicyFederation, title, problem, d.federationRemedy(title, f.failedQueues))
 	}
 }
 
@@ -59,7 +59,7 @@ func federates(p *policy.Policy) bool {
 	return p != nil && slices.ContainsFunc(federationKeys, func(key string) bool { return p.Definition[key] != nil })
 }
 
-func (f *federated) describe() (Severity, string) {
+func (f *federatedObjects) describe() (Severity, string) {
 	var sentences []string
 	say := func(names []string, format string) {
 		slices.Sort(names)
@@ -69,16 +69,16 @@ func (f *federated) describe() (Severity, string) {
 	}
 	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")
 	say(f.queues, "It federates the queues %s. Reading or moving their messages also takes messages from the upstream broker. Those messages can then be late or early.")
-	say(f.failed, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes messages from the upstream broker.")
+	say(f.failedQueues, "It federates the failed queues %s. Listing, replaying or dropping their messages also takes messages from the upstream broker.")
 	if len(f.exchanges)+len(f.queues) > 0 {
 		return Error, strings.Join(sentences, " ")
 	}
 	return Warning, strings.Join(sentences, " ")
 }
 
-// prefixes returns how the names of the ladder's objects begin. Other formats have two beginnings,
+// objectPrefixes returns how the names of the ladder's objects begin. Other formats have two beginnings,
 // because the objects that park messages keep our names.
-func (d *diagnosis) prefixes() []string {
+func (d *diagnosis) objectPrefixes() []string {
 	ours, theirs := d.ladder.String()+".", d.ladder.DeliveryExchange()
 	for !strings.HasPrefix(d.ladder.Level(0), theirs) {
 		theirs = theirs[:len(theirs)-1]
@@ -89,8 +89,8 @@ func (d *diagnosis) prefixes() []string {
 	return []string{ours, theirs}
 }
 
-// unfederate returns the remedy for a policy that federates the ladder or these failed queues.
-func (d *diagnosis) unfederate(title string, failed []string) string {
+// federationRemedy returns the remedy for a policy that federates the ladder or these failed queues.
+func (d *diagnosis) federationRemedy(title string, failed []string) string {
 	const advice = "Federate only your own exchanges and queues: change the policy's pattern"
 	var all []*policy.Policy
 	if d.snapshot.Policies.Seen() {
@@ -101,7 +101,7 @@ func (d *diagnosis) unfederate(title string, failed []string) string {
 		return advice + " so that it does not match these."
 	}
 	var except []string
-	for _, prefix := range d.prefixes() {
+	for _, prefix := range d.objectPrefixes() {
 		except = append(except, regexp.QuoteMeta(prefix))
 	}
 	for _, name := range failed {

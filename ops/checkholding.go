@@ -15,7 +15,7 @@ func (d *diagnosis) checkHolding() {
 		object := "queue " + name
 		if slices.Contains(d.snapshot.Holding.Blocked, name) {
 			d.add(Error, HoldingBlocked, object,
-				messages(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
+				describeCount(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
 				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A message that took long to reach the broker has the same effect as a wrong clock.")
 		}
 		if d.snapshot.Holding.Consumed[name] {
@@ -35,27 +35,27 @@ func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 		"New messages wait in the levels until it is declared again.", missing)}
 }
 
-// isOrphaned tells whether the ladder is missing, except for holding queues that may have messages.
-func (d *diagnosis) isOrphaned() bool {
-	return d.isMissing() && slices.ContainsFunc(d.snapshot.Holding.Queues, func(name string) bool {
+// hasOrphanedHolding tells whether the ladder is missing, except for holding queues that may have messages.
+func (d *diagnosis) hasOrphanedHolding() bool {
+	return d.isLadderMissing() && slices.ContainsFunc(d.snapshot.Holding.Queues, func(name string) bool {
 		n := d.snapshot.Queue[name].Messages
 		return n == nil || *n > 0
 	})
 }
 
-// checkOrphans reports this ladder and its siblings if only their holding queues are left. The
+// checkOrphanedHolding reports this ladder and its siblings if only their holding queues are left. The
 // commands in its remedies already have the flags of the ladder to repair.
-func (d *diagnosis) checkOrphans() {
+func (d *diagnosis) checkOrphanedHolding() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"
 		if n := d.snapshot.HeldBy(l); n > 0 {
-			content = messages(n)
+			content = describeCount(n)
 		}
 		d.add(Error, HoldingOrphaned, "ladder "+l.String(),
 			"It was removed except for its holding queues, probably by an older version of ladder. "+content+" that cannot be delivered.",
 			commandline.Complete("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
 	}
-	if d.isOrphaned() {
+	if d.hasOrphanedHolding() {
 		add(d.ladder)
 	}
 	for _, sibling := range d.snapshot.Ladders.Siblings {

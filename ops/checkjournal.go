@@ -9,9 +9,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// notesAreLost is the effect of a broken journal. No message is harmed, so all its findings are
+// notesLostText is the effect of a broken journal. No message is harmed, so all its findings are
 // warnings.
-const notesAreLost = " Notes are lost, but messages are not affected."
+const notesLostText = " Notes are lost, but messages are not affected."
 
 // checkJournal checks a journal that exists or is configured.
 func (d *diagnosis) checkJournal() {
@@ -25,17 +25,17 @@ func (d *diagnosis) checkJournal() {
 	}
 	switch {
 	case j.Queue.Name == "":
-		d.add(Warning, JournalMissing, "stream "+name, "It does not exist."+notesAreLost, "Run "+declare+", or start a consumer with Journal: true that is not passive.")
+		d.add(Warning, JournalMissing, "stream "+name, "It does not exist."+notesLostText, "Run "+declare+", or start a consumer with Journal: true that is not passive.")
 	case !j.Exists():
 		d.add(Warning, JournalDifferent, "queue "+name, "It is a "+j.Queue.Type+" queue, not a stream. The journal cannot be read, but messages are not affected.",
 			"Delete the queue if no other program uses it, then run "+declare+".")
 	case !d.checkJournalRuns(): // RabbitMQ 3 can hide the binding meanwhile
 	case j.Exchange.Name == "":
-		d.add(Warning, JournalMissing, "exchange "+name, "It does not exist."+notesAreLost, "Run "+declare+".")
+		d.add(Warning, JournalMissing, "exchange "+name, "It does not exist."+notesLostText, "Run "+declare+".")
 	case j.Exchange.Internal || j.Exchange.Type != "" && j.Exchange.Type != "fanout":
-		d.add(Warning, JournalDifferent, "exchange "+name, "It must be a fanout exchange that is not internal."+notesAreLost, "Delete the exchange, then run "+declare+".")
+		d.add(Warning, JournalDifferent, "exchange "+name, "It must be a fanout exchange that is not internal."+notesLostText, "Delete the exchange, then run "+declare+".")
 	case j.Unbound:
-		d.add(Warning, JournalMissing, bindingObject(d.ladder.Journal().Bindings[0]), "It does not exist."+notesAreLost, "Run "+declare+".")
+		d.add(Warning, JournalMissing, describeBinding(d.ladder.Journal().Bindings[0]), "It does not exist."+notesLostText, "Run "+declare+".")
 	}
 }
 
@@ -45,11 +45,11 @@ func (d *diagnosis) checkJournalRuns() bool {
 	object := "stream " + q.Name
 	switch {
 	case snapshot.LacksMajority(q):
-		d.add(Warning, JournalDown, object, fmt.Sprintf("Only %d of its %d replicas run, which is no majority.", len(q.Online), len(q.Members))+notesAreLost,
+		d.add(Warning, JournalDown, object, fmt.Sprintf("Only %d of its %d replicas run, which is no majority.", len(q.Online), len(q.Members))+notesLostText,
 			"Start the nodes "+strings.Join(broker.MissingFrom(q.Online, q.Members), ", ")+". If they run, read their logs.")
 		return false
 	case s.IsDown(q):
-		d.add(Warning, JournalDown, object, "It does not run."+notesAreLost, "Start all nodes. If they run, read their logs.")
+		d.add(Warning, JournalDown, object, "It does not run."+notesLostText, "Start all nodes. If they run, read their logs.")
 		return false
 	}
 	if lacking := broker.MissingFrom(q.Members, s.Broker.Up); len(q.Members) > 0 && len(lacking) > 0 {

@@ -15,7 +15,7 @@ import (
 // checkPaused reports each paused queue, so that no pause is forgotten.
 func (d *diagnosis) checkPaused() {
 	for names, pause := range d.snapshot.Consumers.Paused {
-		q, about := pause.Queue, aboutPause(pause, time.Now())
+		q, about := pause.Queue, describePause(pause, time.Now())
 		name := cmp.Or(q.Name, names.Target())
 		if name == "" {
 			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
@@ -25,18 +25,18 @@ func (d *diagnosis) checkPaused() {
 		}
 		problem := "It is paused, but does not exist. A new queue with this name would be paused, too." + about
 		if q.Name != "" {
-			problem = "It is paused." + about + " " + pausedState(q) + d.pauseRisks(q)
+			problem = "It is paused." + about + " " + describePausedQueue(q) + d.describePauseRisks(q)
 		}
 		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
 	}
 }
 
-// pauseGrace is how long after its end a pause is overdue. It allows for the broker's five seconds,
+// pauseGracePeriod is how long after its end a pause is overdue. It allows for the broker's five seconds,
 // and for clocks that differ.
-const pauseGrace = time.Minute
+const pauseGracePeriod = time.Minute
 
-// aboutPause says what is known of a pause. Each sentence begins with a space.
-func aboutPause(p snapshot.Pause, now time.Time) string {
+// describePause says what is known of a pause. Each sentence begins with a space.
+func describePause(p snapshot.Pause, now time.Time) string {
 	const layout = "2006-01-02 15:04:05 MST"
 	moment := func(t time.Time) string { return t.UTC().Format(layout) + " (" + commandline.FromNow(t.Sub(now)) + ")" }
 	var about strings.Builder
@@ -45,7 +45,7 @@ func aboutPause(p snapshot.Pause, now time.Time) string {
 	}
 	switch {
 	case p.Until.IsZero():
-	case now.Sub(p.Until) > pauseGrace:
+	case now.Sub(p.Until) > pauseGracePeriod:
 		fmt.Fprintf(&about, " The pause is overdue: it should have ended at %s. Nodes that are down, a changed policy or imported definitions can cause that.",
 			moment(p.Until))
 	default:
@@ -62,10 +62,10 @@ func aboutPause(p snapshot.Pause, now time.Time) string {
 	return about.String()
 }
 
-func pausedState(q management.Queue) string {
+func describePausedQueue(q management.Queue) string {
 	waiting := "Its number of messages is unknown"
 	if q.Ready != nil {
-		waiting = messages(*q.Ready + snapshot.OrZero(q.Unacknowledged))
+		waiting = describeCount(*q.Ready + snapshot.OrZero(q.Unacknowledged))
 	}
 	const why = " A consumer needs up to 20 seconds to notice a pause, and then finishes its messages. Consumers that use another library ignore a pause."
 	switch {
@@ -79,8 +79,8 @@ func pausedState(q management.Queue) string {
 	return fmt.Sprintf("%s, and %d consumers are still subscribed.%s", waiting, *q.Consumers, why)
 }
 
-// pauseRisks says how a queue can lose the messages that wait in it.
-func (d *diagnosis) pauseRisks(q management.Queue) string {
+// describePauseRisks says how a queue can lose the messages that wait in it.
+func (d *diagnosis) describePauseRisks(q management.Queue) string {
 	s := d.snapshot
 	var risks strings.Builder
 	if ttl, ok := s.TTL(q); ok {

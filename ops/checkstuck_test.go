@@ -41,7 +41,7 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		d := diagnosis{ladder: l, snapshot: s}
 		d.checkStuckEntries()
 		require.Len(t, d.findings, c.findings, name)
-		assert.Len(t, d.unseen, c.unseen, name)
+		assert.Len(t, d.unchecked, c.unseen, name)
 		assert.Empty(t, s.Unseen, "a check changes no snapshot")
 		for _, f := range d.findings {
 			assert.Contains(t, f.Remedy, "cannot be raised")

@@ -20,13 +20,13 @@ import (
 
 func isFailedQueue(name string) bool { return strings.HasSuffix(name, ladder.FailedQueue("")) }
 
-// inFailedQueue calls f with the failed queue of a queue, or with the queue itself if that can be a
+// withFailedQueue calls f with the failed queue of a queue, or with the queue itself if that can be a
 // failed queue. f must read with the operator that it gets. If a consumer's queue has no failed
 // queue, f is not called.
 //
-// inFailedQueue fails if the user may not read the failed queue, because then it cannot tell
+// withFailedQueue fails if the user may not read the failed queue, because then it cannot tell
 // whether that exists.
-func (o *Operator) inFailedQueue(ctx context.Context, queue string, f func(o *Operator, queue string) error) error {
+func (o *Operator) withFailedQueue(ctx context.Context, queue string, f func(o *Operator, queue string) error) error {
 	if queue == "" {
 		return fmt.Errorf("%w: the name of the queue is empty", ladder.ErrInvalidConfig)
 	}
@@ -40,16 +40,16 @@ func (o *Operator) inFailedQueue(ctx context.Context, queue string, f func(o *Op
 	var inUse bool
 	var missing error
 	for _, name := range names {
-		use, err := o.useOf(ctx, name)
+		traits, err := o.classifyQueue(ctx, name)
 		if err != nil {
 			return err
 		}
-		if use.live {
+		if traits.isConsumerQueue {
 			inUse = inUse || name == queue
 			continue
 		}
 		reading := *o
-		reading.poll = !use.lasting
+		reading.useBasicGet = !traits.safeToSubscribe
 		missing = f(&reading, name)
 		if name == queue || !errors.Is(missing, ladder.ErrTopologyMissing) {
 			return missing
@@ -61,65 +61,65 @@ func (o *Operator) inFailedQueue(ctx context.Context, queue string, f func(o *Op
 	return missing
 }
 
-// A queueUse says whether and how a queue can be read for failed messages.
-type queueUse struct {
-	live    bool // it is temporary or gets retries, so its messages wait for a consumer
-	lasting bool // it is known to outlast its last consumer
+// A queueTraits says whether and how a queue can be read for failed messages.
+type queueTraits struct {
+	isConsumerQueue bool // it is temporary or gets retries, so its messages wait for a consumer
+	safeToSubscribe bool // it is known to outlast its last consumer
 }
 
-// useOf looks at a queue through the management API, or else through AMQP.
-func (o *Operator) useOf(ctx context.Context, queue string) (use queueUse, err error) {
-	if o.site.OwnsQueue(queue) {
-		return queueUse{lasting: true}, nil
+// classifyQueue looks at a queue through the management API, or else through AMQP.
+func (o *Operator) classifyQueue(ctx context.Context, queue string) (traits queueTraits, err error) {
+	if o.client.OwnsQueue(queue) {
+		return queueTraits{safeToSubscribe: true}, nil
 	}
-	if o.site.Management != nil {
-		use, err = o.askForUse(ctx, queue)
+	if o.client.Management != nil {
+		traits, err = o.classifyQueueByAPI(ctx, queue)
 	}
-	if o.site.Management == nil || err != nil && broker.CanContinueWithoutAPI(ctx, err) {
-		err = o.site.Connected(ctx, func(s *session.Session) error {
+	if o.client.Management == nil || err != nil && broker.CanContinueWithoutAPI(ctx, err) {
+		err = o.client.Connected(ctx, func(s *session.Session) error {
 			facts, _ := declare.Learn(ctx, s, queue, map[string]any{})
-			use.lasting = facts.Arguments != nil && !facts.Temporary
-			use.live = facts.Temporary || declare.LookFor(ctx, s, o.site.Ladder.EntryQueue(queue)) == nil
+			traits.safeToSubscribe = facts.Arguments != nil && !facts.Temporary
+			traits.isConsumerQueue = facts.Temporary || declare.LookFor(ctx, s, o.client.Ladder.EntryQueue(queue)) == nil
 			return ctx.Err()
 		})
 	}
-	if slices.Contains(o.site.FailedQueues, queue) {
-		use.live = false
+	if slices.Contains(o.client.FailedQueues, queue) {
+		traits.isConsumerQueue = false
 	}
-	if err != nil || !use.live || !isFailedQueue(queue) {
-		return use, err
+	if err != nil || !traits.isConsumerQueue || !isFailedQueue(queue) {
+		return traits, err
 	}
 	// Beside the queue "mailer", "mailer.failed" is a failed queue, however it is declared or bound.
-	err = o.site.Connected(ctx, func(s *session.Session) error {
+	err = o.client.Connected(ctx, func(s *session.Session) error {
 		consumed := strings.TrimSuffix(queue, ladder.FailedQueue(""))
-		use.live = consumed == "" || declare.LookFor(ctx, s, consumed) != nil
+		traits.isConsumerQueue = consumed == "" || declare.LookFor(ctx, s, consumed) != nil
 		return ctx.Err()
 	})
-	return use, err
+	return traits, err
 }
 
-// askForUse is the part of useOf that needs the management API.
-func (o *Operator) askForUse(ctx context.Context, queue string) (use queueUse, err error) {
-	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
+// classifyQueueByAPI is the part of classifyQueue that needs the management API.
+func (o *Operator) classifyQueueByAPI(ctx context.Context, queue string) (traits queueTraits, err error) {
+	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
 	if errors.Is(err, management.ErrNotFound) {
-		return use, nil // reading reports that
+		return traits, nil // reading reports that
 	}
 	if err != nil {
-		return use, err
+		return traits, err
 	}
 	s := snapshot.New()
 	if isFailedQueue(queue) {
 		q.Effective = nil // a policy for "^mailer" must not hide the messages of mailer.failed
 	} else {
-		_ = s.Take(ctx, &o.site, snapshot.ReadOverview, snapshot.ReadPolicies) // or the effective definition decides
+		_ = s.Take(ctx, &o.client, snapshot.ReadOverview, snapshot.ReadPolicies) // or the effective definition decides
 	}
-	if use = (queueUse{live: s.IsTemporary(q), lasting: !q.AutoDelete}); use.live {
-		return use, nil
+	if traits = (queueTraits{isConsumerQueue: s.IsTemporary(q), safeToSubscribe: !q.AutoDelete}); traits.isConsumerQueue {
+		return traits, nil
 	}
-	bindings, err := o.site.Management.BindingsTo(ctx, o.site.VHost, queue)
-	use.live = slices.ContainsFunc(bindings, func(b management.Binding) bool {
+	bindings, err := o.client.Management.BindingsTo(ctx, o.client.VHost, queue)
+	traits.isConsumerQueue = slices.ContainsFunc(bindings, func(b management.Binding) bool {
 		_, fromEntry := entry.Parse(b.Source)
 		return fromEntry || b.Source != "" && entry.BindsRetries(b.Key)
 	})
-	return use, err
+	return traits, err
 }

@@ -40,12 +40,12 @@ func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) [
 	}
 	counts := map[key]*Failures{}
 	zone = cmp.Or(zone, time.UTC)
-	for e := range j.selected(q, j.view.All()) {
+	for e := range j.filterEntries(q, j.view.All()) {
 		if e.Kind != journal.Retried && e.Kind != journal.Postponed && e.Kind != journal.Failed {
 			continue
 		}
 		at := time.UnixMilli(e.Time)
-		from := periodOf(at, period, zone)
+		from := periodStart(at, period, zone)
 		k := key{from.UnixMilli(), e.Queue, e.Cause()}
 		f := counts[k]
 		if f == nil {
@@ -81,8 +81,8 @@ func (f *Failures) add(kind journal.Kind, at time.Time) {
 	}
 }
 
-// periodOf returns the beginning of the period that a time is in.
-func periodOf(t time.Time, period time.Duration, zone *time.Location) time.Time {
+// periodStart returns the beginning of the period that a time is in.
+func periodStart(t time.Time, period time.Duration, zone *time.Location) time.Time {
 	if period <= 0 {
 		return time.Time{}
 	}

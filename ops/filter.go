@@ -65,10 +65,10 @@ func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 			at = d.Failure.Last
 		}
 	}
-	if !f.covers(at) {
+	if !f.matchesTime(at) {
 		return false, nil
 	}
-	return f.finds(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination)
+	return f.matchesText(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination)
 }
 
 // Parked reports whether the filter selects a parked message. The time of the message is NotBefore.
@@ -79,22 +79,22 @@ func (f Filter) Parked(p Parked) bool {
 
 // CheckParked is like [Filter.CheckFailed], for a parked message.
 func (f Filter) CheckParked(p Parked) (selected bool, err error) {
-	if !f.covers(p.NotBefore) {
+	if !f.matchesTime(p.NotBefore) {
 		return false, nil
 	}
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
-	return f.finds(m.ContentType, m.ContentEncoding, m.Body, m.Headers, reason, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor)
+	return f.matchesText(m.ContentType, m.ContentEncoding, m.Body, m.Headers, reason, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor)
 }
 
-func (f Filter) covers(t time.Time) bool {
+func (f Filter) matchesTime(t time.Time) bool {
 	if t.IsZero() {
 		return f.Since.IsZero() && f.Until.IsZero()
 	}
 	return (f.Since.IsZero() || !t.Before(f.Since)) && (f.Until.IsZero() || t.Before(f.Until))
 }
 
-func (f Filter) finds(contentType, encoding string, body []byte, headers amqp.Table, reason string, fields ...string) (bool, error) {
+func (f Filter) matchesText(contentType, encoding string, body []byte, headers amqp.Table, reason string, fields ...string) (bool, error) {
 	if isBlank(f.Text) || isBlank(f.Except) {
 		return false, nil
 	}
@@ -103,23 +103,23 @@ func (f Filter) finds(contentType, encoding string, body []byte, headers amqp.Ta
 	}
 	forms, unsearchable := content.Searchable(contentType, encoding, body)
 	if unsearchable == nil {
-		unsearchable = f.doubt(forms[0], headers, reason)
+		unsearchable = f.checkSearchable(forms[0], headers, reason)
 	}
 	fields = append(fields, reason)
-	s, _ := searches.Get().(*search)
-	defer searches.Put(s)
-	if f.Except != "" && s.inMessage(f.Except, forms, headers, fields) {
+	s, _ := searcherPool.Get().(*searcher)
+	defer searcherPool.Put(s)
+	if f.Except != "" && s.matchMessage(f.Except, forms, headers, fields) {
 		return false, nil
 	}
-	found := f.Text == "" || s.inMessage(f.Text, forms, headers, fields)
+	found := f.Text == "" || s.matchMessage(f.Text, forms, headers, fields)
 	if unsearchable != nil && (!found || f.Except != "") {
 		return false, fmt.Errorf("%w: %w", ErrUnsearchable, unsearchable)
 	}
 	return found, nil
 }
 
-// doubt returns why a message with a decoded body can have a text that the search does not find.
-func (f Filter) doubt(body []byte, headers amqp.Table, reason string) error {
+// checkSearchable returns why a message with a decoded body can have a text that the search does not find.
+func (f Filter) checkSearchable(body []byte, headers amqp.Table, reason string) error {
 	if _, cut := session.Cut(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.CutReason)) {
 		return errors.New("it lacks headers that could not be read")
 	}
@@ -131,48 +131,48 @@ func (f Filter) doubt(body []byte, headers amqp.Table, reason string) error {
 
 func isBlank(text string) bool { return text != "" && strings.TrimSpace(text) == "" }
 
-// A search looks for a text. It keeps its buffers from one message to the next.
-type search struct{ wanted, plain, field, unescaped, folded []byte }
+// A searcher looks for a text. It keeps its buffers from one message to the next.
+type searcher struct{ needle, unescapedNeedle, fieldBuf, unescapeBuf, normalizeBuf []byte }
 
-var searches = sync.Pool{New: func() any { return new(search) }}
+var searcherPool = sync.Pool{New: func() any { return new(searcher) }}
 
-func (s *search) inMessage(text string, forms [][]byte, headers amqp.Table, fields []string) bool {
-	s.field = append(s.field[:0], text...)
-	s.wanted, s.plain = appendFolded(s.wanted[:0], s.field), s.plain[:0]
+func (s *searcher) matchMessage(text string, forms [][]byte, headers amqp.Table, fields []string) bool {
+	s.fieldBuf = append(s.fieldBuf[:0], text...)
+	s.needle, s.unescapedNeedle = appendNormalized(s.needle[:0], s.fieldBuf), s.unescapedNeedle[:0]
 	if strings.Contains(text, `\"`) { // it may be copied from a list that quotes bodies
-		s.unescaped = appendUnescaped(s.unescaped[:0], s.field)
-		s.plain = appendFolded(s.plain, s.unescaped)
+		s.unescapeBuf = appendUnescaped(s.unescapeBuf[:0], s.fieldBuf)
+		s.unescapedNeedle = appendNormalized(s.unescapedNeedle, s.unescapeBuf)
 	}
 	for _, field := range fields {
-		if s.field = append(s.field[:0], field...); s.in(s.field) {
+		if s.fieldBuf = append(s.fieldBuf[:0], field...); s.matchField(s.fieldBuf) {
 			return true
 		}
 	}
 	for name, value := range headers {
-		if !wire.IsReserved(name) && s.inHeader(name, value) {
+		if !wire.IsReserved(name) && s.matchHeader(name, value) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(forms, s.in)
+	return slices.ContainsFunc(forms, s.matchField)
 }
 
-func (s *search) inHeader(name string, value any) bool {
+func (s *searcher) matchHeader(name string, value any) bool {
 	switch value := value.(type) {
 	case amqp.Table:
 		for inner, element := range value {
-			if s.inHeader(inner, element) {
+			if s.matchHeader(inner, element) {
 				return true
 			}
 		}
 	case []any:
 		for _, element := range value {
-			if s.inHeader(name, element) {
+			if s.matchHeader(name, element) {
 				return true
 			}
 		}
 	}
-	s.field = appendValue(append(append(s.field[:0], name...), ':'), value)
-	return s.in(s.field)
+	s.fieldBuf = appendValue(append(append(s.fieldBuf[:0], name...), ':'), value)
+	return s.matchField(s.fieldBuf)
 }
 
 // appendValue appends the value of a header as text, unless it is a table or a list.
@@ -192,24 +192,24 @@ func appendValue(to []byte, value any) []byte {
 	return fmt.Append(to, value)
 }
 
-// in searches a field as it is, then without JSON escapes. C:\new must be found in plain text too.
-func (s *search) in(field []byte) bool {
-	s.folded = appendFolded(s.folded[:0], field)
-	if bytes.Contains(s.folded, s.wanted) || len(s.plain) > 0 && bytes.Contains(s.folded, s.plain) {
+// matchField searches a field as it is, then without JSON escapes. C:\new must be found in plain text too.
+func (s *searcher) matchField(field []byte) bool {
+	s.normalizeBuf = appendNormalized(s.normalizeBuf[:0], field)
+	if bytes.Contains(s.normalizeBuf, s.needle) || len(s.unescapedNeedle) > 0 && bytes.Contains(s.normalizeBuf, s.unescapedNeedle) {
 		return true
 	}
 	if bytes.IndexByte(field, '\\') < 0 {
 		return false
 	}
-	s.unescaped = appendUnescaped(s.unescaped[:0], field)
-	s.folded = appendFolded(s.folded[:0], s.unescaped)
-	return bytes.Contains(s.folded, s.wanted)
+	s.unescapeBuf = appendUnescaped(s.unescapeBuf[:0], field)
+	s.normalizeBuf = appendNormalized(s.normalizeBuf[:0], s.unescapeBuf)
+	return bytes.Contains(s.normalizeBuf, s.needle)
 }
 
-// appendFolded appends a text in the form that a [Filter] compares. Letters are in lower case, and
+// appendNormalized appends a text in the form that a [Filter] compares. Letters are in lower case, and
 // a run of white space is one space. JSON's punctuation gets a space on each side. Dropping those
 // spaces instead would keep a search for " 17" from finding "a: 17".
-func appendFolded(to, text []byte) []byte {
+func appendNormalized(to, text []byte) []byte {
 	for i := 0; i < len(text); {
 		r, size := rune(text[i]), 1
 		if r >= utf8.RuneSelf {
@@ -253,12 +253,12 @@ func appendUnescaped(to, text []byte) []byte {
 
 // unescape decodes the escape at the start of a text. A backslash that starts none is itself.
 func unescape(text []byte) (r rune, size int) {
-	if first, ok := codeUnit(text); ok {
-		second, _ := codeUnit(text[codeUnitSize:])
+	if first, ok := parseUnicodeEscape(text); ok {
+		second, _ := parseUnicodeEscape(text[unicodeEscapeLen:])
 		if pair := utf16.DecodeRune(first, second); pair != utf8.RuneError {
-			return pair, 2 * codeUnitSize
+			return pair, 2 * unicodeEscapeLen
 		}
-		return first, codeUnitSize
+		return first, unicodeEscapeLen
 	}
 	if len(text) > 1 {
 		if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
@@ -268,15 +268,15 @@ func unescape(text []byte) (r rune, size int) {
 	return '\\', 1
 }
 
-const codeUnitSize = len(`\u00fc`)
+const unicodeEscapeLen = len(`\u00fc`)
 
-// codeUnit decodes an escape such as \u00fc at the start of a text.
-func codeUnit(text []byte) (rune, bool) {
-	if len(text) < codeUnitSize || text[0] != '\\' || text[1] != 'u' {
+// parseUnicodeEscape decodes an escape such as \u00fc at the start of a text.
+func parseUnicodeEscape(text []byte) (rune, bool) {
+	if len(text) < unicodeEscapeLen || text[0] != '\\' || text[1] != 'u' {
 		return 0, false
 	}
 	var unit [2]byte
-	if _, err := hex.Decode(unit[:], text[2:codeUnitSize]); err != nil {
+	if _, err := hex.Decode(unit[:], text[2:unicodeEscapeLen]); err != nil {
 		return 0, false
 	}
 	return rune(unit[0])<<8 | rune(unit[1]), true

@@ -18,27 +18,27 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// isolateNewcomers isolates the queues that are not bound yet, if they can refuse messages or if
+// isolateUnboundQueues isolates the queues that are not bound yet, if they can refuse messages or if
 // the ladder isolates all queues. Call it before binding them: no message is then on its way. It
 // only logs a failure, and leaves time for the binding.
-func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, queues ...string) {
-	queues = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), o.site.OwnsQueue)
-	if !broker.HasEntries(o.site.Ladder) || len(queues) == 0 {
+func (o *Operator) isolateUnboundQueues(ctx context.Context, s *session.Session, queues ...string) {
+	queues = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), o.client.OwnsQueue)
+	if !broker.HasEntries(o.client.Ladder) || len(queues) == 0 {
 		return
 	}
-	if o.site.Management == nil {
+	if o.client.Management == nil {
 		// AMQP shows no bindings. If a program binds the queue itself, isolating doubles messages.
-		o.warnNotIsolated(ctx, o.rejectingByArguments(ctx, s, queues), errors.New("the management URL is missing"))
+		o.warnNotIsolated(ctx, o.findRejectingQueuesByAMQP(ctx, s, queues), errors.New("the management URL is missing"))
 		return
 	}
 	// A user who may not look for the mark could not isolate a queue either.
-	all, _ := entry.AllIsolated(o.site.Ladder.String()).Exists(ctx, s, false)
+	all, _ := entry.AllIsolated(o.client.Ladder.String()).Exists(ctx, s, false)
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	rejecting, ordinary, err := o.newcomers(ctx, queues)
+	rejecting, ordinary, err := o.findUnboundQueues(ctx, queues)
 	if err != nil {
 		o.warnNotIsolated(ctx, queues, err)
 		return
@@ -57,20 +57,20 @@ func (o *Operator) isolateNewcomers(ctx context.Context, s *session.Session, que
 
 func (o *Operator) warnNotIsolated(ctx context.Context, queues []string, err error) {
 	if err != nil && len(queues) > 0 {
-		program := suggest.Program{Flags: commandline.Flags(o.site.Ladder)}
-		if o.site.Management == nil {
+		program := suggest.Program{Flags: commandline.Flags(o.client.Ladder)}
+		if o.client.Management == nil {
 			program.Flags += "--management-url <URL> "
 		}
-		o.site.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
+		o.client.Logger.WarnContext(ctx, "ladder: isolating failed; queues that are not isolated delay others while they are full or down",
 			"queues", broker.Some(queues), "error", err, suggest.Key, program.Command("isolate", queues...))
 	}
 }
 
-// newcomers returns the queues that exist, can be isolated and have no binding to the ladder.
-func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, ordinary []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, o.site.Session.DialTimeout/4)
+// findUnboundQueues returns the queues that exist, can be isolated and have no binding to the ladder.
+func (o *Operator) findUnboundQueues(ctx context.Context, queues []string) (rejecting, ordinary []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, o.client.Session.DialTimeout/4)
 	defer cancel()
-	bindings, err := o.site.Management.BindingsFrom(ctx, o.site.VHost, o.site.Ladder.DeliveryExchange())
+	bindings, err := o.client.Management.BindingsFrom(ctx, o.client.VHost, o.client.Ladder.DeliveryExchange())
 	if errors.Is(err, management.ErrNotFound) {
 		return nil, nil, nil // binding reports that
 	} else if err != nil {
@@ -84,7 +84,7 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 	if len(unbound) == 0 {
 		return nil, nil, nil
 	}
-	s, err := snapshot.ReadSettings(ctx, &o.site, unbound)
+	s, err := snapshot.ReadSettings(ctx, &o.client, unbound)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -100,20 +100,20 @@ func (o *Operator) newcomers(ctx context.Context, queues []string) (rejecting, o
 	return rejecting, ordinary, nil
 }
 
-// rejectingByArguments returns the queues that are not isolated although AMQP shows that they can
+// findRejectingQueuesByAMQP returns the queues that are not isolated although AMQP shows that they can
 // refuse messages. It shows neither policies nor bindings.
-func (o *Operator) rejectingByArguments(ctx context.Context, s *session.Session, queues []string) []string {
+func (o *Operator) findRejectingQueuesByAMQP(ctx context.Context, s *session.Session, queues []string) []string {
 	return slices.DeleteFunc(queues, func(queue string) bool {
 		facts, _ := declare.Learn(ctx, s, queue, declare.ConsumerArguments(string(ladder.Quorum), nil))
-		return !binder.Rejects(facts.Arguments) || o.isMarked(ctx, s, queue)
+		return !binder.Rejects(facts.Arguments) || o.hasIsolationMarker(ctx, s, queue)
 	})
 }
 
-// isMarked reports whether the user can see that a queue is marked as isolated.
-func (o *Operator) isMarked(ctx context.Context, s *session.Session, queue string) bool {
-	if !broker.HasEntries(o.site.Ladder) {
+// hasIsolationMarker reports whether the user can see that a queue is marked as isolated.
+func (o *Operator) hasIsolationMarker(ctx context.Context, s *session.Session, queue string) bool {
+	if !broker.HasEntries(o.client.Ladder) {
 		return false
 	}
-	marked, _ := entry.Of(o.site.Ladder.String(), queue).Isolated().Exists(ctx, s, false)
+	marked, _ := entry.Of(o.client.Ladder.String(), queue).Isolated().Exists(ctx, s, false)
 	return marked
 }

@@ -21,19 +21,19 @@ const sampleSize = 5
 
 // sampleParked reads a sample of the parked messages, unless that can drop or hide them.
 func (o *Operator) sampleParked(ctx context.Context, s *snapshot.Snapshot, into parkedSamples) error {
-	name := o.site.Ladder.ParkingQueue()
+	name := o.client.Ladder.ParkingQueue()
 	const what = "a sample of the parked messages: "
 	switch {
 	case s.Depths.Ready[name] == 0:
 		return nil
-	case !s.Managed && o.site.Ladder.Config().QueueType == ladder.Quorum:
+	case !s.Managed && o.client.Ladder.Config().QueueType == ladder.Quorum:
 		s.Unseen = append(s.Unseen, what+"the queue may have a delivery limit, which only the management API shows, and each look would count")
 		return nil
 	case s.Managed && s.ReadingHarms(s.Queue[name]):
 		s.Unseen = append(s.Unseen, what+"the queue has a delivery limit or a delayed retry, so a look could drop or hide messages")
 		return nil
 	}
-	sample, err := o.unguarded().ListParked(ctx, sampleSize)
+	sample, err := o.withoutManagementAPI().ListParked(ctx, sampleSize)
 	if err != nil && ctx.Err() == nil {
 		s.Unseen = append(s.Unseen, what+err.Error())
 		return nil
@@ -56,29 +56,29 @@ func (o *Operator) sampleSiblings(ctx context.Context, s *snapshot.Snapshot, int
 	}
 }
 
-// lookForEarlierMessages finds out whether a message still waits that was published before the
+// detectMessagesFromBeforeRestart finds out whether a message still waits that was published before the
 // broker started. It reads only the first message of each level, which has been there longest.
-func (o *Operator) lookForEarlierMessages(ctx context.Context, s *snapshot.Snapshot) error {
-	if s.Broker.Started.IsZero() || !o.site.Format.Dated {
+func (o *Operator) detectMessagesFromBeforeRestart(ctx context.Context, s *snapshot.Snapshot) error {
+	if s.Broker.Started.IsZero() || !o.client.Format.Dated {
 		return nil
 	}
-	return o.site.Connected(ctx, func(with *session.Session) error {
-		for k := range o.site.Ladder.Config().Levels {
-			name := o.site.Ladder.Level(k)
+	return o.client.Connected(ctx, func(conn *session.Session) error {
+		for k := range o.client.Ladder.Config().Levels {
+			name := o.client.Ladder.Level(k)
 			if s.Broker.Waited || s.Depths.Ready[name] == 0 || s.ReadingHarms(s.Queue[name]) {
 				continue
 			}
-			if err := o.unguarded().readQueueOn(ctx, with, name, func(r *reader.Reader) error {
+			if err := o.withoutManagementAPI().readQueueInSession(ctx, conn, name, func(r *reader.Reader) error {
 				r.Most = 1
 				raw, ok, err := r.Next(ctx)
 				if !ok || err != nil {
 					return err
 				}
 				r.Keep(raw)
-				d := o.site.Ladder.ParseDelivery(raw)
-				units, _, err := o.site.Ladder.ParseKey(raw.RoutingKey)
+				d := o.client.Ladder.ParseDelivery(raw)
+				units, _, err := o.client.Ladder.ParseKey(raw.RoutingKey)
 				if err == nil && units > 0 && !d.NotBefore.IsZero() {
-					latest := d.NotBefore.Add(-time.Duration(units-1) * o.site.Ladder.Config().Unit) // delays are rounded up to units
+					latest := d.NotBefore.Add(-time.Duration(units-1) * o.client.Ladder.Config().Unit) // delays are rounded up to units
 					// With slack, a message waits longer than it must. Its timestamp can be from an
 					// earlier publish. So both must be before the start.
 					before := s.Broker.Started.Add(-broker.StatisticsAge)

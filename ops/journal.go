@@ -28,24 +28,24 @@ type Journal struct {
 	// Skipped is the number of notes that this version does not understand.
 	Skipped int `json:"skipped"`
 
-	view      *journalindex.View
-	since     time.Time
-	allowance time.Duration
+	view         *journalindex.View
+	since        time.Time
+	overdueAfter time.Duration
 }
 
-func (r *JournalReader) journalAt(at time.Time) *Journal {
-	j := &Journal{At: at, view: r.book.View(), since: r.since, allowance: r.allowance + r.site.Ladder.Config().Unit}
+func (r *JournalReader) newJournal(at time.Time) *Journal {
+	j := &Journal{At: at, view: r.index.View(), since: r.since, overdueAfter: r.overdueAfter + r.client.Ladder.Config().Unit}
 	for _, gap := range j.view.Gaps {
 		j.Dropped, j.Skipped = j.Dropped+gap.Dropped, j.Skipped+gap.Skipped
 	}
 	if r.trimmed {
 		j.From = at
 		for e := range j.view.All() {
-			j.From = instant(e.Time)
+			j.From = timeFromMillis(e.Time)
 			break
 		}
 		for _, e := range j.view.Events {
-			j.From = instant(min(j.From.UnixMilli(), e.Time))
+			j.From = timeFromMillis(min(j.From.UnixMilli(), e.Time))
 		}
 	}
 	return j
@@ -104,12 +104,12 @@ type Note struct {
 
 func noteOf(e *journalindex.Entry) Note {
 	return Note{
-		Time: instant(e.Time), Kind: NoteKind(e.Kind), Queue: e.Queue, Destination: e.Destination, MessageID: string(e.ID), Attempt: e.Attempt,
-		Reason: e.Reason(), Cause: e.Cause(), Due: instant(e.Due), Next: instant(e.Next), By: e.By, Program: e.Program,
+		Time: timeFromMillis(e.Time), Kind: NoteKind(e.Kind), Queue: e.Queue, Destination: e.Destination, MessageID: string(e.ID), Attempt: e.Attempt,
+		Reason: e.Reason(), Cause: e.Cause(), Due: timeFromMillis(e.Due), Next: timeFromMillis(e.Next), By: e.By, Program: e.Program,
 	}
 }
 
-func instant(ms int64) time.Time {
+func timeFromMillis(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
 	}
@@ -120,8 +120,8 @@ func instant(ms int64) time.Time {
 // It lacks a retry that has waited longer than the stream keeps notes.
 func (j *Journal) Retries(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
-		overdue := j.At.Add(-j.allowance).UnixMilli()
-		waiting := j.selected(q, j.view.Waiting(j.At.UnixMilli()))
+		overdue := j.At.Add(-j.overdueAfter).UnixMilli()
+		waiting := j.filterEntries(q, j.view.Waiting(j.At.UnixMilli()))
 		for e := range j.view.Sorted(waiting, func(e *journalindex.Entry) int64 { return e.Next }) {
 			n := noteOf(e)
 			n.Overdue = e.Next+int64(e.Slack*float64(e.Next-e.Time)) < overdue
@@ -135,7 +135,7 @@ func (j *Journal) Retries(q Query) iter.Seq[Note] {
 // History yields the notes about messages, the oldest first.
 func (j *Journal) History(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
-		for e := range j.view.Sorted(j.selected(q, j.view.All()), func(e *journalindex.Entry) int64 { return e.Time }) {
+		for e := range j.view.Sorted(j.filterEntries(q, j.view.All()), func(e *journalindex.Entry) int64 { return e.Time }) {
 			if !yield(noteOf(e)) {
 				return
 			}
@@ -157,19 +157,19 @@ type Hold struct {
 func (j *Journal) Holds(q Query) []Hold {
 	byQueue := map[string]Hold{}
 	for _, e := range j.events(journal.Holding) {
-		if j.At.Sub(instant(e.Time)) > 3*journal.HoldingEvery {
+		if j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingEvery {
 			continue
 		}
 		h := byQueue[e.Queue]
 		if h.Consumers == 0 {
-			h = Hold{Queue: e.Queue, Since: instant(e.Since), Reason: e.Reason}
+			h = Hold{Queue: e.Queue, Since: timeFromMillis(e.Since), Reason: e.Reason}
 		}
 		h.Consumers++
 		byQueue[e.Queue] = h
 	}
 	holds := slices.SortedFunc(maps.Values(byQueue), func(a, b Hold) int { return cmp.Compare(a.Queue, b.Queue) })
 	return slices.DeleteFunc(holds, func(h Hold) bool {
-		return len(q.MessageIDs) > 0 || !q.hasQueue(h.Queue) || !q.passes(h.Since, h.Reason, h.Queue)
+		return len(q.MessageIDs) > 0 || !q.matchesQueue(h.Queue) || !q.matchesFilters(h.Since, h.Reason, h.Queue)
 	})
 }
 
@@ -179,10 +179,10 @@ func (j *Journal) Actions(q Query) []Action {
 	var all []Action
 	for _, e := range j.events(journal.Acted) {
 		a := Action{
-			Time: instant(e.Since), Kind: ActionKind(e.Action), Queue: e.Queue, By: e.By, Filter: e.Filter, Note: e.Comment,
+			Time: timeFromMillis(e.Since), Kind: ActionKind(e.Action), Queue: e.Queue, By: e.By, Filter: e.Filter, Note: e.Comment,
 			Count: e.Count, Error: e.Reason, Unfinished: e.Unfinished, Program: e.Program,
 		}
-		if !a.Time.Before(j.since) && q.selectsAction(a) {
+		if !a.Time.Before(j.since) && q.matchesAction(a) {
 			all = append(all, a)
 		}
 	}

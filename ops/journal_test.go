@@ -20,7 +20,7 @@ func before(d time.Duration) int64 { return noon.Add(-d).UnixMilli() }
 func journalOf(notes ...journal.Note) *Journal {
 	var book journalindex.Index
 	book.Add(&journal.Batch{Header: journal.Header{Slack: 0.1}, Notes: notes})
-	return &Journal{At: noon, view: book.View(), allowance: time.Minute}
+	return &Journal{At: noon, view: book.View(), overdueAfter: time.Minute}
 }
 
 func TestRetriesAreOverdueAfterSlackAndAllowance(t *testing.T) {
@@ -87,7 +87,7 @@ func TestTheHoldOfAKilledConsumerEnds(t *testing.T) {
 		hold(journal.Holding, "second", time.Minute, time.Minute),
 		hold(journal.Holding, "first", 9*time.Minute, 9*time.Minute), hold(journal.Holding, "first", 9*time.Minute, time.Minute),
 	)
-	assert.Equal(t, []Hold{{Queue: "hooks", Since: instant(before(9 * time.Minute)), Reason: "first", Consumers: 2}}, j.Holds(Query{}))
+	assert.Equal(t, []Hold{{Queue: "hooks", Since: timeFromMillis(before(9 * time.Minute)), Reason: "first", Consumers: 2}}, j.Holds(Query{}))
 }
 
 func TestActionsAreFoundByWholeIdentifiers(t *testing.T) {

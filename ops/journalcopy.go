@@ -20,21 +20,21 @@ import (
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {
-	if o.dry || to != nil && to.dry {
-		return 0, errNoDryRun
+	if o.dryRun || to != nil && to.dryRun {
+		return 0, errDryRunUnsupported
 	}
 	if to == nil {
 		return 0, fmt.Errorf("%w: the ladder to copy the journal to is nil", ladder.ErrInvalidConfig)
 	}
-	c, err := change.NewJournalCopy(ctx, &to.site)
+	c, err := change.NewJournalCopy(ctx, &to.client)
 	if errors.Is(err, broker.ErrNoStream) {
-		return 0, noJournal(to.site.Ladder)
+		return 0, noJournalError(to.client.Ladder)
 	}
 	if err != nil {
 		return 0, err
 	}
-	if err = c.From(ctx, &o.site); errors.Is(err, broker.ErrNoStream) {
-		err = noJournal(o.site.Ladder)
+	if err = c.From(ctx, &o.client); errors.Is(err, broker.ErrNoStream) {
+		err = noJournalError(o.client.Ladder)
 	}
 	return c.Copied, err
 }

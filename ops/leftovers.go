@@ -27,11 +27,11 @@ type Cleaned struct {
 // It needs the management API, [OperatorPermissions], and configure and read permission for the
 // failed queues. With an error, it also returns the objects that it has deleted before.
 func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
-	if o.dry {
-		return Cleaned{}, errNoDryRun
+	if o.dryRun {
+		return Cleaned{}, errDryRunUnsupported
 	}
-	c := &change.Cleanup{Client: &o.site, Queues: []string{}, Exchanges: []string{}}
-	err := change.RequireStatistics(ctx, &o.site)
+	c := &change.Cleanup{Client: &o.client, Queues: []string{}, Exchanges: []string{}}
+	err := change.RequireStatistics(ctx, &o.client)
 	if err == nil {
 		err = c.Run(ctx)
 	}

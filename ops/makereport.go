@@ -14,32 +14,32 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// report diagnoses a snapshot, and makes its report.
-func (o *Operator) report(s *snapshot.Snapshot) *Report {
-	r := o.reportWith(s, diagnose(o.site.Ladder, s, o.config.Destinations, o.config.Allowance))
-	r.Notes = append(legacyNotes(s), holdingNotes(o.site.Ladder, s)...)
+// diagnoseAndReport diagnoses a snapshot, and makes its report.
+func (o *Operator) diagnoseAndReport(s *snapshot.Snapshot) *Report {
+	r := o.buildReport(s, diagnose(o.client.Ladder, s, o.config.Destinations, o.config.Allowance))
+	r.Notes = append(legacyNotes(s), holdingNotes(o.client.Ladder, s)...)
 	return r
 }
 
-// reportWith makes the report of a snapshot and a verdict on it.
-func (o *Operator) reportWith(s *snapshot.Snapshot, v verdict) *Report {
+// buildReport makes the report of a snapshot and a verdict on it.
+func (o *Operator) buildReport(s *snapshot.Snapshot, v checkResults) *Report {
 	r := &Report{
-		Ladder: o.site.Ladder.String(), VHost: o.site.VHost, Taken: s.At,
+		Ladder: o.client.Ladder.String(), VHost: o.client.VHost, Taken: s.At,
 		Broker:       Broker{Version: s.Broker.Version, Cluster: s.Broker.Cluster, FeatureFlags: s.Broker.Flags},
-		Parking:      Parking{Queue: o.site.Ladder.ParkingQueue()},
-		Siblings:     each(s.Ladders.Siblings, reportSibling),
-		FailedQueues: each(s.Failed.Queues, func(q snapshot.FailedQueue) FailedQueue { return FailedQueue(q) }),
+		Parking:      Parking{Queue: o.client.Ladder.ParkingQueue()},
+		Siblings:     mapSlice(s.Ladders.Siblings, reportSibling),
+		FailedQueues: mapSlice(s.Failed.Queues, func(q snapshot.FailedQueue) FailedQueue { return FailedQueue(q) }),
 		Queues:       o.reportQueues(s),
 		Journal:      reportJournal(s),
 		Findings:     v.findings,
-		Unseen:       slices.Concat(s.Unseen, v.unseen),
+		Unseen:       slices.Concat(s.Unseen, v.unchecked),
 		Uncounted:    s.Depths.Uncounted,
 	}
 	r.Parking.Ready, r.Parking.Exists = s.Depth(r.Parking.Queue)
 	r.Parking.Unacknowledged = s.Taken(r.Parking.Queue)
 	parking, seen := s.Queue[r.Parking.Queue]
-	r.Parking.Limited = s.ReadingHarms(parking) || !seen && o.site.Ladder.Config().QueueType == ladder.Quorum
-	for k := range o.site.Ladder.Config().Levels {
+	r.Parking.Limited = s.ReadingHarms(parking) || !seen && o.client.Ladder.Config().QueueType == ladder.Quorum
+	for k := range o.client.Ladder.Config().Levels {
 		level := o.reportLevel(s, v, k)
 		r.Levels = append(r.Levels, level)
 		r.Waiting += snapshot.OrZero(level.Ready) + level.Unacknowledged + snapshot.OrZero(level.DeadLettering)
@@ -61,11 +61,11 @@ func (o *Operator) reportWith(s *snapshot.Snapshot, v verdict) *Report {
 	return r
 }
 
-func (o *Operator) reportLevel(s *snapshot.Snapshot, v verdict, k int) Level {
-	name := o.site.Ladder.Level(k)
+func (o *Operator) reportLevel(s *snapshot.Snapshot, v checkResults, k int) Level {
+	name := o.client.Ladder.Level(k)
 	q := s.Queue[name]
 	level := Level{
-		K: k, Queue: name, Wait: o.site.Ladder.Config().Unit << k, Unacknowledged: s.Unacknowledged(name),
+		K: k, Queue: name, Wait: o.client.Ladder.Config().Unit << k, Unacknowledged: s.Unacknowledged(name),
 		DeadLettering: q.DeadLettering, Stuck: v.stuck[name], Leader: cmp.Or(q.Leader, q.Node), Members: q.Members, Online: q.Online,
 	}
 	level.Ready, level.Exists = s.Depth(name)
@@ -78,7 +78,7 @@ func (o *Operator) reportLevel(s *snapshot.Snapshot, v verdict, k int) Level {
 	return level
 }
 
-func reportHolding(s *snapshot.Snapshot, v verdict, name string) HoldingQueue {
+func reportHolding(s *snapshot.Snapshot, v checkResults, name string) HoldingQueue {
 	q := s.Queue[name]
 	h := HoldingQueue{
 		Queue: name, Messages: q.Messages, Delayed: q.Delayed,
@@ -107,9 +107,9 @@ func (o *Operator) reportDestinations(s *snapshot.Snapshot) []Destination {
 		return nil
 	}
 	all := []Destination{}
-	for _, b := range s.Ways(o.site.Ladder) {
+	for _, b := range s.Ways(o.client.Ladder) {
 		d := Destination{Key: b.Key, Target: b.Destination, ToExchange: b.DestinationType == "exchange", Isolated: b.Isolated}
-		if rest, ok := topic.DestinationIn(o.site.Ladder, topic.WordsOf(b.Key)); ok {
+		if rest, ok := topic.DestinationIn(o.client.Ladder, topic.WordsOf(b.Key)); ok {
 			d.Destination = strings.Join(rest, ".")
 		}
 		if q, ok := s.Queue[b.Destination]; ok && !d.ToExchange {
@@ -122,8 +122,8 @@ func (o *Operator) reportDestinations(s *snapshot.Snapshot) []Destination {
 }
 
 func (o *Operator) reportQueues(s *snapshot.Snapshot) []ConsumerQueue {
-	return each(s.Consumers.Queues, func(q management.Queue) ConsumerQueue {
-		pause, paused := s.Consumers.Paused[entry.Of(o.site.Ladder.String(), q.Name)]
+	return mapSlice(s.Consumers.Queues, func(q management.Queue) ConsumerQueue {
+		pause, paused := s.Consumers.Paused[entry.Of(o.client.Ladder.String(), q.Name)]
 		return ConsumerQueue{
 			Queue: q.Name, Ready: q.Ready, Unacknowledged: q.Unacknowledged, Consumers: q.Consumers,
 			Paused: paused, PausedSince: pause.Since, PausedUntil: pause.Until, PausedBy: pause.By, PauseNote: pause.Note,
@@ -146,8 +146,8 @@ func reportSibling(s snapshot.Sibling) Sibling {
 	return Sibling{Name: s.Ladder.String(), Ladder: s.Ladder, Parking: parking, Waiting: s.Waiting}
 }
 
-// each converts a slice. It keeps nil and empty apart, as JSON does.
-func each[A, B any](from []A, convert func(A) B) []B {
+// mapSlice converts a slice. It keeps nil and empty apart, as JSON does.
+func mapSlice[A, B any](from []A, convert func(A) B) []B {
 	if from == nil {
 		return nil
 	}

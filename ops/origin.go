@@ -15,15 +15,15 @@ import (
 
 // This file finds where a failed message comes from, and what it was like there.
 
-// origin returns the queue that a message failed in before it came to queue in, or "" if nothing
+// originQueue returns the queue that a message failed in before it came to queue in, or "" if nothing
 // reliable names one. A publisher can forge headers. On RabbitMQ 3 it can also forge entries of
 // x-death, but not the first entry of a message that was dead-lettered.
-func (o *Operator) origin(in string, raw amqp.Delivery) string {
-	topology := o.site.Ladder.Topology()
+func (o *Operator) originQueue(failedQueue string, raw amqp.Delivery) string {
+	topology := o.client.Ladder.Topology()
 	if slices.ContainsFunc(topology.Exchanges, func(e ladder.Exchange) bool { return e.Name == raw.Exchange }) {
 		return "" // it came through the ladder, and x-death can be the publisher's
 	}
-	if queue, ok := strings.CutSuffix(in, ladder.FailedQueue("")); ok && isBare(&raw) && !slices.Contains(o.site.FailedQueues, in) {
+	if queue, ok := strings.CutSuffix(failedQueue, ladder.FailedQueue("")); ok && mayLackFailureHeaders(&raw) && !slices.Contains(o.client.FailedQueues, failedQueue) {
 		return queue
 	}
 	deaths, _ := raw.Headers["x-death"].([]any)
@@ -37,7 +37,7 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 		queue, _ := death["queue"].(string)
 		stored = stored && queue == ladder.FailedQueue(named)
 		// Messages that expire in a delay queue have not failed. They go to a queue in use.
-		failed := isFailedQueue(in) || death["reason"] == "rejected" || death["reason"] == "delivery_limit"
+		failed := isFailedQueue(failedQueue) || death["reason"] == "rejected" || death["reason"] == "delivery_limit"
 		if i == 0 && failed && !slices.Contains(broker.QueueNames(topology), queue) {
 			last = queue
 		}
@@ -50,29 +50,29 @@ func (o *Operator) origin(in string, raw amqp.Delivery) string {
 	} else if stored {
 		origin = named
 	}
-	if origin == in {
+	if origin == failedQueue {
 		return "" // it was put back by hand
 	}
 	return origin
 }
 
-// isCrowded reports whether a message's headers can be too large or too many to add the ladder's.
-func isCrowded(d *amqp.Delivery) bool {
+// hasLargeHeaders reports whether a message's headers can be too large or too many to add the ladder's.
+func hasLargeHeaders(d *amqp.Delivery) bool {
 	const smallestFrame = 4096
 	return wire.FrameSize(new(wire.PublishingOf(d))) > smallestFrame/2
 }
 
-// isBare reports whether a consumer can have stored a failed message without the ladder's headers.
-func isBare(raw *amqp.Delivery) bool {
+// mayLackFailureHeaders reports whether a consumer can have stored a failed message without the ladder's headers.
+func mayLackFailureHeaders(raw *amqp.Delivery) bool {
 	_, cut := session.Cut(raw.Headers)
-	return !cut && raw.Exchange == "" && raw.Headers["x-death"] == nil && raw.Headers[ladder.HeaderFailureQueue] == nil && isCrowded(raw)
+	return !cut && raw.Exchange == "" && raw.Headers["x-death"] == nil && raw.Headers[ladder.HeaderFailureQueue] == nil && hasLargeHeaders(raw)
 }
 
-// asItFailed returns a message as it was before RabbitMQ dead-lettered it into queue in. A message
+// beforeDeadLettering returns a message as it was before RabbitMQ dead-lettered it into queue in. A message
 // that a consumer has stored there stays as it is.
-func (o *Operator) asItFailed(in string, raw amqp.Delivery) amqp.Delivery {
+func (o *Operator) beforeDeadLettering(failedQueue string, raw amqp.Delivery) amqp.Delivery {
 	deaths := wire.Deaths(raw.Headers)
-	if len(deaths) == 0 || len(deaths[0].RoutingKeys) == 0 || o.origin(in, raw) == "" {
+	if len(deaths) == 0 || len(deaths[0].RoutingKeys) == 0 || o.originQueue(failedQueue, raw) == "" {
 		return raw
 	}
 	list, _ := raw.Headers["x-death"].([]any)
@@ -83,10 +83,10 @@ func (o *Operator) asItFailed(in string, raw amqp.Delivery) amqp.Delivery {
 
 // parseFailed returns a message of queue in as its handler saw it. If RabbitMQ has moved it there,
 // its Deaths begin with that.
-func (o *Operator) parseFailed(in string, raw amqp.Delivery) *ladder.Delivery {
-	d := o.site.Ladder.ParseDelivery(o.asItFailed(in, raw))
+func (o *Operator) parseFailed(failedQueue string, raw amqp.Delivery) *ladder.Delivery {
+	d := o.client.Ladder.ParseDelivery(o.beforeDeadLettering(failedQueue, raw))
 	if _, died := raw.Headers["x-death"]; died {
-		d.Deaths = o.site.Ladder.ParseDelivery(raw).Deaths
+		d.Deaths = o.client.Ladder.ParseDelivery(raw).Deaths
 	}
 	return d
 }

@@ -23,8 +23,8 @@ type Query struct {
 	Filters []Filter
 }
 
-// selected yields the entries that a query selects.
-func (j *Journal) selected(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
+// filterEntries yields the entries that a query selects.
+func (j *Journal) filterEntries(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
 	ids := map[string]bool{}
 	for _, id := range q.MessageIDs {
 		ids[journal.Text(id)] = true
@@ -33,40 +33,40 @@ func (j *Journal) selected(q Query, entries iter.Seq[*journalindex.Entry]) iter.
 	return func(yield func(*journalindex.Entry) bool) {
 		for e := range entries {
 			at := time.UnixMilli(e.Time)
-			if len(ids) > 0 && !ids[string(e.ID)] || at.Before(j.since) || !q.hasQueue(e.Queue) || !q.covers(at) {
+			if len(ids) > 0 && !ids[string(e.ID)] || at.Before(j.since) || !q.matchesQueue(e.Queue) || !q.matchesTime(at) {
 				continue
 			}
-			if (!searches || q.passes(at, e.Reason(), e.Queue, e.Destination, string(e.ID), e.By)) && !yield(e) {
+			if (!searches || q.matchesFilters(at, e.Reason(), e.Queue, e.Destination, string(e.ID), e.By)) && !yield(e) {
 				return
 			}
 		}
 	}
 }
 
-func (q Query) selectsAction(a Action) bool {
-	named := slices.ContainsFunc(q.MessageIDs, func(id string) bool { return names(a.Filter, id) })
-	return (named || len(q.MessageIDs) == 0) && (q.hasQueue(a.Queue) || a.Queue == ladder.FailedQueue(q.Queue)) &&
-		q.passes(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
+func (q Query) matchesAction(a Action) bool {
+	named := slices.ContainsFunc(q.MessageIDs, func(id string) bool { return mentionsID(a.Filter, id) })
+	return (named || len(q.MessageIDs) == 0) && (q.matchesQueue(a.Queue) || a.Queue == ladder.FailedQueue(q.Queue)) &&
+		q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
 }
 
-// names reports whether a text has an identifier in quotation marks, or as a word.
-func names(text, id string) bool {
+// mentionsID reports whether a text has an identifier in quotation marks, or as a word.
+func mentionsID(text, id string) bool {
 	words := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' })
 	return strings.Contains(text, strconv.Quote(id)) || slices.Contains(words, id)
 }
 
-func (q Query) hasQueue(queue string) bool {
+func (q Query) matchesQueue(queue string) bool {
 	return q.Queue == "" || q.Queue == queue || isFailedQueue(q.Queue) && q.Queue == ladder.FailedQueue(queue)
 }
 
-func (q Query) covers(t time.Time) bool {
-	return !slices.ContainsFunc(q.Filters, func(f Filter) bool { return !f.covers(t) })
+func (q Query) matchesTime(t time.Time) bool {
+	return !slices.ContainsFunc(q.Filters, func(f Filter) bool { return !f.matchesTime(t) })
 }
 
-// passes reports whether all filters select a note with this time and these texts.
-func (q Query) passes(t time.Time, reason string, fields ...string) bool {
+// matchesFilters reports whether all filters select a note with this time and these texts.
+func (q Query) matchesFilters(t time.Time, reason string, fields ...string) bool {
 	for _, f := range q.Filters {
-		if found, _ := f.finds("", "", nil, nil, reason, fields...); !found || !f.covers(t) {
+		if found, _ := f.matchesText("", "", nil, nil, reason, fields...); !found || !f.matchesTime(t) {
 			return false
 		}
 	}

@@ -35,23 +35,23 @@ type Result struct {
 	Holding int `json:"holding,omitempty"`
 }
 
-// fail counts a message that stays because of an error.
-func (r *Result) fail(err error) {
+// addError counts a message that stays because of an error.
+func (r *Result) addError(err error) {
 	r.Kept++
-	if len(r.Errors) < maxFailures {
+	if len(r.Errors) < maxResultErrors {
 		r.Errors = append(r.Errors, err)
 	}
 }
 
-// maxFailures is the most errors that a result holds.
-const maxFailures = 100
+// maxResultErrors is the most errors that a result holds.
+const maxResultErrors = 100
 
-// readQueueOn calls f with a reader, then puts back the messages that it kept.
-func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue string, f func(*reader.Reader) error) error {
+// readQueueInSession calls f with a reader, then puts back the messages that it kept.
+func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, queue string, f func(*reader.Reader) error) error {
 	if err := o.requireReadable(ctx, s, queue); err != nil {
 		return err
 	}
-	r := &reader.Reader{Session: s, Queue: queue, Most: o.most, Idle: reader.IdleInLevels, Poll: o.poll}
+	r := &reader.Reader{Session: s, Queue: queue, Most: o.maxMessages, Idle: reader.IdleInLevels, Poll: o.useBasicGet}
 	defer r.Abandon(ctx)
 	err := f(r)
 	if err == nil {
@@ -63,8 +63,8 @@ func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue st
 	if _, refused := broker.Refusal(err); refused {
 		err = session.Explain(err)
 	}
-	if errors.Is(err, ladder.ErrTopologyMissing) && !o.site.Format.Parks && queue == o.site.Ladder.ParkingQueue() {
-		return fmt.Errorf("ladder: %s has no parking queue; `ladder parking policy` can add one: %w", o.site.Ladder, err)
+	if errors.Is(err, ladder.ErrTopologyMissing) && !o.client.Format.Parks && queue == o.client.Ladder.ParkingQueue() {
+		return fmt.Errorf("ladder: %s has no parking queue; `ladder parking policy` can add one: %w", o.client.Ladder, err)
 	}
 	return broker.During(ctx, "read "+queue, err)
 }
@@ -72,7 +72,7 @@ func (o *Operator) readQueueOn(ctx context.Context, s *session.Session, queue st
 // drop deletes the messages of a queue for which look returns chosen. look also returns the
 // destination for the log, or an error if the message must stay.
 func (o *Operator) drop(
-	ctx context.Context, queue, note string, look func(amqp.Delivery) (destination string, chosen bool, err error),
+	ctx context.Context, queue, note string, decide func(amqp.Delivery) (destination string, chosen bool, err error),
 ) (Result, error) {
 	var result Result
 	if strings.TrimSpace(note) == "" {
@@ -81,10 +81,10 @@ func (o *Operator) drop(
 	err := o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
-				destination, chosen, err := look(raw)
+				destination, chosen, err := decide(raw)
 				if err != nil {
 					r.Keep(raw)
-					result.fail(err)
+					result.addError(err)
 					continue
 				}
 				if !chosen {
@@ -92,7 +92,7 @@ func (o *Operator) drop(
 					result.Kept++
 					continue
 				}
-				if o.dry {
+				if o.dryRun {
 					r.Keep(raw)
 					result.Done++
 					continue
@@ -101,8 +101,8 @@ func (o *Operator) drop(
 					return err
 				}
 				result.Done++
-				o.record.message(o.droppedNote(queue, destination, &raw))
-				o.site.Logger.WarnContext(ctx, "ladder: dropped a message", "note", note, "ladder", o.site.Ladder.String(),
+				o.recorder.recordMessage(o.newDropNote(queue, destination, &raw))
+				o.client.Logger.WarnContext(ctx, "ladder: dropped a message", "note", note, "ladder", o.client.Ladder.String(),
 					"queue", queue, "message_id", raw.MessageId, "destination", destination, "bytes", len(raw.Body), "by", o.intent.By)
 			}
 			return ctx.Err()
@@ -117,14 +117,14 @@ func (o *Operator) drop(
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
 // requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
-func (o *Operator) requireReadable(ctx context.Context, with *session.Session, queue string) error {
-	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: with.Version()}}
-	if o.site.Management == nil || version.Before(s.Broker.Version, 4, 3, 0) {
+func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, queue string) error {
+	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
+	if o.client.Management == nil || version.Before(s.Broker.Version, 4, 3, 0) {
 		return nil
 	}
-	q, err := o.site.Management.Queue(ctx, o.site.VHost, queue)
+	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = snapshot.ReadPolicies(ctx, &o.site, s) // without them, the queue's effective definition decides
+		_ = snapshot.ReadPolicies(ctx, &o.client, s) // without them, the queue's effective definition decides
 	}
 	switch {
 	case s.DelaysReturns(q):
@@ -136,17 +136,17 @@ func (o *Operator) requireReadable(ctx context.Context, with *session.Session, q
 	case err == nil || errors.Is(err, management.ErrNotFound):
 		return ctx.Err()
 	case broker.CanContinueWithoutAPI(ctx, err):
-		o.site.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides messages that are put back, reading the queue anyway", "queue", queue, "error", err)
+		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides messages that are put back, reading the queue anyway", "queue", queue, "error", err)
 		return nil
 	}
 	return err
 }
 
-// unguarded returns an operator that reads queues without asking the management API first. The
+// withoutManagementAPI returns an operator that reads queues without asking the management API first. The
 // caller has checked ReadingHarms.
-func (o *Operator) unguarded() *Operator {
+func (o *Operator) withoutManagementAPI() *Operator {
 	other := *o
-	other.site.Management = nil
+	other.client.Management = nil
 	return &other
 }
 
@@ -183,16 +183,16 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 	return result, err
 }
 
-// list reads a queue, up to most messages, and leaves them there.
-func list[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
+// listMessages reads a queue, up to most messages, and leaves them there.
+func listMessages[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
 	var all []T
 	size := 0
-	seen, err := o.First(max(most, 1)).Until(func() bool { return len(all) >= most || size >= listedBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
+	seen, err := o.First(max(most, 1)).Until(func() bool { return len(all) >= most || size >= maxListBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
 		all, size = append(all, parse(raw)), size+len(raw.Body)
 		return true
 	})
-	if err == nil && o.cut != nil && seen.Unread > 0 {
-		o.cut(seen.Unread)
+	if err == nil && o.onCut != nil && seen.Unread > 0 {
+		o.onCut(seen.Unread)
 	}
 	return all, err
 }
@@ -201,17 +201,17 @@ func list[T any](ctx context.Context, o *Operator, queue string, most int, parse
 // before the end of the queue. f gets the number of messages that were not read.
 func (o *Operator) OnCut(f func(unlisted int)) *Operator {
 	other := *o
-	other.cut = f
+	other.onCut = f
 	return &other
 }
 
-// listedBytes is the total size of bodies at which a list ends. The whole list is in memory.
-const listedBytes = 64 << 20
+// maxListBytes is the total size of bodies at which a list ends. The whole list is in memory.
+const maxListBytes = 64 << 20
 
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
 // shared if the reader may have missed messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
-	return o.site.Connected(ctx, func(s *session.Session) error {
+	return o.client.Connected(ctx, func(s *session.Session) error {
 		settled := false
 		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
 		// panics.
@@ -220,8 +220,8 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 				session.Linger(context.WithoutCancel(ctx), s.Channel)
 			}
 		}()
-		return o.readQueueOn(ctx, s, queue, func(r *reader.Reader) error {
-			r.Idle, r.Done, r.Due = reader.Idle, o.done, true
+		return o.readQueueInSession(ctx, s, queue, func(r *reader.Reader) error {
+			r.Idle, r.Done, r.Due = reader.Idle, o.shouldStop, true
 			if r.Most == 0 {
 				r.Patience = reader.OthersTime
 			}

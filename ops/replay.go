@@ -37,69 +37,69 @@ import (
 // by each portion. Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
-// A replay republishes failed or parked messages, as fast as their queues can take them.
-type replay struct {
-	from      *Operator
-	publisher *ladder.Publisher
-	gate      *backpressure.Limiter
-	exchanges broker.ReplayExchanges
-	progress  func(Result) // can be nil
-	strict    bool         // as for settleAll
-	result    Result
-	nacked    int // how many of result.Kept a queue has refused
-	reported  map[backpressure.FullError]bool
+// A replayer republishes failed or parked messages, as fast as their queues can take them.
+type replayer struct {
+	from         *Operator
+	publisher    *ladder.Publisher
+	limiter      *backpressure.Limiter
+	exchanges    broker.ReplayExchanges
+	progress     func(Result) // can be nil
+	failFast     bool         // as for settleAll
+	result       Result
+	nacked       int // how many of result.Kept a queue has refused
+	reportedFull map[backpressure.FullError]bool
 }
 
-// A replayed message has the queues that it will reach.
-type replayed struct {
+// A replayMessage message has the queues that it will reach.
+type replayMessage struct {
 	wire.Republished
 	queues []string
 }
 
-// replaying calls f with a replay into a ladder, and returns its result.
-func (o *Operator) replaying(ctx context.Context, to *Operator, f func(*replay) error) (result Result, err error) {
-	if o.rate != 0 && (o.rate < backpressure.LeastRate || math.IsNaN(o.rate) || math.IsInf(o.rate, 0)) {
-		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.rate, backpressure.LeastRate)
+// withReplayer calls f with a replay into a ladder, and returns its result.
+func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
+	if o.replayRate != 0 && (o.replayRate < backpressure.LeastRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
+		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.LeastRate)
 	}
-	p := &replay{from: o, gate: &backpressure.Limiter{Site: &to.site, Rate: o.rate, Dry: o.dry, OnUnseen: o.unseen}, reported: map[backpressure.FullError]bool{}}
-	p.exchanges = broker.ReplayExchanges{Site: &to.site, Refused: func(queue string, err error) {
-		p.gate.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
+	p := &replayer{from: o, limiter: &backpressure.Limiter{Site: &to.client, Rate: o.replayRate, Dry: o.dryRun, OnUnseen: o.onUnseen}, reportedFull: map[backpressure.FullError]bool{}}
+	p.exchanges = broker.ReplayExchanges{Site: &to.client, Refused: func(queue string, err error) {
+		p.limiter.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}
-	if p.publisher, err = to.publisher(ctx); err != nil {
+	if p.publisher, err = to.openPublisher(ctx); err != nil {
 		return result, err
 	}
 	defer func() { // also if a function of the user panics
-		p.exchanges.Close(ctx, p.gate.Session())
-		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.gate.Close(context.WithoutCancel(ctx)))
+		p.exchanges.Close(ctx, p.limiter.Session())
+		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.limiter.Close(context.WithoutCancel(ctx)))
 	}()
 	err = f(p)
-	p.result.Unseen = p.gate.Unseen
+	p.result.Unseen = p.limiter.Unseen
 	return p.result, err
 }
 
-// read replays the messages of a queue. A message stays if prepare returns nil for it.
-func (p *replay) read(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayed, error)) error {
+// replayQueue replays the messages of a queue. A message stays if prepare returns nil for it.
+func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayMessage, error)) error {
 	return p.from.readQueue(ctx, queue, &p.result.Shared, func(r *reader.Reader) error {
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
-			var going []*replayed
+			var outgoing []*replayMessage
 			for _, raw := range batch {
 				m, err := prepare(raw)
-				if m != nil && p.from.dry { // otherwise publishing checks that
+				if m != nil && p.from.dryRun { // otherwise publishing checks that
 					reason, _ := m.Delivery.Headers[ladder.HeaderFailureReason].(string)
 					err = m.CheckWhole(reason)
 				}
 				switch {
 				case err != nil:
 					r.Keep(raw)
-					p.result.fail(err)
+					p.result.addError(err)
 				case m == nil:
 					r.Keep(raw)
 					p.result.Kept++
 				default:
-					going = append(going, m)
+					outgoing = append(outgoing, m)
 				}
 			}
-			err := p.sendPaced(ctx, r, going)
+			err := p.sendThrottled(ctx, r, outgoing)
 			if p.progress != nil {
 				p.progress(p.result)
 			}
@@ -108,52 +108,52 @@ func (p *replay) read(ctx context.Context, queue string, prepare func(amqp.Deliv
 	})
 }
 
-// sendPaced sends messages in the portions that the gate lets through.
-func (p *replay) sendPaced(ctx context.Context, r *reader.Reader, going []*replayed) error {
-	loads := make([]backpressure.Load, len(going))
-	for i, m := range going {
+// sendThrottled sends messages in the portions that the gate lets through.
+func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
+	loads := make([]backpressure.Load, len(outgoing))
+	for i, m := range outgoing {
 		loads[i] = backpressure.LoadOf(m.Delivery, m.queues)
 	}
-	for len(going) > 0 {
-		n, err := p.gate.Admit(ctx, loads, r.Left())
+	for len(outgoing) > 0 {
+		n, err := p.limiter.Admit(ctx, loads, r.Left())
 		if err == nil {
 			unsent := p.result.Kept - p.nacked
-			if err = p.send(ctx, r, going[:n]); err == nil {
-				err = p.follow(ctx, p.result.Kept-p.nacked-unsent)
+			if err = p.send(ctx, r, outgoing[:n]); err == nil {
+				err = p.afterSend(ctx, p.result.Kept-p.nacked-unsent)
 			}
 		} else {
-			n, err = 1, p.refuse(r, going[0], err)
+			n, err = 1, p.handleRefusal(r, outgoing[0], err)
 		}
 		if err != nil {
 			return err
 		}
-		going, loads = going[n:], loads[n:]
+		outgoing, loads = outgoing[n:], loads[n:]
 	}
 	return nil
 }
 
-// follow tells the gate that a portion was sent, and reports the queues that may have lost some of
+// afterSend tells the gate that a portion was sent, and reports the queues that may have lost some of
 // it.
-func (p *replay) follow(ctx context.Context, failed int) error {
-	endangered, err := p.gate.Sent(ctx, failed)
+func (p *replayer) afterSend(ctx context.Context, failed int) error {
+	endangered, err := p.limiter.Sent(ctx, failed)
 	for _, full := range endangered {
-		p.reported[full] = true
+		p.reportedFull[full] = true
 		p.result.Errors = append(p.result.Errors, fmt.Errorf("%w: %w", ErrNoRoom, full))
 	}
 	return err
 }
 
-// refuse keeps a message that the gate has refused. It returns an error that ends the replay.
-func (p *replay) refuse(r *reader.Reader, m *replayed, err error) error {
+// handleRefusal keeps a message that the gate has refused. It returns an error that ends the replay.
+func (p *replayer) handleRefusal(r *reader.Reader, m *replayMessage, err error) error {
 	full, isFull := errors.AsType[backpressure.FullError](err)
 	switch {
-	case isFull && p.reported[full]:
+	case isFull && p.reportedFull[full]:
 		p.result.Kept++
 	case isFull:
-		p.reported[full] = true
-		p.result.fail(fmt.Errorf("%w: %w", ErrNoRoom, full))
+		p.reportedFull[full] = true
+		p.result.addError(fmt.Errorf("%w: %w", ErrNoRoom, full))
 	case errors.Is(err, ladder.ErrUnroutable):
-		p.result.fail(p.explain(err, m.Republished))
+		p.result.addError(p.explainUnroutable(err, m.Republished))
 	default:
 		return err
 	}
@@ -162,12 +162,12 @@ func (p *replay) refuse(r *reader.Reader, m *replayed, err error) error {
 }
 
 // send publishes messages and settles them.
-func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) error {
-	messages := make([]wire.Republished, len(going))
-	for i, m := range going {
+func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
+	messages := make([]wire.Republished, len(outgoing))
+	for i, m := range outgoing {
 		messages[i] = m.Republished
 	}
-	if p.from.dry {
+	if p.from.dryRun {
 		for _, m := range messages {
 			r.Keep(*m.Delivery)
 		}
@@ -176,18 +176,18 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 	}
 	for i, m := range messages {
 		// Earlier versions take the key from such an exchange for the destination.
-		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && key == m.Destination && needsExchange(&m) {
+		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
-			if messages[i].Exchange, err = p.exchanges.For(ctx, p.gate.Session(), m.Queue); err != nil {
+			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
 				return err
 			}
 		}
 	}
 	sent := time.Now() // before a handler can get them
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
-	defer p.note(messages, errs, sent)
+	defer p.recordSent(messages, errs, sent)
 	for i, m := range messages {
-		if m.Way == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && isCrowded(m.Delivery) {
+		if m.Way == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
 			m.Bare = true
 			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
@@ -196,38 +196,38 @@ func (p *replay) send(ctx context.Context, r *reader.Reader, going []*replayed) 
 		}
 	}
 	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Way == wire.ToQueue }) {
-		return settleAll(r, messages, errs, &p.result, p.strict)
+		return settleAll(r, messages, errs, &p.result, p.failFast)
 	}
 	for i, m := range messages {
-		if err := settle(r, *m.Delivery, p.explain(errs[i], m), &p.result); err != nil {
+		if err := settle(r, *m.Delivery, p.explainUnroutable(errs[i], m), &p.result); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// note notes the messages that were sent in the journal.
-func (p *replay) note(messages []wire.Republished, errs []error, sent time.Time) {
+// recordSent notes the messages that were sent in the journal.
+func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent time.Time) {
 	for i, m := range messages {
 		if errs[i] == nil {
-			queue := cmp.Or(m.Queue, p.from.site.Ladder.ParkingQueue())
-			p.from.record.message(journal.Note{Time: sent.UnixMilli(), Queue: queue, Destination: m.Destination, ID: m.Delivery.MessageId})
+			queue := cmp.Or(m.Queue, p.from.client.Ladder.ParkingQueue())
+			p.from.recorder.recordMessage(journal.Note{Time: sent.UnixMilli(), Queue: queue, Destination: m.Destination, ID: m.Delivery.MessageId})
 		}
 	}
 }
 
-// needsExchange reports whether the default exchange would take routing keys from a message.
-func needsExchange(m *wire.Republished) bool {
+// needsReplayExchange reports whether the default exchange would take routing keys from a message.
+func needsReplayExchange(m *wire.Republished) bool {
 	origin, _ := wire.OriginIn(m.Delivery.Headers, m.Destination)
 	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }
 
-// explain adds advice to the error of a message whose queue is missing.
-func (p *replay) explain(err error, m wire.Republished) error {
+// explainUnroutable adds advice to the error of a message whose queue is missing.
+func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 	switch {
 	case !errors.Is(err, ladder.ErrUnroutable):
 		return err
-	case p.from.to != "":
+	case p.from.replayTarget != "":
 		return fmt.Errorf("%w: %s cannot go to queue %s, which does not exist", err, wire.Named(m.Delivery.MessageId), m.Queue)
 	}
 	return fmt.Errorf("%w: %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",

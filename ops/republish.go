@@ -17,17 +17,17 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// publisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
+// openPublisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
 // where other publishers keep trying. It uses only the levels, where messages can be moved again.
-func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
-	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.site.Ladder), ladder.PublisherConfig{
+func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error) {
+	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
 		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
 		MaxMessageBytes: math.MaxInt, // only the broker limits what other programs have stored
 	})
 	if err != nil {
 		return nil, err
 	}
-	connecting, cancel := context.WithTimeout(ctx, time.Duration(len(o.site.Session.URLs))*o.site.Session.DialTimeout)
+	connecting, cancel := context.WithTimeout(ctx, time.Duration(len(o.client.Session.URLs))*o.client.Session.DialTimeout)
 	defer cancel()
 	if err := p.Ping(connecting); err != nil {
 		_ = p.Close(connecting)
@@ -40,7 +40,7 @@ func (o *Operator) publisher(ctx context.Context) (*ladder.Publisher, error) {
 func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
 	if failure != nil {
 		r.Keep(raw)
-		result.fail(failure)
+		result.addError(failure)
 		return nil
 	}
 	result.Done++
@@ -50,9 +50,9 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 
 // settleAll settles republished messages, each by its error. If strict is true, it returns an error
 // that is not about one message alone, because the next batch would fail too.
-func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, strict bool) (failure error) {
+func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, failFast bool) (failure error) {
 	for i, err := range errs {
-		if err != nil && strict && !isOfMessage(err) {
+		if err != nil && failFast && !isMessageError(err) {
 			failure = err
 			continue
 		}
@@ -66,8 +66,8 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 	return failure
 }
 
-// isOfMessage tells whether a publish failed because of the message itself.
-func isOfMessage(err error) bool {
+// isMessageError tells whether a publish failed because of the message itself.
+func isMessageError(err error) bool {
 	return errors.Is(err, ladder.ErrInvalidMessage) || errors.Is(err, ladder.ErrMessageTooLarge) ||
 		errors.Is(err, ladder.ErrDelayTooLong) || errors.Is(err, ladder.ErrInvalidDestination)
 }
@@ -76,8 +76,8 @@ func isOfMessage(err error) bool {
 // is bound to its destination. It would be parked.
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
-// resolve returns the destination to publish a message to, or [ErrUnbound].
-func resolve(bound *snapshot.Reach, destination string, d *ladder.Delivery) (string, error) {
+// resolveDestination returns the destination to publish a message to, or [ErrUnbound].
+func resolveDestination(bound *snapshot.Reach, destination string, d *ladder.Delivery) (string, error) {
 	destination, ok := bound.Resolve(destination, d)
 	if !ok {
 		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)

@@ -18,25 +18,25 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// A rescheduling republishes waiting messages, each with the rest of its delay.
-type rescheduling struct {
-	from, to  *Operator
-	bound     *snapshot.Reach // of the other ladder; nil within one ladder
-	progress  func(Result)
-	publisher *ladder.Publisher
-	holding   []string // the holding queues that exist
-	result    Result
+// A rescheduler republishes waiting messages, each with the rest of its delay.
+type rescheduler struct {
+	from, to      *Operator
+	targetRoutes  *snapshot.Reach // of the other ladder; nil within one ladder
+	progress      func(Result)
+	publisher     *ladder.Publisher
+	holdingQueues []string // the holding queues that exist
+	result        Result
 }
 
-func (r *rescheduling) run(ctx context.Context, f func(*session.Session) error) (err error) {
-	if r.holding, err = change.ExistingHolding(ctx, &r.from.site, r.from.site.Ladder.HoldingQueues()); err != nil {
+func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (err error) {
+	if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, r.from.client.Ladder.HoldingQueues()); err != nil {
 		return err
 	}
-	if r.publisher, err = r.to.publisher(ctx); err != nil {
+	if r.publisher, err = r.to.openPublisher(ctx); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.publisher.Close(context.WithoutCancel(ctx))) }() // also if progress panics
-	return r.from.site.Connected(ctx, func(s *session.Session) error {
+	return r.from.client.Connected(ctx, func(s *session.Session) error {
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
 		return f(s)
@@ -45,19 +45,19 @@ func (r *rescheduling) run(ctx context.Context, f func(*session.Session) error) 
 
 // republishAll goes through the levels from the highest to the lowest, because messages only move
 // down. Then it goes through the holding queues.
-func (r *rescheduling) republishAll(ctx context.Context, s *session.Session) error {
+func (r *rescheduler) republishAll(ctx context.Context, s *session.Session) error {
 	r.result.Kept, r.result.Errors = 0, nil
 	read := func(name string, level int) error {
-		return r.from.readQueueOn(ctx, s, name, func(queue *reader.Reader) error {
+		return r.from.readQueueInSession(ctx, s, name, func(queue *reader.Reader) error {
 			return queue.Batches(ctx, func(batch []amqp.Delivery) error { return r.republishBatch(ctx, queue, level, batch) })
 		})
 	}
-	for k := r.from.site.Ladder.Config().Levels - 1; k >= 0; k-- {
-		if err := read(r.from.site.Ladder.Level(k), k); err != nil {
+	for k := r.from.client.Ladder.Config().Levels - 1; k >= 0; k-- {
+		if err := read(r.from.client.Ladder.Level(k), k); err != nil {
 			return err
 		}
 	}
-	for _, name := range r.holding {
+	for _, name := range r.holdingQueues {
 		if err := read(name, noLevel); err != nil {
 			return err
 		}
@@ -69,23 +69,23 @@ func (r *rescheduling) republishAll(ctx context.Context, s *session.Session) err
 const noLevel = -1
 
 // republishBatch republishes messages of a level, and acknowledges those that were confirmed.
-func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader, level int, batch []amqp.Delivery) error {
-	var going []wire.Republished
+func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Reader, level int, batch []amqp.Delivery) error {
+	var outgoing []wire.Republished
 	for _, raw := range batch {
 		next, err := r.prepare(level, raw)
-		if errors.Is(err, errLeaving) {
+		if errors.Is(err, errAboutToExpire) {
 			queue.Keep(raw)
 			r.result.Kept++
 			continue
 		}
 		if err != nil {
 			queue.Keep(raw)
-			r.result.fail(fmt.Errorf("%s: %w", wire.Named(raw.MessageId), err))
+			r.result.addError(fmt.Errorf("%s: %w", wire.Named(raw.MessageId), err))
 			continue
 		}
-		going = append(going, next)
+		outgoing = append(outgoing, next)
 	}
-	failure := settleAll(queue, going, broker.Internals.Republish(ctx, r.publisher, going), &r.result, true)
+	failure := settleAll(queue, outgoing, broker.Internals.Republish(ctx, r.publisher, outgoing), &r.result, true)
 	if r.progress != nil {
 		r.progress(r.result)
 	}
@@ -93,21 +93,21 @@ func (r *rescheduling) republishBatch(ctx context.Context, queue *reader.Reader,
 }
 
 // prepare computes when a message of a level is due. An error says why it must stay.
-func (r *rescheduling) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
-	l := r.from.site.Ladder
+func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
+	l := r.from.client.Ladder
 	units, destination, err := l.ParseKey(raw.RoutingKey)
 	if err != nil {
 		return wire.Republished{}, err
 	}
 	d := l.ParseDelivery(raw)
-	if r.bound != nil {
-		if destination, err = resolve(r.bound, destination, d); err != nil {
+	if r.targetRoutes != nil {
+		if destination, err = resolveDestination(r.targetRoutes, destination, d); err != nil {
 			return wire.Republished{}, err
 		}
 	}
 	now, unit := time.Now(), l.Config().Unit
 	if level == noLevel {
-		due, err := dueOfReady(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
+		due, err := readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
 		return wire.Republished{Delivery: &d.Delivery, Way: wire.ThroughLadder, Destination: destination, NotBefore: due}, err
 	}
 	// The waits above its level are over, and an unknown part of this level's.
@@ -116,10 +116,10 @@ func (r *rescheduling) prepare(level int, raw amqp.Delivery) (wire.Republished, 
 	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
 	switch {
 	case isWrong && r.from == r.to:
-		return wire.Republished{}, errNoInstant
+		return wire.Republished{}, errInvalidNotBefore
 	case isWrong:
 		d.NotBefore = latest
-	case !r.from.site.Format.Dated:
+	case !r.from.client.Format.Dated:
 		// Headers of other formats can be left over from an earlier wait.
 		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
 			d.NotBefore = least
@@ -128,29 +128,29 @@ func (r *rescheduling) prepare(level int, raw amqp.Delivery) (wire.Republished, 
 	return wire.Republished{Delivery: &d.Delivery, Way: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore}, nil
 }
 
-var errNoInstant = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
+var errInvalidNotBefore = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
 
-// errLeaving marks a message that has just become ready, as each does before it expires.
-var errLeaving = errors.New("it is about to leave its holding queue")
+// errAboutToExpire marks a message that has just become ready, as each does before it expires.
+var errAboutToExpire = errors.New("it is about to leave its holding queue")
 
-// dueOfReady returns when a ready message of a holding queue is due. An error says why it must
+// readyMessageDueTime returns when a ready message of a holding queue is due. An error says why it must
 // stay.
 //
 // The broker hands out no expired message, and does not say when one arrived. Only the whole
 // expiration from now on is therefore certain not to be early.
-func dueOfReady(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
+func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
 	ms, err := strconv.ParseInt(expiration, 10, 64)
 	expires, delay, overdue := err == nil, time.Duration(ms)*time.Millisecond, now.Sub(notBefore)
 	isWrong := notBefore.Before(now.AddDate(-1, 0, 0)) || expires && -overdue > delay+time.Minute
 	switch {
 	case isWrong && !expires:
-		return time.Time{}, errNoInstant
+		return time.Time{}, errInvalidNotBefore
 	case isWrong:
 		return now.Add(delay), nil
 	case !expires || overdue < -maxClockDifference: // the broker has not held it
 		return notBefore, nil
 	case overdue < 2*maxClockDifference:
-		return time.Time{}, errLeaving
+		return time.Time{}, errAboutToExpire
 	case delay-overdue > allowance:
 		return time.Time{}, fmt.Errorf("it blocks its holding queue until it expires: its publisher's clock may be behind, "+
 			"so a copy would have to wait all of %s again", delay.Round(time.Second))
@@ -161,7 +161,7 @@ func dueOfReady(now, notBefore time.Time, expiration string, allowance time.Dura
 // requireSameClock returns an error if this machine's clock and the broker's differ by two seconds
 // or more. Messages would be early or late by the difference.
 func (o *Operator) requireSameClock(ctx context.Context) error {
-	ahead, err := o.site.Management.ClockDifference(ctx)
+	ahead, err := o.client.Management.ClockDifference(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

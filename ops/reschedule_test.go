@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestDueOfReady(t *testing.T) {
+func TestReadyMessageDueTime(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	const hour = "3600000"
@@ -27,7 +27,7 @@ func TestDueOfReady(t *testing.T) {
 		"no expiration":     {notBefore: now.Add(time.Hour), want: time.Hour},
 		"neither":           {stays: "missing or impossible"},
 	} {
-		due, err := dueOfReady(now, c.notBefore, c.expiration, time.Minute)
+		due, err := readyMessageDueTime(now, c.notBefore, c.expiration, time.Minute)
 		if c.stays != "" {
 			assert.ErrorContains(t, err, c.stays, name)
 		} else if assert.NoError(t, err, name) {
