@@ -16,13 +16,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// This file notes what operators do in the journal.
-
 // An ActionKind says what an operator has done. Programs can add their own kinds; see
 // [Operator.NoteAction].
 type ActionKind string
 
-// The kinds of actions that an [Operator] notes.
+// The kinds of actions that an [Operator] records in the journal.
 const (
 	ActionReplay      ActionKind = "replay"
 	ActionCorrect     ActionKind = "correct"
@@ -37,22 +35,23 @@ const (
 
 // An Action is something that an operator has done.
 type Action struct {
-	// Time is when it began.
+	// Time is when the action began.
 	Time time.Time  `json:"time"`
 	Kind ActionKind `json:"action"`
-	// Queue is the queue that it was about, as the operator named it. It can be empty.
+	// Queue is the affected queue, as the operator named it. It can be empty.
 	Queue string `json:"queue"`
-	// By, Filter and Note are those of its [Intent].
+	// By, Filter and Note are copied from the operator's [Intent].
 	By     string `json:"by"`
 	Filter string `json:"filter"`
 	Note   string `json:"note"`
-	// Count is the number of messages or timers that it has changed, or of queues that it was about.
+	// Count is the number of messages, timers or queues that the action has affected.
 	Count int `json:"count"`
-	// Error is why it ended early, if it did.
+	// Error says why the action ended early, if it did.
 	Error string `json:"error,omitempty"`
-	// Unfinished is true if it is still running, or its program was killed. Count is then too low.
+	// Unfinished is true if the action is still running, or its program was killed. Count is then
+	// too low.
 	Unfinished bool `json:"unfinished,omitempty"`
-	// Program is the name of the program's Connection, and its machine.
+	// Program identifies the acting program by its connection name and host name.
 	Program string `json:"program"`
 }
 
@@ -60,22 +59,24 @@ type Action struct {
 type Intent struct {
 	// By is the person or the job. The journal does not check it.
 	By string
-	// Filter says in words how the messages were chosen. [Operator.PauseFor] puts its time here.
+	// Filter says in words how the messages were chosen. [Operator.PauseFor] puts the length of the
+	// pause here.
 	Filter string
-	// Note says why. A drop has its own note, which takes precedence.
+	// Note gives the reason. The note argument of [Operator.DropFailed] and [Operator.DropParked]
+	// takes precedence.
 	Note string
-	// Unnoted is called if an action could not be noted, before it returns. Defaults to a log line at
-	// level Warn.
+	// Unnoted is called if an action could not be recorded in the journal, before the action
+	// returns. Defaults to a log line at level Warn.
 	Unnoted func(error)
 }
 
-// With returns an operator that notes its actions with an intent. Empty fields keep the values
-// of an earlier call.
+// With returns an operator that records the intent with each of its actions. Empty fields keep the
+// values of an earlier call.
 //
-// If the broker has a journal, each operator notes its replays, corrections, drops, pauses, resumes,
-// isolations, realignments and moves there, even without [ladder.Config].Journal. It does not note a
-// dry run, or an action that has failed before it changed anything. A journal that takes no notes
-// never makes an action fail, and delays it by at most ten seconds.
+// If the broker has a journal, each operator records its replays, corrections, drops, pauses,
+// resumes, isolations, realignments and moves there, even without [ladder.Config].Journal. It does
+// not record a dry run, or an action that has failed before it changed anything. An unavailable
+// journal never makes an action fail, and delays it by at most ten seconds.
 func (o *Operator) With(intent Intent) *Operator {
 	other := *o
 	other.intent.By = cmp.Or(intent.By, o.intent.By)
@@ -87,8 +88,9 @@ func (o *Operator) With(intent Intent) *Operator {
 	return &other
 }
 
-// NoteAction notes an action that has happened outside this package, such as a change to timers. The
-// operator's [Intent] says who did it. It does nothing if count is 0, or the broker has no journal.
+// NoteAction records an action that has happened outside this package, such as a change to timers.
+// The operator's [Intent] says who acted. NoteAction does nothing if count is 0, or the broker has
+// no journal.
 func (o *Operator) NoteAction(ctx context.Context, kind ActionKind, count int) {
 	if count > 0 {
 		_, end := o.beginAction(ctx, kind, "")
@@ -97,17 +99,16 @@ func (o *Operator) NoteAction(ctx context.Context, kind ActionKind, count int) {
 }
 
 const (
-	// maxMessageNotes is how many messages of an action get a note. More could push all other notes out
-	// of the stream.
+	// maxMessageNotes is how many messages of one action get their own journal note. More could
+	// push all other notes out of the journal's stream.
 	maxMessageNotes = 10_000
-	// journalTimeout limits the look for a journal, and the wait for it at the end of an action.
+	// journalTimeout limits the check whether a journal exists, and the flush after an action.
 	journalTimeout = 5 * time.Second
 )
 
-// noteKindByAction are the kinds of the notes about the messages of an action.
 var noteKindByAction = map[ActionKind]journal.Kind{ActionReplay: journal.Replayed, ActionCorrect: journal.Corrected, ActionDrop: journal.Dropped}
 
-// A actionRecorder notes one action. Its methods do nothing if it is nil.
+// An actionRecorder writes one action, and the messages that it affects, to the journal.
 type actionRecorder struct {
 	openWriter func() *journal.Writer // returns nil if there is no journal
 	opened     bool
@@ -115,13 +116,13 @@ type actionRecorder struct {
 	action     journal.Note
 }
 
-// beginAction returns an operator that notes the messages that it takes, and a function that notes the
-// end of the action.
+// beginAction starts to record an action in the journal. It returns a copy of o that records each
+// replayed or dropped message, and a function to call when the action ends.
 func (o *Operator) beginAction(ctx context.Context, kind ActionKind, queue string) (_ *Operator, end func(count int, err error)) {
 	if o.dryRun {
 		return o, func(int, error) {}
 	}
-	ctx = deadline.Detach(ctx) // an action that was interrupted is noted too
+	ctx = deadline.Detach(ctx) // an interrupted action is recorded too
 	other := *o
 	r := &actionRecorder{openWriter: func() *journal.Writer { return o.openJournalWriter(ctx) }, action: journal.Note{
 		Kind: journal.Acted, Ref: rand.Text(), Since: time.Now().UnixMilli(), Action: string(kind), Queue: queue,
@@ -137,11 +138,11 @@ func (o *Operator) beginAction(ctx context.Context, kind ActionKind, queue strin
 			r.action.Reason = err.Error()
 		}
 		r.writeAction()
-		_ = r.writer.Close(ctx) // it reports what it drops
+		_ = r.writer.Close(ctx) // lost notes are reported through the writer's callback
 	}
 }
 
-// runQueueAction changes a queue, and notes that.
+// runQueueAction calls change for a queue, and records the action if change succeeds.
 func (o *Operator) runQueueAction(ctx context.Context, kind ActionKind, queue string, change func(context.Context, string) error) error {
 	if o.dryRun {
 		return errDryRunUnsupported
@@ -154,7 +155,6 @@ func (o *Operator) runQueueAction(ctx context.Context, kind ActionKind, queue st
 	return err
 }
 
-// beginDrop is recording for a drop, which has its own note.
 func (o *Operator) beginDrop(ctx context.Context, queue, note string) (_ *Operator, end func(count int, err error)) {
 	return o.With(Intent{Note: note}).beginAction(ctx, ActionDrop, queue)
 }
@@ -186,7 +186,7 @@ func (o *Operator) openJournalWriter(ctx context.Context) *journal.Writer {
 	})
 }
 
-// ensureWriter reports whether there is a journal. The first call looks for it.
+// ensureWriter opens the writer on its first call, and reports whether there is a journal.
 func (r *actionRecorder) ensureWriter() bool {
 	if !r.opened {
 		r.opened, r.writer = true, r.openWriter()
@@ -199,8 +199,8 @@ func (r *actionRecorder) writeAction() {
 	r.writer.Add(&r.action)
 }
 
-// recordMessage notes that the action has taken a message. From time to time it also notes the action as
-// unfinished, which leaves a trace if the program is killed.
+// recordMessage records that the action has handled a message. Every five seconds it also records
+// the action as unfinished, which leaves a trace if the program is killed. r can be nil.
 func (r *actionRecorder) recordMessage(n journal.Note) {
 	if r == nil || !r.ensureWriter() {
 		return
@@ -216,13 +216,13 @@ func (r *actionRecorder) recordMessage(n journal.Note) {
 	}
 }
 
-// newDropNote returns the note of a message that is deleted from a failed or parking queue.
+// newDropNote returns the journal note for a message deleted from a failed or parking queue.
 func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) journal.Note {
 	n := journal.Note{Time: time.Now().UnixMilli(), Queue: strings.TrimSuffix(queue, ladder.FailedQueue("")), Destination: destination, ID: raw.MessageId}
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
 		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
-			n.Again, n.Due = true, journal.Instant(due) // it is a retry, whose wait ends here
+			n.Again, n.Due = true, journal.Instant(due) // so that readers stop listing this retry as waiting
 		}
 	}
 	return n

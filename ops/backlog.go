@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 )
 
-// A Backlog is the recent past of a queue, from the broker's statistics.
+// A Backlog is the recent history of a queue's length, from the broker's statistics.
 type Backlog struct {
 	// Lengths has the numbers of ready and unacknowledged messages, oldest first. The first is from
 	// From, and the others follow at intervals of Step. The last one is some seconds old.
@@ -21,27 +21,28 @@ type Backlog struct {
 	Step    time.Duration `json:"step_ns"`
 	// In and Out are messages a second over the last half minute, or since the queue began to
 	// shrink. Out counts those that consumers have acknowledged, which includes failed attempts. It
-	// is 0 if the broker's rates_mode is none. RabbitMQ does not count the messages that arrive from a
-	// ladder, so In is Out plus the growth of the queue.
+	// is 0 if the broker's rates_mode is none. RabbitMQ does not count the messages that arrive
+	// from a ladder, so In is Out plus the growth of the queue.
 	In  float64 `json:"in"`
 	Out float64 `json:"out"`
-	// Growth is how many messages a second the queue has gained in that time. It is negative if the
-	// queue shrinks.
+	// Growth is how many messages a second the queue has gained, over the same period as In and
+	// Out. It is negative if the queue shrinks.
 	Growth float64 `json:"growth"`
 	// Published counts the messages that clients have published directly to the queue.
 	Published int64 `json:"published"`
 }
 
 const (
-	rateSampleInterval = 5 * time.Second // the broker's shortest
+	rateSampleInterval = 5 * time.Second // the shortest that the broker offers
 	rateWindow         = 30 * time.Second
 	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ accepts from 4.2.8 on.
 	maxPatternBytes = 1000
 )
 
-// Backlogs returns the past of some queues by name. RabbitMQ keeps an hour by default, and age must
-// be from five minutes to that. The result lacks queues that are missing or have no statistics. An
-// error wraps [ladder.ErrInvalidConfig] if the operator has no ManagementURL.
+// Backlogs returns the history of the named queues, going back by age. RabbitMQ keeps an hour by
+// default, so age must be from five minutes to an hour. The result omits queues that are missing or
+// have no statistics. An error wraps [ladder.ErrInvalidConfig] if the operator has no
+// ManagementURL.
 func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...string) (map[string]Backlog, error) {
 	switch {
 	case o.client.Management == nil:
@@ -77,7 +78,7 @@ func newBacklog(long, short management.Course, step time.Duration) Backlog {
 	for _, p := range long.Messages {
 		b.Lengths = append(b.Lengths, p.N)
 	}
-	if n := len(short.Messages); n > 0 { // in steps of a minute, the last sample can be that old
+	if n := len(short.Messages); n > 0 { // the last sample of long can be a minute old
 		b.Lengths[len(b.Lengths)-1] = short.Messages[n-1].N
 	}
 	from := shrinkStartTime(short.Messages)
@@ -86,10 +87,11 @@ func newBacklog(long, short management.Course, step time.Duration) Backlog {
 	return b
 }
 
-// shrinkStartTime returns the time of the greatest length, if the queue has shrunk in each of at least
-// two steps since. The growth before that says nothing about its future. Otherwise it returns 0.
+// shrinkStartTime returns the time of the queue's peak length if the queue has shrunk steadily
+// since then, for at least two samples. Otherwise it returns 0. Rates are measured from that peak,
+// because earlier growth does not predict when the queue will be empty.
 func shrinkStartTime(lengths []management.Point) int64 {
-	last := len(lengths) - 2 // as in slope
+	last := len(lengths) - 2 // skip the newest sample, whose interval is incomplete
 	peak := last
 	for peak > 0 && lengths[peak-1].N > lengths[peak].N {
 		peak--
@@ -100,8 +102,8 @@ func shrinkStartTime(lengths []management.Point) int64 {
 	return lengths[peak].At
 }
 
-// changePerSecond returns the change in a second, from an instant on. It ignores the last point, which covers a
-// part of a step.
+// changePerSecond returns the slope of the samples since from, a Unix time in milliseconds. It
+// ignores the newest sample, whose interval is incomplete.
 func changePerSecond(points []management.Point, from int64) float64 {
 	for len(points) > 3 && points[0].At < from {
 		points = points[1:]

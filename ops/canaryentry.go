@@ -14,23 +14,24 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A canary has an entry of its own, with the arguments of a consumer's. It differs in three ways:
+// An entry queue sits in front of a consumer's queue, and forwards retries to it by dead-lettering.
+// The canary declares its own entry queue, which differs from a consumer's in three ways:
 //
-//   - It ends by itself: the queue expires, and the exchanges go with the canary's queue.
-//   - Its name does not parse as an entry's, or an inspection could report it while it is deleted.
-//   - Its exchange is bound only for the retry, and its alternate exchange leads to the canary's
-//     queue. The stray message thus takes the way of a parked one, but is not parked.
+//   - It needs no cleanup: the queue expires, and its exchanges are auto-delete.
+//   - Its name has another form, so that a concurrent inspection does not report on it.
+//   - Its alternate exchange leads to the canary's queue instead of the parking queue. So
+//     strayProbe, which no binding matches, is routed like a parked message without being parked.
 
 func (c *canary) entryName() string             { return c.queue + entry.Infix }
 func (c *canary) alternateExchangeName() string { return c.queue + ".alternate" }
 
-// The destinations have the form of the canary's first, so the same topic permission allows them.
+// These destinations all begin with c.destination, so one topic permission covers them.
 func (c *canary) retryDestination() string   { return c.destination + "retry" }
 func (c *canary) strayDestination() string   { return c.destination + "stray" }
 func (c *canary) unboundDestination() string { return c.destination + "unbound" }
 
-// declareEntry declares and binds the entry. It has its own connection, because the broker can close
-// that over a quorum queue.
+// declareEntry declares and binds the entry queue and its exchanges. It uses a separate connection,
+// because the broker can close a connection on which declaring a quorum queue fails.
 func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 	l, name := c.client.Ladder, c.entryName()
 	if !broker.HasEntries(l) {
@@ -59,8 +60,8 @@ func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 	return outcomeOfStep("declare an entry queue", err)
 }
 
-// declareExchange declares an exchange that leads to the canary's queue and ends with it. An auto-delete
-// exchange that was never bound stays, so the binding does not wait for the declaration.
+// declareExchange declares an auto-delete exchange and binds the canary's queue to it. Both
+// requests are sent together, because an exchange that was never bound is never auto-deleted.
 func (c *canary) declareExchange(ctx context.Context, s *session.Session, name, kind, key string, arguments amqp.Table) error {
 	exchange := func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclare(name, kind, true, true, true, noWait, arguments)
@@ -68,8 +69,8 @@ func (c *canary) declareExchange(ctx context.Context, s *session.Session, name, 
 	return s.Pipeline(ctx, exchange, declare.Binding(name, key, c.queue))
 }
 
-// deleteEntry deletes what exists of the entry. The exchanges go first: deleting a quorum queue while
-// it dead-letters can stop all dead-lettering on a node of RabbitMQ 4.3.
+// deleteEntry deletes the entry queue and its exchanges. The exchanges go first: deleting a quorum
+// queue while it dead-letters can stop all dead-lettering on a node of RabbitMQ 4.3.
 func (c *canary) deleteEntry(ctx context.Context, s *session.Session) error {
 	if c.entrySetup == (pathOutcome{}) || !broker.HasEntries(c.client.Ladder) {
 		return nil
@@ -87,15 +88,17 @@ func (c *canary) deleteEntry(ctx context.Context, s *session.Session) error {
 		return err
 	})
 	if errors.Is(session.Explain(err), session.ErrAccessRefused) {
-		return nil // the user could not declare it either
+		return nil // this user cannot have declared them, so there is nothing to delete
 	}
 	return err
 }
 
-// limitReachedPattern matches the broker's refusal of one queue, exchange, channel or connection too many.
+// limitReachedPattern matches the broker's error at its limit of queues, exchanges, channels or
+// connections.
 var limitReachedPattern = regexp.MustCompile(`limit .*is reached`)
 
-// outcomeOfStep judges the result of a step. A missing permission or a limit says nothing about a path.
+// outcomeOfStep converts a step's error to an outcome. A missing permission or a broker limit does
+// not show that the path is broken, so the path then counts as skipped.
 func outcomeOfStep(step string, err error) pathOutcome {
 	switch {
 	case err == nil:

@@ -10,9 +10,10 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// testParking tests that the parking queue takes a message that no queue is bound for. The broker's confirm
-// is the proof, so nobody reads the queue. The message expires on arrival, so a crash leaves nothing.
-// It has its own connection, which a queue without a leader or an alarm can block.
+// testParking tests that an unroutable message reaches the parking queue. A confirm without a
+// return proves that, so the queue is not read. The message expires on arrival and needs no
+// cleanup. The test uses a separate connection, because an alarm or a leaderless queue can block
+// it.
 func (c *canary) testParking(ctx context.Context) pathOutcome {
 	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
 	defer cancel()
@@ -38,7 +39,7 @@ func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathO
 		return withoutPolicy, nil
 	case err != nil:
 		return pathOutcome{}, err
-	case state.Messages > 0: // a message expires only when it is first in line
+	case state.Messages > 0: // a message expires only at the head of its queue
 		return pathOutcome{PathSkipped, fmt.Sprintf("%s is not empty, and a test message would stay behind the others", queue)}, nil
 	case state.Consumers > 0:
 		return pathOutcome{PathSkipped, fmt.Sprintf("%s has a consumer, which would get the test message", queue)}, nil

@@ -29,24 +29,24 @@ type CanaryReport struct {
 	Paths []PathReport `json:"paths"`
 }
 
-// OK tells whether each message arrived once and on time, and no path has failed.
+// OK reports whether each message arrived once and on time, and no path has failed.
 func (r *CanaryReport) OK() bool {
 	return r.Lost+r.Early+r.Late+r.Doubled == 0 && !slices.ContainsFunc(r.Paths, func(p PathReport) bool { return p.Result == PathFailed })
 }
 
-// A Path is a way that messages take through the broker.
+// A Path is a route that messages take through the broker.
 type Path string
 
 const (
-	// PathLevels is the way through one level, or a few.
+	// PathLevels is the route through fewer than five levels.
 	PathLevels Path = "levels"
-	// PathChain is the way through five levels or more.
+	// PathChain is the route through five levels or more.
 	PathChain Path = "chain"
-	// PathEntry is the way of a retry: through a level, and then an entry queue.
+	// PathEntry is the route of a retry: through a level, and then a [ladder.Ladder.EntryQueue].
 	PathEntry Path = "entry"
-	// PathHolding is the way through a holding queue, on RabbitMQ 4.4 and later.
+	// PathHolding is the route through a holding queue, on RabbitMQ 4.4 and later.
 	PathHolding Path = "holding"
-	// PathParking is the way of a message that no queue is bound for.
+	// PathParking is the route of an unroutable message into the parking queue.
 	PathParking Path = "parking"
 )
 
@@ -56,7 +56,7 @@ type PathResult string
 const (
 	// PathPassed means that the path's messages arrived once and on time.
 	PathPassed PathResult = "passed"
-	// PathFailed means that they did not, or that the broker refused them.
+	// PathFailed means that a message was lost, early, late, duplicated or refused.
 	PathFailed PathResult = "failed"
 	// PathSkipped means that the ladder does not have the path, or that the canary cannot test it.
 	PathSkipped PathResult = "skipped"
@@ -76,7 +76,7 @@ type pathOutcome struct {
 	detail string
 }
 
-// completeReport counts the messages that were lost, early, late or doubled, and judges the paths.
+// completeReport counts the lost, early, late and duplicated messages, and evaluates each path.
 func (c *canary) completeReport() {
 	r := c.report
 	var few, many []Probe
@@ -124,7 +124,8 @@ func (c *canary) describeProblem(p Probe) string {
 	return ""
 }
 
-// evaluateProbes names the first message with a fault.
+// evaluateProbes fails with the first probe that has a problem, or passes with tested as the
+// detail.
 func (c *canary) evaluateProbes(probes []Probe, tested string) pathOutcome {
 	for _, p := range probes {
 		route := fmt.Sprintf("%d levels", p.Hops)
@@ -176,7 +177,9 @@ func (c *canary) evaluateEntry() pathOutcome {
 	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
 }
 
-// evaluateParking joins the two halves of parking. The stray message counts only if the entry works.
+// evaluateParking combines two tests: a direct publish into the parking queue, and strayProbe, a
+// dead letter that must pass an alternate exchange. strayProbe goes through the entry queue, so it
+// is ignored unless that path has passed.
 func (c *canary) evaluateParking(entry pathOutcome) pathOutcome {
 	switch fault := c.describeProblem(c.strayProbe); {
 	case c.parkingOutcome.result == PathFailed:
@@ -206,7 +209,7 @@ type Probe struct {
 	Queue string `json:"queue,omitempty"`
 }
 
-// setLevelAndHops sets the level and the hops of a delay of this many units.
+// setLevelAndHops derives both fields from a delay. Each set bit of units is one level to wait in.
 func (p *Probe) setLevelAndHops(units uint64) {
 	p.Hops, p.Level = bits.OnesCount64(units), -1
 	if p.Hops == 1 {

@@ -44,9 +44,9 @@ func (d *diagnosis) checkDeadLetterKeys() {
 	}
 }
 
-// routesRetries tells whether a dead-letter exchange routes the keys that the ladder gives to the
-// retries and replays of a queue. It is also true for an exchange that routes nothing: a retry then
-// fares like any other message.
+// routesRetries reports whether a dead-letter exchange can route the routing keys of a queue's
+// retries and replays. It also returns true for an exchange without bindings, because that drops
+// all messages, not just retries.
 func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
 	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", Says: e.Policy}); p != nil && alternate == nil {
@@ -59,7 +59,7 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 	if broker.HasEntries(d.ladder) {
 		destinations = append(destinations, entry.Of(d.ladder.String(), queue).Address())
 	}
-	keys := []string{queue} // of a replay
+	keys := []string{queue} // a replay uses the queue's name as its routing key
 	for _, destination := range destinations {
 		keys = append(keys, strings.Repeat("0.", d.ladder.Config().Levels)+destination, strings.Repeat("1.", d.ladder.Config().Levels)+destination)
 	}
@@ -68,12 +68,13 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 	})
 }
 
-// keyLossReason says why retries cannot carry a routing key that leads to a queue, or "".
+// keyLossReason explains why the retries of a queue cannot keep their original routing keys. It
+// returns "" if they can.
 func (d *diagnosis) keyLossReason(queue string, q snapshot.KeyedQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
-	ladders := map[string]bool{} // during a migration there are two
+	ladders := map[string]bool{} // true for exchanges of a ladder; a migration involves two ladders
 	for _, b := range q.Sources {
 		ladders[b.Source] = ladders[b.Source] || entry.BindsRetries(b.Key)
 	}
@@ -102,8 +103,8 @@ func replaceWildcards(key, word string) string {
 	return strings.Join(words, ".")
 }
 
-// deadLetterKeyRemedy is the remedy. Only one policy applies to a queue, so the new one repeats that
-// of today.
+// deadLetterKeyRemedy suggests a policy that sets dead-letter-routing-key. RabbitMQ applies only
+// one policy to a queue, so the suggested policy includes the keys of the current one.
 func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.KeyedQueue, e snapshot.DeadLetterExchange) string {
 	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
 	if len(e.Bindings) == 0 || !d.snapshot.Policies.Seen() {

@@ -12,7 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// checkEntries checks the entry queues and the bindings around them.
+// checkEntries checks the entry queues and their bindings. An entry queue sits in front of a
+// consumer's queue, and buffers due messages while that queue is full or down.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
 	bindings := map[string][]snapshot.Way{}
@@ -26,7 +27,7 @@ func (d *diagnosis) checkEntries() {
 		switch queue := s.Behind(names); {
 		case queue == "":
 			d.checkEntryWithoutTarget(names)
-		case !s.Entries.Switching[names]: // otherwise its bindings change while they are read
+		case !s.Entries.Switching[names]: // while Isolate runs, the bindings are changing
 			d.checkDuplicateRoutes(names, queue, bindings[queue])
 		}
 	}
@@ -40,7 +41,8 @@ func (d *diagnosis) checkEntries() {
 	d.checkStuckEntries()
 }
 
-// checkEntryWithoutTarget checks an entry that leads to no queue. It is harmless if nothing uses it.
+// checkEntryWithoutTarget checks an entry queue that forwards to no queue. There is no finding if
+// the consumer's queue is gone and no destination is bound to the entry queue.
 func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
@@ -61,12 +63,14 @@ func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	}
 }
 
-// checkDuplicateRoutes finds messages that reach a queue both directly and through its entry.
+// checkDuplicateRoutes finds bindings that deliver a message to a queue twice: directly and through
+// its entry queue.
 func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindings []snapshot.Way) {
 	var doubled []string
 	for _, w := range bindings {
 		words := topic.WordsOf(w.Key)
-		retries := names.Address() // those that take the other way
+		// A direct binding must not match retries that pass the entry queue, and vice versa.
+		retries := names.Address()
 		if w.Isolated {
 			retries = d.ladder.RetryDestination(queue)
 		}

@@ -22,7 +22,7 @@ func (d *diagnosis) checkFailedMessages() {
 			repair = "If it was renamed, add --to and the new name to the replay. Otherwise start a consumer of that queue"
 		}
 		name := consumed
-		if name == "" || isFailedQueue(name) { // the commands would take it for the failed queue
+		if name == "" || isFailedQueue(name) { // the suggested commands would mistake this name for a failed queue
 			name = q.Queue
 		}
 		if n := q.Ready + q.Unacknowledged; n > 0 {
@@ -35,8 +35,9 @@ func (d *diagnosis) checkFailedMessages() {
 	}
 }
 
-// checkDeadLetterTargets finds queues that dead-letter into a missing queue. A temporary queue has
-// no failed queue before its first failure, and its consumer cannot see a policy that needs one.
+// checkDeadLetterTargets finds queues that dead-letter into a missing queue. For example, a policy
+// can dead-letter into the failed queue of a temporary queue. Consumers cannot see policies, and
+// declare such a failed queue only when the first message fails.
 func (d *diagnosis) checkDeadLetterTargets() {
 	for queue, target := range d.snapshot.DeadLetterTargets.Missing {
 		remedy := fmt.Sprintf("Declare a durable queue %q, or correct the dead-letter routing key.", target)

@@ -14,7 +14,7 @@ import (
 // federationKeys are the keys with which a policy federates an object.
 var federationKeys = []string{"federation-upstream", "federation-upstream-set"}
 
-// federatedObjects has the objects that one policy federates.
+// federatedObjects names the objects that one policy federates.
 type federatedObjects struct {
 	exchanges, queues, failedQueues []string
 }
@@ -76,8 +76,8 @@ func (f *federatedObjects) describe() (Severity, string) {
 	return Warning, strings.Join(sentences, " ")
 }
 
-// objectPrefixes returns how the names of the ladder's objects begin. Other formats have two beginnings,
-// because the objects that park messages keep our names.
+// objectPrefixes returns the name prefixes of the ladder's objects. A ladder in another library's
+// format has two: that library's prefix, and ours for the parking queue and its exchange.
 func (d *diagnosis) objectPrefixes() []string {
 	ours, theirs := d.ladder.String()+".", d.ladder.DeliveryExchange()
 	for !strings.HasPrefix(d.ladder.Level(0), theirs) {
@@ -89,7 +89,6 @@ func (d *diagnosis) objectPrefixes() []string {
 	return []string{ours, theirs}
 }
 
-// federationRemedy returns the remedy for a policy that federates the ladder or these failed queues.
 func (d *diagnosis) federationRemedy(title string, failed []string) string {
 	const advice = "Federate only your own exchanges and queues: change the policy's pattern"
 	var all []*policy.Policy

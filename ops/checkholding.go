@@ -35,7 +35,8 @@ func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 		"New messages wait in the levels until it is declared again.", missing)}
 }
 
-// hasOrphanedHolding tells whether the ladder is missing, except for holding queues that may have messages.
+// hasOrphanedHolding reports whether the ladder was deleted except for holding queues that may
+// still have messages.
 func (d *diagnosis) hasOrphanedHolding() bool {
 	return d.isLadderMissing() && slices.ContainsFunc(d.snapshot.Holding.Queues, func(name string) bool {
 		n := d.snapshot.Queue[name].Messages
@@ -43,8 +44,8 @@ func (d *diagnosis) hasOrphanedHolding() bool {
 	})
 }
 
-// checkOrphanedHolding reports this ladder and its siblings if only their holding queues are left. The
-// commands in its remedies already have the flags of the ladder to repair.
+// checkOrphanedHolding reports each ladder of this name of which only holding queues are left. The
+// ladder to repair can differ from d.ladder, so this check adds the flags to its commands itself.
 func (d *diagnosis) checkOrphanedHolding() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"

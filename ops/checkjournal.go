@@ -9,8 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// notesLostText is the effect of a broken journal. No message is harmed, so all its findings are
-// warnings.
+// notesLostText describes the effect of a broken journal. Messages are not affected, so all
+// findings about the journal are warnings.
 const notesLostText = " Notes are lost, but messages are not affected."
 
 // checkJournal checks a journal that exists or is configured.
@@ -21,7 +21,7 @@ func (d *diagnosis) checkJournal() {
 	}
 	declare := "`ladder declare --journal`"
 	if d.ladder.Config().Journal {
-		declare = "`ladder declare`" // the remedy gets the flag with the others
+		declare = "`ladder declare`" // diagnose adds the ladder's flags later, including --journal
 	}
 	switch {
 	case j.Queue.Name == "":
@@ -29,7 +29,7 @@ func (d *diagnosis) checkJournal() {
 	case !j.Exists():
 		d.add(Warning, JournalDifferent, "queue "+name, "It is a "+j.Queue.Type+" queue, not a stream. The journal cannot be read, but messages are not affected.",
 			"Delete the queue if no other program uses it, then run "+declare+".")
-	case !d.checkJournalRuns(): // RabbitMQ 3 can hide the binding meanwhile
+	case !d.checkJournalRuns(): // stop here: RabbitMQ 3 can hide the binding of a stream that is down
 	case j.Exchange.Name == "":
 		d.add(Warning, JournalMissing, "exchange "+name, "It does not exist."+notesLostText, "Run "+declare+".")
 	case j.Exchange.Internal || j.Exchange.Type != "" && j.Exchange.Type != "fanout":
@@ -39,7 +39,7 @@ func (d *diagnosis) checkJournal() {
 	}
 }
 
-// checkJournalRuns checks the replicas of the journal's stream, and tells whether it runs.
+// checkJournalRuns checks the replicas of the journal's stream, and reports whether it runs.
 func (d *diagnosis) checkJournalRuns() bool {
 	s, q := d.snapshot, d.snapshot.Journal.Queue
 	object := "stream " + q.Name

@@ -31,11 +31,11 @@ func (d *diagnosis) checkPaused() {
 	}
 }
 
-// pauseGracePeriod is how long after its end a pause is overdue. It allows for the broker's five seconds,
-// and for clocks that differ.
+// pauseGracePeriod is how long a pause may outlast its planned end before it counts as overdue. The
+// broker needs about five seconds to end a pause, and clocks can differ.
 const pauseGracePeriod = time.Minute
 
-// describePause says what is known of a pause. Each sentence begins with a space.
+// describePause returns sentences on a pause's times, author and note. Each begins with a space.
 func describePause(p snapshot.Pause, now time.Time) string {
 	const layout = "2006-01-02 15:04:05 MST"
 	moment := func(t time.Time) string { return t.UTC().Format(layout) + " (" + commandline.FromNow(t.Sub(now)) + ")" }

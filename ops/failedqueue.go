@@ -16,16 +16,14 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// This file finds the failed queue for a name, and keeps operations out of consumers' queues.
-
 func isFailedQueue(name string) bool { return strings.HasSuffix(name, ladder.FailedQueue("")) }
 
-// withFailedQueue calls f with the failed queue of a queue, or with the queue itself if that can be a
-// failed queue. f must read with the operator that it gets. If a consumer's queue has no failed
-// queue, f is not called.
+// withFailedQueue resolves the name of a consumer's queue or a failed queue to the failed queue,
+// and calls f with it. f must read with the operator that it is passed. If a consumer's queue has
+// no failed queue, f is not called.
 //
-// withFailedQueue fails if the user may not read the failed queue, because then it cannot tell
-// whether that exists.
+// withFailedQueue fails if the user may not read the failed queue, because it then cannot find out
+// whether the queue exists.
 func (o *Operator) withFailedQueue(ctx context.Context, queue string, f func(o *Operator, queue string) error) error {
 	if queue == "" {
 		return fmt.Errorf("%w: the name of the queue is empty", ladder.ErrInvalidConfig)
@@ -35,7 +33,7 @@ func (o *Operator) withFailedQueue(ctx context.Context, queue string, f func(o *
 	}
 	names := []string{ladder.FailedQueue(queue), queue}
 	if isFailedQueue(queue) {
-		slices.Reverse(names) // a consumer's queue can have such a name, as in "payment.failed"
+		slices.Reverse(names) // try the name itself first, though "payment.failed" may be a consumer's queue
 	}
 	var inUse bool
 	var missing error
@@ -61,13 +59,13 @@ func (o *Operator) withFailedQueue(ctx context.Context, queue string, f func(o *
 	return missing
 }
 
-// A queueTraits says whether and how a queue can be read for failed messages.
+// queueTraits say whether and how a queue can be read for failed messages.
 type queueTraits struct {
-	isConsumerQueue bool // it is temporary or gets retries, so its messages wait for a consumer
-	safeToSubscribe bool // it is known to outlast its last consumer
+	isConsumerQueue bool // the queue is temporary or receives retries, and must not be read
+	safeToSubscribe bool // the queue is known not to be auto-delete
 }
 
-// classifyQueue looks at a queue through the management API, or else through AMQP.
+// classifyQueue finds a queue's traits through the management API, or else through AMQP.
 func (o *Operator) classifyQueue(ctx context.Context, queue string) (traits queueTraits, err error) {
 	if o.client.OwnsQueue(queue) {
 		return queueTraits{safeToSubscribe: true}, nil
@@ -89,7 +87,8 @@ func (o *Operator) classifyQueue(ctx context.Context, queue string) (traits queu
 	if err != nil || !traits.isConsumerQueue || !isFailedQueue(queue) {
 		return traits, err
 	}
-	// Beside the queue "mailer", "mailer.failed" is a failed queue, however it is declared or bound.
+	// If a queue "mailer" exists, "mailer.failed" is a failed queue, however it is declared or
+	// bound.
 	err = o.client.Connected(ctx, func(s *session.Session) error {
 		consumed := strings.TrimSuffix(queue, ladder.FailedQueue(""))
 		traits.isConsumerQueue = consumed == "" || declare.LookFor(ctx, s, consumed) != nil
@@ -98,20 +97,20 @@ func (o *Operator) classifyQueue(ctx context.Context, queue string) (traits queu
 	return traits, err
 }
 
-// classifyQueueByAPI is the part of classifyQueue that needs the management API.
 func (o *Operator) classifyQueueByAPI(ctx context.Context, queue string) (traits queueTraits, err error) {
 	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
 	if errors.Is(err, management.ErrNotFound) {
-		return traits, nil // reading reports that
+		return traits, nil // reading the queue will report that it is missing
 	}
 	if err != nil {
 		return traits, err
 	}
 	s := snapshot.New()
 	if isFailedQueue(queue) {
-		q.Effective = nil // a policy for "^mailer" must not hide the messages of mailer.failed
+		q.Effective = nil // a policy with expires for "^mailer" must not make mailer.failed look temporary
 	} else {
-		_ = s.Take(ctx, &o.client, snapshot.ReadOverview, snapshot.ReadPolicies) // or the effective definition decides
+		// If the policies cannot be read, the queue's effective policy definition is used.
+		_ = s.Take(ctx, &o.client, snapshot.ReadOverview, snapshot.ReadPolicies)
 	}
 	if traits = (queueTraits{isConsumerQueue: s.IsTemporary(q), safeToSubscribe: !q.AutoDelete}); traits.isConsumerQueue {
 		return traits, nil

@@ -9,20 +9,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// This file counts the failed attempts in a journal.
-
 // Failures counts the attempts of one queue that did not succeed for one cause, in one period.
 type Failures struct {
-	// From is when the period begins. It is zero if there is only one.
+	// From is when the period begins. It is zero if the counts are not split into periods.
 	From  time.Time `json:"from,omitzero"`
 	Queue string    `json:"queue"`
-	// Cause is that of the notes; see [Note].
+	// Cause is the error text that the attempts share; see [Note].Cause.
 	Cause string `json:"cause"`
 	// Retried, Postponed and Failed count the notes of these kinds.
 	Retried   int `json:"retried"`
 	Postponed int `json:"postponed"`
 	Failed    int `json:"failed"`
-	// First and Last are the times of the first and the last of them.
+	// First and Last are the times of the first and the last attempt.
 	First time.Time `json:"first"`
 	Last  time.Time `json:"last"`
 }
@@ -30,9 +28,10 @@ type Failures struct {
 // Attempts returns the sum of the three counts.
 func (f Failures) Attempts() int { return f.Retried + f.Postponed + f.Failed }
 
-// Failures counts attempts by period, queue and cause. Periods follow the clocks of a zone, so one of
-// 24 hours is a day there; nil means UTC. If period is not positive, there is only one. The result
-// has the oldest period first, and in each period the most attempts. It has no rows without attempts.
+// Failures counts attempts by period, queue and cause. Periods are aligned to local time in zone,
+// so 24 hours are a calendar day; nil means UTC. If period is not positive, all attempts fall in
+// one period. Rows are sorted by period, oldest first, and then by attempts, most first. Rows
+// without attempts are omitted.
 func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) []Failures {
 	type key struct {
 		from         int64
@@ -81,7 +80,6 @@ func (f *Failures) add(kind journal.Kind, at time.Time) {
 	}
 }
 
-// periodStart returns the beginning of the period that a time is in.
 func periodStart(t time.Time, period time.Duration, zone *time.Location) time.Time {
 	if period <= 0 {
 		return time.Time{}
@@ -93,6 +91,6 @@ func periodStart(t time.Time, period time.Duration, zone *time.Location) time.Ti
 	if period <= time.Hour {
 		return onClock.Add(-offset).In(zone)
 	}
-	// The zone can have had another offset when the period began.
+	// The zone's UTC offset may have changed since the period began.
 	return time.Date(onClock.Year(), onClock.Month(), onClock.Day(), onClock.Hour(), onClock.Minute(), onClock.Second(), 0, zone)
 }

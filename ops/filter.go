@@ -42,10 +42,10 @@ type Filter struct {
 	Since, Until time.Time
 }
 
-// ErrUnsearchable means that a [Filter] cannot decide about a message because of its body. That has
-// another ContentEncoding than gzip or deflate, is damaged, has over 16 MiB after decoding, or has
-// another character set than UTF-8 or UTF-16. Except also cannot decide about a message whose
-// unreadable headers were cut.
+// ErrUnsearchable means that a [Filter] cannot search a message's body. The body has a
+// ContentEncoding other than gzip or deflate, is damaged, has over 16 MiB after decoding, or has a
+// character set other than UTF-8 or UTF-16. With Except, the error also occurs if unreadable
+// headers were removed from the message.
 var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
 
 // Failed reports whether the filter selects a failed message. The time of the message is that of
@@ -55,8 +55,8 @@ func (f Filter) Failed(d *ladder.Delivery) bool {
 	return selected
 }
 
-// CheckFailed is [Filter.Failed], and returns [ErrUnsearchable] if that alone keeps the message from
-// being selected.
+// CheckFailed is like [Filter.Failed], but returns [ErrUnsearchable] if a message is left out only
+// because it cannot be searched.
 func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 	at, reason := table.Timestamp(d.Timestamp), ""
 	if d.Failure != nil {
@@ -118,7 +118,7 @@ func (f Filter) matchesText(contentType, encoding string, body []byte, headers a
 	return found, nil
 }
 
-// checkSearchable returns why a message with a decoded body can have a text that the search does not find.
+// checkSearchable returns an error if a search could miss a match even though the body was decoded.
 func (f Filter) checkSearchable(body []byte, headers amqp.Table, reason string) error {
 	if _, cut := session.Cut(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.CutReason)) {
 		return errors.New("it lacks headers that could not be read")
@@ -131,7 +131,7 @@ func (f Filter) checkSearchable(body []byte, headers amqp.Table, reason string) 
 
 func isBlank(text string) bool { return text != "" && strings.TrimSpace(text) == "" }
 
-// A searcher looks for a text. It keeps its buffers from one message to the next.
+// A searcher looks for a text, the needle, in messages. It reuses its buffers between messages.
 type searcher struct{ needle, unescapedNeedle, fieldBuf, unescapeBuf, normalizeBuf []byte }
 
 var searcherPool = sync.Pool{New: func() any { return new(searcher) }}
@@ -139,7 +139,7 @@ var searcherPool = sync.Pool{New: func() any { return new(searcher) }}
 func (s *searcher) matchMessage(text string, forms [][]byte, headers amqp.Table, fields []string) bool {
 	s.fieldBuf = append(s.fieldBuf[:0], text...)
 	s.needle, s.unescapedNeedle = appendNormalized(s.needle[:0], s.fieldBuf), s.unescapedNeedle[:0]
-	if strings.Contains(text, `\"`) { // it may be copied from a list that quotes bodies
+	if strings.Contains(text, `\"`) { // the user may have copied the text from output that escapes quotes
 		s.unescapeBuf = appendUnescaped(s.unescapeBuf[:0], s.fieldBuf)
 		s.unescapedNeedle = appendNormalized(s.unescapedNeedle, s.unescapeBuf)
 	}
@@ -192,7 +192,8 @@ func appendValue(to []byte, value any) []byte {
 	return fmt.Append(to, value)
 }
 
-// matchField searches a field as it is, then without JSON escapes. C:\new must be found in plain text too.
+// matchField searches the raw field, and then the field with its JSON escapes decoded. The raw
+// search is needed for text such as C:\new, whose \n is no escape.
 func (s *searcher) matchField(field []byte) bool {
 	s.normalizeBuf = appendNormalized(s.normalizeBuf[:0], field)
 	if bytes.Contains(s.normalizeBuf, s.needle) || len(s.unescapedNeedle) > 0 && bytes.Contains(s.normalizeBuf, s.unescapedNeedle) {
@@ -206,9 +207,9 @@ func (s *searcher) matchField(field []byte) bool {
 	return bytes.Contains(s.normalizeBuf, s.needle)
 }
 
-// appendNormalized appends a text in the form that a [Filter] compares. Letters are in lower case, and
-// a run of white space is one space. JSON's punctuation gets a space on each side. Dropping those
-// spaces instead would keep a search for " 17" from finding "a: 17".
+// appendNormalized appends a text in the form that a [Filter] compares. Letters are in lower case,
+// and a run of white space is one space. JSON's punctuation gets a space on each side. Dropping
+// those spaces instead would keep a search for " 17" from finding "a: 17".
 func appendNormalized(to, text []byte) []byte {
 	for i := 0; i < len(text); {
 		r, size := rune(text[i]), 1
@@ -239,7 +240,7 @@ func appendSpace(to []byte) []byte {
 	return append(to, ' ')
 }
 
-// appendUnescaped appends a text with characters in place of JSON's escapes.
+// appendUnescaped appends text with its JSON escapes decoded.
 func appendUnescaped(to, text []byte) []byte {
 	for {
 		i := bytes.IndexByte(text, '\\')
@@ -251,7 +252,7 @@ func appendUnescaped(to, text []byte) []byte {
 	}
 }
 
-// unescape decodes the escape at the start of a text. A backslash that starts none is itself.
+// unescape decodes the JSON escape at the start of text. An invalid escape yields the backslash.
 func unescape(text []byte) (r rune, size int) {
 	if first, ok := parseUnicodeEscape(text); ok {
 		second, _ := parseUnicodeEscape(text[unicodeEscapeLen:])

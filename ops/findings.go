@@ -29,8 +29,8 @@ type Code string
 const (
 	// LadderMissing is a ladder of which no queue and no exchange exists.
 	LadderMissing Code = "ladder-missing"
-	// AccessRefused are objects that the user has no permission for. It is only reported without
-	// the management API.
+	// AccessRefused means that the user has no permission for some objects of the ladder. It is
+	// only reported without the management API.
 	AccessRefused Code = "access-refused"
 	// ExchangeMissing is an exchange of the ladder that does not exist.
 	ExchangeMissing Code = "exchange-missing"
@@ -51,11 +51,11 @@ const (
 	// ParkingUnreachable is an unroutable exchange that is missing or leads to no queue. Messages
 	// that no binding matches are then lost, or block a level.
 	ParkingUnreachable Code = "parking-unreachable"
-	// AlternateExchangeMissing is a ladder of another format without a parking queue. The programs
-	// of these formats declare none.
+	// AlternateExchangeMissing is a ladder in another library's format that has no parking queue
+	// for unroutable messages. Those libraries declare none.
 	AlternateExchangeMissing Code = "alternate-exchange-missing"
 	// PolicyTTL is a policy that shortens the wait of a level or makes parked or failed messages
-	// expire. In a holding queue, it removes the protection against wrong clocks.
+	// expire. On a holding queue, it makes messages early if their publisher's clock is behind.
 	PolicyTTL Code = "policy-ttl"
 	// PolicyExpires is a policy that deletes unused failed queues or queues of the ladder. It is
 	// also reported if the failed queue is gone.
@@ -78,7 +78,8 @@ const (
 	// PolicyAlternateExchange is a policy that sets an alternate exchange for exchanges of the
 	// ladder.
 	PolicyAlternateExchange Code = "policy-alternate-exchange"
-	// PolicyFederation is a policy that federates exchanges or queues of the ladder, or failed queues.
+	// PolicyFederation is a policy that federates exchanges or queues of the ladder, or failed
+	// queues.
 	PolicyFederation Code = "policy-federation"
 	// ManagementUnreachable is a management API at Config.ManagementURL that does not answer or
 	// refuses the user.
@@ -98,19 +99,19 @@ const (
 	// DestinationStream is a stream that a ladder of quorum queues delivers to. Messages from other
 	// publishers than this library's can cause [DeadLetteringStopped].
 	DestinationStream Code = "destination-stream"
-	// LevelConsumed is a level whose messages a reader has held for some time.
+	// LevelConsumed is a level with messages that a client has left unacknowledged for some time.
 	LevelConsumed Code = "level-consumed"
-	// EntryStuck is a queue that does not take the due messages in its entry queue.
+	// EntryStuck is a queue that refuses due messages, which pile up in the entry queue before it.
 	EntryStuck Code = "entry-stuck"
 	// IsolationInterrupted is a queue for which [Operator.Isolate] did not finish.
 	IsolationInterrupted Code = "isolation-interrupted"
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
 	DestinationDoubled Code = "destination-doubled"
-	// Leftovers are entry queues, marks and empty failed queues of queues that do not exist; see
-	// [Operator.Clean].
+	// Leftovers are the entry queues, marker exchanges and empty failed queues that deleted queues
+	// have left behind; see [Operator.Clean].
 	Leftovers Code = "leftovers"
-	// HoldingBlocked is a holding queue whose ready messages do not leave. The first one came from
-	// a clock that is behind, or stalled on its way to the broker.
+	// HoldingBlocked is a holding queue whose first ready message has not expired, and blocks the
+	// others. Its publisher's clock was behind, or the message took long to reach the broker.
 	HoldingBlocked Code = "holding-blocked"
 	// HoldingConsumed is a holding queue with a consumer, on RabbitMQ 4.4 or later.
 	HoldingConsumed Code = "holding-consumed"
@@ -136,9 +137,9 @@ const (
 	// DestinationUnreachable is a binding of the delivery exchange that matches no key of the
 	// ladder.
 	DestinationUnreachable Code = "destination-unreachable"
-	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. Programs of
-	// other formats do that, so in their ladders it is only reported if the exchange leads to no
-	// queue.
+	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. That is
+	// normal in the formats of other libraries, where it is only reported if the exchange leads to
+	// no queue.
 	DestinationThroughExchange Code = "destination-through-exchange"
 	// DestinationRejects is a bound queue that rejects messages when it is full, and is not
 	// isolated.
@@ -146,8 +147,8 @@ const (
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination, or retries of another queue.
 	DestinationOverlap Code = "destination-overlap"
-	// DeadLetterKeyLost is a consumer's queue that dead-letters messages with their routing keys,
-	// to an exchange that has no route for those of a retry.
+	// DeadLetterKeyLost is a consumer's queue that has no dead-letter routing key, and whose
+	// dead-letter exchange cannot route the routing keys of retries.
 	DeadLetterKeyLost Code = "dead-letter-key-lost"
 	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
 	// into a queue that does not exist.

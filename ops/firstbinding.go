@@ -18,20 +18,21 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// isolateUnboundQueues isolates the queues that are not bound yet, if they can refuse messages or if
-// the ladder isolates all queues. Call it before binding them: no message is then on its way. It
-// only logs a failure, and leaves time for the binding.
+// isolateUnboundQueues calls Isolate for the queues that are not bound yet, if they can refuse
+// messages or if the ladder isolates all queues. Call it before binding, while no message is in
+// flight. It only logs failures, and halves ctx's remaining time to leave some for the binding.
 func (o *Operator) isolateUnboundQueues(ctx context.Context, s *session.Session, queues ...string) {
 	queues = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), o.client.OwnsQueue)
 	if !broker.HasEntries(o.client.Ladder) || len(queues) == 0 {
 		return
 	}
 	if o.client.Management == nil {
-		// AMQP shows no bindings. If a program binds the queue itself, isolating doubles messages.
+		// AMQP cannot show whether a program binds the queue directly. Isolating such a queue would
+		// duplicate messages, so only warn.
 		o.warnNotIsolated(ctx, o.findRejectingQueuesByAMQP(ctx, s, queues), errors.New("the management URL is missing"))
 		return
 	}
-	// A user who may not look for the mark could not isolate a queue either.
+	// Ignore the error: a user who may not check this marker exchange may not isolate either.
 	all, _ := entry.AllIsolated(o.client.Ladder.String()).Exists(ctx, s, false)
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -43,8 +44,9 @@ func (o *Operator) isolateUnboundQueues(ctx context.Context, s *session.Session,
 		o.warnNotIsolated(ctx, queues, err)
 		return
 	}
-	// A consumer that binds its queue would have done so by now. It could still do so later, which
-	// is worth the risk only for a queue that can stop all others.
+	// Force skips the check for consumers that bind their queue directly. Such a consumer would
+	// normally have bound it by now. The remaining risk of duplicates is acceptable only for a
+	// rejecting queue, which can block messages for all other queues.
 	if len(rejecting) > 0 {
 		_, err = o.Isolate(ctx, IsolateConfig{Queues: rejecting, Force: true})
 		o.warnNotIsolated(ctx, rejecting, err)
@@ -66,17 +68,18 @@ func (o *Operator) warnNotIsolated(ctx context.Context, queues []string, err err
 	}
 }
 
-// findUnboundQueues returns the queues that exist, can be isolated and have no binding to the ladder.
+// findUnboundQueues returns the queues that exist, can be isolated and are not bound to the ladder.
+// The rejecting ones refuse messages when they are full.
 func (o *Operator) findUnboundQueues(ctx context.Context, queues []string) (rejecting, ordinary []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.client.Session.DialTimeout/4)
 	defer cancel()
 	bindings, err := o.client.Management.BindingsFrom(ctx, o.client.VHost, o.client.Ladder.DeliveryExchange())
 	if errors.Is(err, management.ErrNotFound) {
-		return nil, nil, nil // binding reports that
+		return nil, nil, nil // the caller's bind will report the missing exchange
 	} else if err != nil {
 		return nil, nil, err
 	}
-	bound := map[string]bool{} // an isolated queue is still bound to its RetryDestination
+	bound := map[string]bool{} // includes isolated queues, which keep a direct binding for retries
 	for _, b := range bindings {
 		bound[b.Destination] = bound[b.Destination] || b.DestinationType == string(ladder.ToQueue)
 	}
@@ -100,8 +103,8 @@ func (o *Operator) findUnboundQueues(ctx context.Context, queues []string) (reje
 	return rejecting, ordinary, nil
 }
 
-// findRejectingQueuesByAMQP returns the queues that are not isolated although AMQP shows that they can
-// refuse messages. It shows neither policies nor bindings.
+// findRejectingQueuesByAMQP returns the queues that are not isolated, and whose arguments make them
+// refuse messages when full. AMQP shows neither policies nor bindings.
 func (o *Operator) findRejectingQueuesByAMQP(ctx context.Context, s *session.Session, queues []string) []string {
 	return slices.DeleteFunc(queues, func(queue string) bool {
 		facts, _ := declare.Learn(ctx, s, queue, declare.ConsumerArguments(string(ladder.Quorum), nil))
@@ -109,7 +112,8 @@ func (o *Operator) findRejectingQueuesByAMQP(ctx context.Context, s *session.Ses
 	})
 }
 
-// hasIsolationMarker reports whether the user can see that a queue is marked as isolated.
+// hasIsolationMarker reports whether the exchange that marks a queue as isolated exists. It returns
+// false if the user may not check.
 func (o *Operator) hasIsolationMarker(ctx context.Context, s *session.Session, queue string) bool {
 	if !broker.HasEntries(o.client.Ladder) {
 		return false

@@ -11,15 +11,13 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// This file has the part of Inspect that reads messages, which Survey leaves out.
-
 // parkedSamples has the first few messages of parking queues, by queue.
 type parkedSamples map[string][]Parked
 
 // sampleSize is how many parked messages a report shows.
 const sampleSize = 5
 
-// sampleParked reads a sample of the parked messages, unless that can drop or hide them.
+// sampleParked reads a few parked messages, unless reading could drop or hide them.
 func (o *Operator) sampleParked(ctx context.Context, s *snapshot.Snapshot, into parkedSamples) error {
 	name := o.client.Ladder.ParkingQueue()
 	const what = "a sample of the parked messages: "
@@ -42,7 +40,7 @@ func (o *Operator) sampleParked(ctx context.Context, s *snapshot.Snapshot, into 
 	return err
 }
 
-// sampleSiblings reads a few parked messages of each sibling, where that is harmless.
+// sampleSiblings does the same as sampleParked for each other ladder with the same name.
 func (o *Operator) sampleSiblings(ctx context.Context, s *snapshot.Snapshot, into parkedSamples) {
 	for _, sibling := range s.Ladders.Siblings {
 		if sibling.Limited || snapshot.OrZero(sibling.Parked) == 0 {
@@ -56,7 +54,7 @@ func (o *Operator) sampleSiblings(ctx context.Context, s *snapshot.Snapshot, int
 	}
 }
 
-// detectMessagesFromBeforeRestart finds out whether a message still waits that was published before the
+// detectMessagesFromBeforeRestart records in s whether a waiting message was published before the
 // broker started. It reads only the first message of each level, which has been there longest.
 func (o *Operator) detectMessagesFromBeforeRestart(ctx context.Context, s *snapshot.Snapshot) error {
 	if s.Broker.Started.IsZero() || !o.client.Format.Dated {
@@ -79,8 +77,9 @@ func (o *Operator) detectMessagesFromBeforeRestart(ctx context.Context, s *snaps
 				units, _, err := o.client.Ladder.ParseKey(raw.RoutingKey)
 				if err == nil && units > 0 && !d.NotBefore.IsZero() {
 					latest := d.NotBefore.Add(-time.Duration(units-1) * o.client.Ladder.Config().Unit) // delays are rounded up to units
-					// With slack, a message waits longer than it must. Its timestamp can be from an
-					// earlier publish. So both must be before the start.
+					// Both estimates of the publish time can be too early: latest if slack
+					// lengthened the delay, and the timestamp if the message was republished. So
+					// both must agree.
 					before := s.Broker.Started.Add(-broker.StatisticsAge)
 					s.Broker.Waited = latest.Before(before) && raw.Timestamp.Before(before)
 				}

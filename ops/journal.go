@@ -11,19 +11,20 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/journalindex"
 )
 
-// A Journal is the notes of a ladder at one time; see [JournalReader]. It never changes, and is safe
-// for concurrent use.
+// A Journal is a snapshot of a ladder's event log, whose records are called notes; see
+// [JournalReader]. It never changes, and is safe for concurrent use.
 //
-// Notes can be lacking. A program that is killed loses those of its last five seconds, and consumers
-// without [ladder.Config].Journal write none. From, Dropped, Skipped and Note.Overdue show what a
-// reader can know about that.
+// Notes can be missing. A killed program loses the notes of its last five seconds, and consumers
+// without [ladder.Config].Journal write none. From, Dropped, Skipped and Note.Overdue show the gaps
+// that a reader can detect.
 type Journal struct {
 	// At is when the journal was read.
 	At time.Time `json:"at"`
 	// From is the time of the oldest note if the stream has deleted notes that the reader asked for,
 	// and otherwise zero. Retries that began to wait before it are not listed.
 	From time.Time `json:"from,omitzero"`
-	// Dropped is the number of notes that programs have given up, because the stream did not take them.
+	// Dropped is the number of notes that programs discarded because the stream did not accept
+	// them.
 	Dropped int `json:"dropped"`
 	// Skipped is the number of notes that this version does not understand.
 	Skipped int `json:"skipped"`
@@ -61,14 +62,15 @@ const (
 	// NotePostponed means that the message waits although no attempt was counted: after
 	// [ladder.RetryAfter], or after [ladder.Unavailable] while its consumer holds back.
 	NotePostponed NoteKind = "postponed"
-	// NoteFailed means that the message is in the failed queue, or waits until that accepts it.
+	// NoteFailed means that the message is in the failed queue, or waits for that queue to accept
+	// it.
 	NoteFailed NoteKind = "failed"
 	// NoteSucceeded means that a message was handled after a retry or a replay.
 	NoteSucceeded NoteKind = "succeeded"
 	// NoteLate means that a first attempt began later than [ladder.ConsumerConfig].LateAfter allows.
 	NoteLate NoteKind = "late"
-	// NoteReplayed, NoteCorrected and NoteDropped mean that an operator has done that to the message.
-	// Only the first 10,000 messages of an action get such a note.
+	// NoteReplayed, NoteCorrected and NoteDropped record an operator's action on the message. Only
+	// the first 10,000 messages of an action get such a note.
 	NoteReplayed  NoteKind = "replayed"
 	NoteCorrected NoteKind = "corrected"
 	NoteDropped   NoteKind = "dropped"
@@ -83,22 +85,22 @@ type Note struct {
 	Destination string `json:"destination"`
 	// MessageID is the message's identifier. A message without one gets one at its first failure.
 	MessageID string `json:"message_id"`
-	// Attempt is the number of the attempt that the note is about, or 0 in the note of an operator.
+	// Attempt is the number of the attempt, or 0 if the note records an operator's action.
 	Attempt int `json:"attempt"`
-	// Reason is the handler's error, or the note of an operator. It has at most 1 KiB.
+	// Reason is the handler's error, or the reason that an operator gave. It has at most 1 KiB.
 	Reason string `json:"reason"`
-	// Cause is the reason with "…" for what differs between messages, such as numbers. It keeps the
-	// hosts of URLs and HTTP status codes.
+	// Cause is Reason with its variable parts, such as numbers, replaced by "…". It keeps the hosts
+	// of URLs and HTTP status codes.
 	Cause string `json:"cause"`
 	// Due is when the attempt was due, and Next when the next one is. Both can be zero.
 	Due  time.Time `json:"due,omitzero"`
 	Next time.Time `json:"next,omitzero"`
-	// Overdue is set by [Journal.Retries] if the next attempt should have been noted by now: it was
-	// due over Config.Allowance ago. The message waits in its queue or is stuck, or a note is lacking.
+	// Overdue is set by [Journal.Retries] if the next attempt was due over Config.Allowance ago but
+	// has no note. The message waits in its queue or is stuck, or the note was lost.
 	Overdue bool `json:"overdue,omitempty"`
 	// By is the operator, if it is known.
 	By string `json:"by,omitempty"`
-	// Program is the name of the program's Connection, and its machine.
+	// Program identifies the writer by its connection name and host name.
 	Program string `json:"program"`
 }
 
@@ -116,8 +118,8 @@ func timeFromMillis(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// Retries yields the last note of each message that waits for another attempt, the next one first.
-// It lacks a retry that has waited longer than the stream keeps notes.
+// Retries yields the last note of each message that waits for another attempt, sorted by due time.
+// A retry is missing if it has waited longer than the stream keeps notes.
 func (j *Journal) Retries(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
 		overdue := j.At.Add(-j.overdueAfter).UnixMilli()
@@ -143,17 +145,18 @@ func (j *Journal) History(q Query) iter.Seq[Note] {
 	}
 }
 
-// A Hold says that consumers of a queue hold back; see [ladder.Unavailable].
+// A Hold says that a queue's consumers hold back: they take few or no messages, because their
+// handlers have returned [ladder.Unavailable].
 type Hold struct {
 	Queue string `json:"queue"`
-	// Since is when the first of them began to hold back, and Reason is the error that made it do so.
+	// Since is when the first consumer began to hold back, and Reason is the error that caused it.
 	Since  time.Time `json:"since"`
 	Reason string    `json:"reason"`
-	// Consumers is their number. One that was killed counts for up to three more minutes.
+	// Consumers is how many hold back. A killed consumer counts for up to three more minutes.
 	Consumers int `json:"consumers"`
 }
 
-// Holds returns the queues that hold back now, by name. The time that a query selects is Since.
+// Holds returns the current holds, sorted by queue. The query's time range applies to Hold.Since.
 func (j *Journal) Holds(q Query) []Hold {
 	byQueue := map[string]Hold{}
 	for _, e := range j.events(journal.Holding) {
@@ -173,8 +176,8 @@ func (j *Journal) Holds(q Query) []Hold {
 	})
 }
 
-// Actions returns what operators have done, the oldest first. With MessageIDs, a query selects the
-// actions whose Filter names one of them; [Journal.History] has the others.
+// Actions returns what operators have done, the oldest first. With MessageIDs, a query selects only
+// actions whose Filter mentions one of the IDs. [Journal.History] shows other actions on a message.
 func (j *Journal) Actions(q Query) []Action {
 	var all []Action
 	for _, e := range j.events(journal.Acted) {
@@ -189,8 +192,8 @@ func (j *Journal) Actions(q Query) []Action {
 	return all
 }
 
-// events returns the last notes of the holds or actions whose last note has this kind, in the order
-// in which they began.
+// events returns the latest note of each hold or action, if that note has the given kind. The
+// result is sorted by start time.
 func (j *Journal) events(kind journal.Kind) []journalindex.Event {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(j.view.Events)), func(e journalindex.Event) bool { return e.Kind != kind })
 	slices.SortFunc(all, func(a, b journalindex.Event) int {

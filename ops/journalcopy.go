@@ -14,9 +14,9 @@ import (
 // broker. Call it after [Operator.Move] and before [Operator.Remove], so that the history and the
 // list of retries continue there. This journal stays as it is.
 //
-// It returns how many batches of notes it has copied. It skips those that the other journal has, so
-// after an error or an interruption, call it again. The other stream's limits count the copies as
-// new notes. If both journals together exceed its size, it deletes its own notes first.
+// It returns how many batches of notes it has copied. It skips batches that the target already has,
+// so after an error or an interruption, call it again. The target stream's retention treats the
+// copies as new notes. If both journals together exceed its size, its own notes are deleted first.
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {

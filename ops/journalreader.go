@@ -18,8 +18,8 @@ import (
 var ErrNoJournal = errors.New("ladder: there is no journal")
 
 // HasJournal reports whether the broker has the ladder's journal, whatever [ladder.Config].Journal
-// says. Without that setting and the management API, it needs configure permission for the journal, or
-// it reports false.
+// says. Without that setting and the management API, it needs configure permission for the journal,
+// or it reports false.
 func (o *Operator) HasJournal(ctx context.Context) (bool, error) { return o.client.HasJournal(ctx) }
 
 // A JournalReader reads the journal, and keeps its notes in memory: about 70 bytes for each. It is
@@ -29,16 +29,17 @@ type JournalReader struct {
 	since        time.Time
 	overdueAfter time.Duration
 
-	lock    chan struct{} // holds a token during a Read, and guards the rest
+	lock    chan struct{} // holds a token during a Read, and guards the fields below
 	index   journalindex.Index
-	last    *readPosition // nil before the first
+	last    *readPosition // nil until a message has been read
 	trimmed bool          // the stream has deleted notes that the reader would have read
 }
 
-// readPosition is the last message that a reader has read. It shows whether the stream is still the same.
+// A readPosition identifies the last stream message that was read. If its offset later holds
+// another body, the stream was deleted and declared again.
 type readPosition struct {
 	offset     int64
-	bodyPrefix []byte // of its body, with the writer and the number
+	bodyPrefix []byte // includes the writer's ID and the batch number, so it is unique
 }
 
 // JournalReader returns a reader for the notes from a time on, or for all if since is zero. A later
@@ -47,7 +48,7 @@ func (o *Operator) JournalReader(since time.Time) *JournalReader {
 	return &JournalReader{client: &o.client, since: since, overdueAfter: o.config.Allowance, lock: make(chan struct{}, 1)}
 }
 
-// clockSkewMargin allows for the broker's clock, by which a stream finds a time.
+// clockSkewMargin makes a read start earlier, because a stream seeks by the broker's clock.
 const clockSkewMargin = 10 * time.Minute
 
 // Read returns the journal as it is now. It fetches only the notes that earlier calls have not, and
@@ -82,7 +83,7 @@ func noJournalError(l *ladder.Ladder) error {
 
 var errStreamRecreated = errors.New("the stream was declared anew")
 
-// catchUp reads the new notes.
+// catchUp adds new notes to the index. It rebuilds the index if the last read position is gone.
 func (r *JournalReader) catchUp(ctx context.Context, from *journal.Reader) error {
 	whole, err := from.Span(ctx, time.Time{})
 	span := whole

@@ -14,11 +14,10 @@ type Cleaned struct {
 	Exchanges []string `json:"exchanges"`
 }
 
-// Clean deletes the [Leftovers] of queues that do not exist: their entry queues with their bindings
-// and marks, and the failed queues of those entries. It keeps queues that hold messages, and failed
-// queues that have a consumer or a binding, that a queue dead-letters to, or that
-// Config.FailedQueues names. Retries that still wait for such a queue are parked when they fall
-// due.
+// Clean deletes the [Leftovers] of deleted queues: their entry queues, bindings, marker exchanges
+// and failed queues. It keeps any queue that holds messages. It also keeps a failed queue that has
+// a consumer or a binding, is a dead-letter target, or is named in Config.FailedQueues. Retries
+// that still wait for a deleted queue are parked when they fall due.
 //
 // It also deletes the exchanges that interrupted replays have left. A replay that runs meanwhile
 // then reports errors, and its remaining messages stay in the failed queue.
@@ -38,8 +37,8 @@ func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
 	return Cleaned{Queues: c.Queues, Exchanges: c.Exchanges}, err
 }
 
-// checkLeftovers reports the objects of queues that are gone. They share one finding, because each
-// pod of a service can leave some.
+// checkLeftovers reports the objects that deleted queues have left behind. There can be some for
+// each past pod of a service, so they share one finding.
 func (d *diagnosis) checkLeftovers() {
 	var names []string
 	for _, e := range d.snapshot.Leftovers.Entries {

@@ -14,14 +14,12 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// diagnoseAndReport diagnoses a snapshot, and makes its report.
 func (o *Operator) diagnoseAndReport(s *snapshot.Snapshot) *Report {
 	r := o.buildReport(s, diagnose(o.client.Ladder, s, o.config.Destinations, o.config.Allowance))
 	r.Notes = append(legacyNotes(s), holdingNotes(o.client.Ladder, s)...)
 	return r
 }
 
-// buildReport makes the report of a snapshot and a verdict on it.
 func (o *Operator) buildReport(s *snapshot.Snapshot, v checkResults) *Report {
 	r := &Report{
 		Ladder: o.client.Ladder.String(), VHost: o.client.VHost, Taken: s.At,
@@ -146,7 +144,7 @@ func reportSibling(s snapshot.Sibling) Sibling {
 	return Sibling{Name: s.Ladder.String(), Ladder: s.Ladder, Parking: parking, Waiting: s.Waiting}
 }
 
-// mapSlice converts a slice. It keeps nil and empty apart, as JSON does.
+// mapSlice converts each element. A nil slice stays nil, because JSON distinguishes null from [].
 func mapSlice[A, B any](from []A, convert func(A) B) []B {
 	if from == nil {
 		return nil

@@ -18,12 +18,12 @@ type Query struct {
 	Queue string
 	// MessageIDs selects the messages with one of these identifiers.
 	MessageIDs []string
-	// Filters must all select a note. They use its Time, and search its Queue, Destination, MessageID,
-	// Reason and By. Notes have no bodies or headers. In an [Action] they search all texts.
+	// Filters must all match a note. They check its Time, and search its Queue, Destination,
+	// MessageID, Reason and By. Notes have no bodies or headers. In an [Action] they search all
+	// texts.
 	Filters []Filter
 }
 
-// filterEntries yields the entries that a query selects.
 func (j *Journal) filterEntries(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
 	ids := map[string]bool{}
 	for _, id := range q.MessageIDs {
@@ -49,7 +49,7 @@ func (q Query) matchesAction(a Action) bool {
 		q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
 }
 
-// mentionsID reports whether a text has an identifier in quotation marks, or as a word.
+// mentionsID reports whether text contains id, either quoted or as a whole word.
 func mentionsID(text, id string) bool {
 	words := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' })
 	return strings.Contains(text, strconv.Quote(id)) || slices.Contains(words, id)
@@ -63,7 +63,6 @@ func (q Query) matchesTime(t time.Time) bool {
 	return !slices.ContainsFunc(q.Filters, func(f Filter) bool { return !f.matchesTime(t) })
 }
 
-// matchesFilters reports whether all filters select a note with this time and these texts.
 func (q Query) matchesFilters(t time.Time, reason string, fields ...string) bool {
 	for _, f := range q.Filters {
 		if found, _ := f.matchesText("", "", nil, nil, reason, fields...); !found || !f.matchesTime(t) {

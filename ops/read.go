@@ -24,12 +24,13 @@ type Result struct {
 	// Kept is how many stayed in their queue, because they were not chosen or could not be
 	// published.
 	Kept int `json:"kept"`
-	// Errors has the errors of chosen messages that stayed, up to 100.
+	// Errors says why chosen messages stayed in their queue. It has up to 100 errors.
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
-	// Shared is true if another reader may have held messages of a failed or parking queue, which the
-	// operation has then skipped: repeat it. Without [Operator.First], it waits five seconds for them.
+	// Shared is true if the operation may have missed messages because another client was reading
+	// the failed or parking queue. Repeat the operation then. Without [Operator.First], an
+	// operation waits five seconds for the other client to requeue its messages.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
@@ -43,10 +44,9 @@ func (r *Result) addError(err error) {
 	}
 }
 
-// maxResultErrors is the most errors that a result holds.
 const maxResultErrors = 100
 
-// readQueueInSession calls f with a reader, then puts back the messages that it kept.
+// readQueueInSession calls f with a reader of the queue, then requeues the messages that f kept.
 func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, queue string, f func(*reader.Reader) error) error {
 	if err := o.requireReadable(ctx, s, queue); err != nil {
 		return err
@@ -69,8 +69,8 @@ func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, q
 	return broker.During(ctx, "read "+queue, err)
 }
 
-// drop deletes the messages of a queue for which look returns chosen. look also returns the
-// destination for the log, or an error if the message must stay.
+// drop deletes the messages of a queue that decide chooses. decide also returns the destination for
+// the log, or an error if the message must stay.
 func (o *Operator) drop(
 	ctx context.Context, queue, note string, decide func(amqp.Delivery) (destination string, chosen bool, err error),
 ) (Result, error) {
@@ -124,7 +124,7 @@ func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, q
 	}
 	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
 	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = snapshot.ReadPolicies(ctx, &o.client, s) // without them, the queue's effective definition decides
+		_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
 	}
 	switch {
 	case s.DelaysReturns(q):
@@ -142,8 +142,8 @@ func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, q
 	return err
 }
 
-// withoutManagementAPI returns an operator that reads queues without asking the management API first. The
-// caller has checked ReadingHarms.
+// withoutManagementAPI returns a copy of o that uses only AMQP, and so skips requireReadable. The
+// caller must have checked that reading the queue neither drops nor hides messages.
 func (o *Operator) withoutManagementAPI() *Operator {
 	other := *o
 	other.client.Management = nil
@@ -156,7 +156,7 @@ type Scan struct {
 	Read int
 	// Unread is the number of further messages that the queue had at the beginning.
 	Unread int
-	// Shared is true if another reader may have had messages, which both numbers can then lack.
+	// Shared is true if another client may have been reading, so that both numbers can be too low.
 	Shared bool
 }
 
@@ -173,7 +173,8 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil
-			// The prefetch suits the messages so far, but the next ones can be far larger.
+			// Limit the bytes received while f runs. The prefetch count is based on the sizes seen
+			// so far, but the next messages can be far larger.
 			lift := r.Session.Throttle(reader.BatchBytes / 2)
 			more = f(raw)
 			lift()
@@ -205,7 +206,7 @@ func (o *Operator) OnCut(f func(unlisted int)) *Operator {
 	return &other
 }
 
-// maxListBytes is the total size of bodies at which a list ends. The whole list is in memory.
+// maxListBytes limits the total size of the bodies in a list, because the whole list is in memory.
 const maxListBytes = 64 << 20
 
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets

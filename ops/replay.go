@@ -26,15 +26,15 @@ import (
 // publishers. Then it waits for the consumers, and gives up after 30 seconds without progress. It
 // uses the other half only if the queue has no consumer and all remaining messages fit.
 //
-// Under a message TTL, a replay lets only a few messages wait, and gives up if consumers take none
-// within half of the TTL. Those few can expire. It sends nothing to such a queue without a consumer
-// or a dead-letter exchange. A consumer that holds back or has a slow RateLimit counts only during
-// its turns.
+// If the queue has a message TTL, a replay lets only a few messages wait in it, and gives up if
+// consumers take none within half of the TTL. Those few can expire. It sends nothing to such a
+// queue without a consumer or a dead-letter exchange. A consumer that holds back or has a slow
+// RateLimit counts only while it is subscribed.
 //
-// Only the management API shows a limit that a policy sets. Without it, a replay needs configure
-// permission for the queue to learn its arguments. It sends small portions at the consumers' pace.
-// If there are none, or they take nothing for five seconds, it goes on as long as the queue grows
-// by each portion. Result.Unseen names what could not be checked.
+// Only the management API shows a limit that a policy sets. Without the API, a replay needs
+// configure permission to find the queue's arguments, and sends small batches as fast as consumers
+// take them. If there are no consumers, or they take nothing for five seconds, the replay continues
+// as long as the queue grows by each batch. Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
 // A replayer republishes failed or parked messages, as fast as their queues can take them.
@@ -44,19 +44,19 @@ type replayer struct {
 	limiter      *backpressure.Limiter
 	exchanges    broker.ReplayExchanges
 	progress     func(Result) // can be nil
-	failFast     bool         // as for settleAll
+	failFast     bool         // stop at a publish error that is not the message's fault
 	result       Result
-	nacked       int // how many of result.Kept a queue has refused
+	nacked       int // how many of the messages in result.Kept the broker has nacked
 	reportedFull map[backpressure.FullError]bool
 }
 
-// A replayMessage message has the queues that it will reach.
+// A replayMessage is a message to republish, with the queues that it will be routed to.
 type replayMessage struct {
 	wire.Republished
 	queues []string
 }
 
-// withReplayer calls f with a replay into a ladder, and returns its result.
+// withReplayer calls f with a replayer that publishes to the ladder of to, and then closes it.
 func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
 	if o.replayRate != 0 && (o.replayRate < backpressure.LeastRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
 		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.LeastRate)
@@ -68,7 +68,7 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 	if p.publisher, err = to.openPublisher(ctx); err != nil {
 		return result, err
 	}
-	defer func() { // also if a function of the user panics
+	defer func() { // deferred, because a user's callback can panic
 		p.exchanges.Close(ctx, p.limiter.Session())
 		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.limiter.Close(context.WithoutCancel(ctx)))
 	}()
@@ -84,7 +84,7 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 			var outgoing []*replayMessage
 			for _, raw := range batch {
 				m, err := prepare(raw)
-				if m != nil && p.from.dryRun { // otherwise publishing checks that
+				if m != nil && p.from.dryRun { // a real run makes this check when it publishes
 					reason, _ := m.Delivery.Headers[ladder.HeaderFailureReason].(string)
 					err = m.CheckWhole(reason)
 				}
@@ -108,7 +108,7 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 	})
 }
 
-// sendThrottled sends messages in the portions that the gate lets through.
+// sendThrottled sends messages in batches, as the limiter admits them.
 func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
 	loads := make([]backpressure.Load, len(outgoing))
 	for i, m := range outgoing {
@@ -132,8 +132,8 @@ func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing
 	return nil
 }
 
-// afterSend tells the gate that a portion was sent, and reports the queues that may have lost some of
-// it.
+// afterSend reports a sent batch to the limiter. It adds an error to the result for each queue that
+// may have dropped messages of the batch.
 func (p *replayer) afterSend(ctx context.Context, failed int) error {
 	endangered, err := p.limiter.Sent(ctx, failed)
 	for _, full := range endangered {
@@ -143,7 +143,8 @@ func (p *replayer) afterSend(ctx context.Context, failed int) error {
 	return err
 }
 
-// handleRefusal keeps a message that the gate has refused. It returns an error that ends the replay.
+// handleRefusal leaves a message in its queue if the limiter found the target full or missing. Any
+// other error is returned, and ends the replay.
 func (p *replayer) handleRefusal(r *reader.Reader, m *replayMessage, err error) error {
 	full, isFull := errors.AsType[backpressure.FullError](err)
 	switch {
@@ -175,7 +176,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return nil
 	}
 	for i, m := range messages {
-		// Earlier versions take the key from such an exchange for the destination.
+		// A temporary exchange preserves the routing key. Consumers of earlier versions treat that
+		// key as the destination, so use the exchange only if the two are equal.
 		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
@@ -183,7 +185,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			}
 		}
 	}
-	sent := time.Now() // before a handler can get them
+	sent := time.Now() // taken first, so that the journal shows the replay before the handler's result
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
 	defer p.recordSent(messages, errs, sent)
 	for i, m := range messages {
@@ -192,7 +194,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
-			p.nacked++ // the gate must see that the queue has stopped growing
+			p.nacked++ // counts as sent, so the limiter notices that the queue has stopped growing
 		}
 	}
 	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Way == wire.ToQueue }) {
@@ -206,7 +208,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	return nil
 }
 
-// recordSent notes the messages that were sent in the journal.
+// recordSent writes a journal note for each message that was published without an error.
 func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent time.Time) {
 	for i, m := range messages {
 		if errs[i] == nil {
@@ -216,7 +218,8 @@ func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent ti
 	}
 }
 
-// needsReplayExchange reports whether the default exchange would take routing keys from a message.
+// needsReplayExchange reports whether a message would lose its routing key or CC keys if it were
+// published through the default exchange.
 func needsReplayExchange(m *wire.Republished) bool {
 	origin, _ := wire.OriginIn(m.Delivery.Headers, m.Destination)
 	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil

@@ -17,12 +17,12 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// openPublisher opens a publisher that declares nothing. It fails if the broker cannot be reached,
-// where other publishers keep trying. It uses only the levels, where messages can be moved again.
+// openPublisher opens a publisher that declares nothing, and fails if the broker is unreachable.
+// The publisher avoids holding queues, because messages in them could not be moved again.
 func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error) {
 	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
 		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
-		MaxMessageBytes: math.MaxInt, // only the broker limits what other programs have stored
+		MaxMessageBytes: math.MaxInt, // republish any size that the broker accepts
 	})
 	if err != nil {
 		return nil, err
@@ -48,8 +48,8 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 	return raw.Ack(false)
 }
 
-// settleAll settles republished messages, each by its error. If strict is true, it returns an error
-// that is not about one message alone, because the next batch would fail too.
+// settleAll calls settle for each message and its publish error. With failFast, it returns any
+// error that is not the message's own fault, because the next batch would fail too.
 func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, failFast bool) (failure error) {
 	for i, err := range errs {
 		if err != nil && failFast && !isMessageError(err) {
@@ -66,14 +66,14 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 	return failure
 }
 
-// isMessageError tells whether a publish failed because of the message itself.
+// isMessageError reports whether a publish failed because of the message itself.
 func isMessageError(err error) bool {
 	return errors.Is(err, ladder.ErrInvalidMessage) || errors.Is(err, ladder.ErrMessageTooLarge) ||
 		errors.Is(err, ladder.ErrDelayTooLong) || errors.Is(err, ladder.ErrInvalidDestination)
 }
 
-// ErrUnbound is wrapped by the error of a message that was not replayed or moved because no queue
-// is bound to its destination. It would be parked.
+// ErrUnbound means that a message was not replayed or moved because no queue is bound to its
+// destination. The message would only have been parked.
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
 // resolveDestination returns the destination to publish a message to, or [ErrUnbound].

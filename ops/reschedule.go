@@ -21,10 +21,10 @@ import (
 // A rescheduler republishes waiting messages, each with the rest of its delay.
 type rescheduler struct {
 	from, to      *Operator
-	targetRoutes  *snapshot.Reach // of the other ladder; nil within one ladder
+	targetRoutes  *snapshot.Reach // the target ladder's bindings; nil for Realign
 	progress      func(Result)
 	publisher     *ladder.Publisher
-	holdingQueues []string // the holding queues that exist
+	holdingQueues []string // only those that exist on the broker
 	result        Result
 }
 
@@ -35,7 +35,7 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 	if r.publisher, err = r.to.openPublisher(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.publisher.Close(context.WithoutCancel(ctx))) }() // also if progress panics
+	defer func() { err = errors.Join(err, r.publisher.Close(context.WithoutCancel(ctx))) }() // even if the progress callback panics
 	return r.from.client.Connected(ctx, func(s *session.Session) error {
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
@@ -92,7 +92,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Reader, 
 	return failure
 }
 
-// prepare computes when a message of a level is due. An error says why it must stay.
+// prepare returns the message to republish, with its due time. An error says why it must stay.
 func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
 	l := r.from.client.Ladder
 	units, destination, err := l.ParseKey(raw.RoutingKey)
@@ -110,9 +110,9 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, e
 		due, err := readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
 		return wire.Republished{Delivery: &d.Delivery, Way: wire.ThroughLadder, Destination: destination, NotBefore: due}, err
 	}
-	// The waits above its level are over, and an unknown part of this level's.
+	// At worst, the message still has to wait in this level and in all lower levels of its key.
 	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
-	// The header can be missing, or wrong if a program sets it itself.
+	// The header ladder-not-before can be missing, or wrong if a program sets it itself.
 	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
 	switch {
 	case isWrong && r.from == r.to:
@@ -120,7 +120,7 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, e
 	case isWrong:
 		d.NotBefore = latest
 	case !r.from.client.Format.Dated:
-		// Headers of other formats can be left over from an earlier wait.
+		// Another library's header can be stale, so wait at least for the remaining lower levels.
 		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
 			d.NotBefore = least
 		}
@@ -130,14 +130,14 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, e
 
 var errInvalidNotBefore = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
 
-// errAboutToExpire marks a message that has just become ready, as each does before it expires.
+// errAboutToExpire means that a held message has just become ready, and will leave by itself.
 var errAboutToExpire = errors.New("it is about to leave its holding queue")
 
-// readyMessageDueTime returns when a ready message of a holding queue is due. An error says why it must
-// stay.
+// readyMessageDueTime returns when a ready message of a holding queue is due. An error says why it
+// must stay.
 //
-// The broker hands out no expired message, and does not say when one arrived. Only the whole
-// expiration from now on is therefore certain not to be early.
+// The broker never delivers an expired message, so some of the message's TTL is left, but it does
+// not say how much. Only waiting for the whole TTL again is certain not to be early.
 func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
 	ms, err := strconv.ParseInt(expiration, 10, 64)
 	expires, delay, overdue := err == nil, time.Duration(ms)*time.Millisecond, now.Sub(notBefore)
@@ -147,7 +147,7 @@ func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance 
 		return time.Time{}, errInvalidNotBefore
 	case isWrong:
 		return now.Add(delay), nil
-	case !expires || overdue < -maxClockDifference: // the broker has not held it
+	case !expires || overdue < -maxClockDifference: // the broker did not delay this message
 		return notBefore, nil
 	case overdue < 2*maxClockDifference:
 		return time.Time{}, errAboutToExpire
