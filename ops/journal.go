@@ -5,8 +5,11 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/ops/internal/journalindex"
 )
@@ -200,4 +203,150 @@ func (j *Journal) events(kind journal.Kind) []journalindex.Event {
 		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Ref, b.Ref))
 	})
 	return all
+}
+
+// A Query selects notes of a [Journal]. Its zero value selects all.
+type Query struct {
+	// Queue is a consumer's queue, or its failed queue if that has the default name.
+	Queue string
+	// MessageIDs selects the messages with one of these identifiers.
+	MessageIDs []string
+	// Filters must all match a note. They check its Time, and search its Queue, Destination,
+	// MessageID, Reason and By. Notes have no bodies or headers. In an [Action] they search all
+	// texts.
+	Filters []Filter
+}
+
+func (j *Journal) filterEntries(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
+	ids := map[string]bool{}
+	for _, id := range q.MessageIDs {
+		ids[journal.Text(id)] = true
+	}
+	searches := slices.ContainsFunc(q.Filters, func(f Filter) bool { return f.Text != "" || f.Except != "" })
+	return func(yield func(*journalindex.Entry) bool) {
+		for e := range entries {
+			at := time.UnixMilli(e.Time)
+			if len(ids) > 0 && !ids[string(e.ID)] || at.Before(j.since) || !q.matchesQueue(e.Queue) || !q.matchesTime(at) {
+				continue
+			}
+			if (!searches || q.matchesFilters(at, e.Reason(), e.Queue, e.Destination, string(e.ID), e.By)) && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+func (q Query) matchesAction(a Action) bool {
+	named := slices.ContainsFunc(q.MessageIDs, func(id string) bool { return mentionsID(a.Filter, id) })
+	return (named || len(q.MessageIDs) == 0) && (q.matchesQueue(a.Queue) || a.Queue == ladder.FailedQueue(q.Queue)) &&
+		q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
+}
+
+// mentionsID reports whether text contains id, either quoted or as a whole word.
+func mentionsID(text, id string) bool {
+	words := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' })
+	return strings.Contains(text, strconv.Quote(id)) || slices.Contains(words, id)
+}
+
+func (q Query) matchesQueue(queue string) bool {
+	return q.Queue == "" || q.Queue == queue || isFailedQueue(q.Queue) && q.Queue == ladder.FailedQueue(queue)
+}
+
+func (q Query) matchesTime(t time.Time) bool {
+	return !slices.ContainsFunc(q.Filters, func(f Filter) bool { return !f.matchesTime(t) })
+}
+
+func (q Query) matchesFilters(t time.Time, reason string, fields ...string) bool {
+	for _, f := range q.Filters {
+		if found, _ := f.matchesText("", "", nil, nil, reason, fields...); !found || !f.matchesTime(t) {
+			return false
+		}
+	}
+	return true
+}
+
+// Failures counts the attempts of one queue that did not succeed for one cause, in one period.
+type Failures struct {
+	// From is when the period begins. It is zero if the counts are not split into periods.
+	From  time.Time `json:"from,omitzero"`
+	Queue string    `json:"queue"`
+	// Cause is the error text that the attempts share; see [Note].Cause.
+	Cause string `json:"cause"`
+	// Retried, Postponed and Failed count the notes of these kinds.
+	Retried   int `json:"retried"`
+	Postponed int `json:"postponed"`
+	Failed    int `json:"failed"`
+	// First and Last are the times of the first and the last attempt.
+	First time.Time `json:"first"`
+	Last  time.Time `json:"last"`
+}
+
+// Attempts returns the sum of the three counts.
+func (f Failures) Attempts() int { return f.Retried + f.Postponed + f.Failed }
+
+// Failures counts attempts by period, queue and cause. Periods are aligned to local time in zone,
+// so 24 hours are a calendar day; nil means UTC. If period is not positive, all attempts fall in
+// one period. Rows are sorted by period, oldest first, and then by attempts, most first. Rows
+// without attempts are omitted.
+func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) []Failures {
+	type key struct {
+		from         int64
+		queue, cause string
+	}
+	counts := map[key]*Failures{}
+	zone = cmp.Or(zone, time.UTC)
+	for e := range j.filterEntries(q, j.view.All()) {
+		if e.Kind != journal.Retried && e.Kind != journal.Postponed && e.Kind != journal.Failed {
+			continue
+		}
+		at := time.UnixMilli(e.Time)
+		from := periodStart(at, period, zone)
+		k := key{from.UnixMilli(), e.Queue, e.Cause()}
+		f := counts[k]
+		if f == nil {
+			f = &Failures{From: from, Queue: k.queue, Cause: k.cause, First: at, Last: at}
+			counts[k] = f
+		}
+		f.add(e.Kind, at)
+	}
+	var all []Failures
+	for f := range maps.Values(counts) {
+		all = append(all, *f)
+	}
+	slices.SortFunc(all, func(a, b Failures) int {
+		return cmp.Or(a.From.Compare(b.From), cmp.Compare(b.Attempts(), a.Attempts()), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Cause, b.Cause))
+	})
+	return all
+}
+
+func (f *Failures) add(kind journal.Kind, at time.Time) {
+	switch kind { //nolint:exhaustive // the others are not counted
+	case journal.Retried:
+		f.Retried++
+	case journal.Postponed:
+		f.Postponed++
+	case journal.Failed:
+		f.Failed++
+	}
+	if at.Before(f.First) {
+		f.First = at
+	}
+	if at.After(f.Last) {
+		f.Last = at
+	}
+}
+
+func periodStart(t time.Time, period time.Duration, zone *time.Location) time.Time {
+	if period <= 0 {
+		return time.Time{}
+	}
+	t = t.In(zone)
+	_, seconds := t.Zone()
+	offset := time.Duration(seconds) * time.Second
+	onClock := t.UTC().Add(offset).Truncate(period)
+	if period <= time.Hour {
+		return onClock.Add(-offset).In(zone)
+	}
+	// The zone's UTC offset may have changed since the period began.
+	return time.Date(onClock.Year(), onClock.Month(), onClock.Day(), onClock.Hour(), onClock.Minute(), onClock.Second(), 0, zone)
 }

@@ -198,14 +198,6 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, most in
 	return all, err
 }
 
-// OnCut returns an operator that calls f when [Operator.ListParked] or [Operator.ListFailed] stops
-// before the end of the queue. f gets the number of messages that were not read.
-func (o *Operator) OnCut(f func(unlisted int)) *Operator {
-	other := *o
-	other.onCut = f
-	return &other
-}
-
 // maxListBytes limits the total size of the bodies in a list, because the whole list is in memory.
 const maxListBytes = 64 << 20
 

@@ -3,10 +3,14 @@ package ops
 import (
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
+	"strconv"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -107,4 +111,115 @@ func outcomeOfStep(step string, err error) pathOutcome {
 		return pathOutcome{PathSkipped, "the canary may not " + step + ": " + err.Error()}
 	}
 	return pathOutcome{PathFailed, "cannot " + step + ": " + err.Error()}
+}
+
+// testParking tests that an unroutable message reaches the parking queue. A confirm without a
+// return proves that, so the queue is not read. The message expires on arrival and needs no
+// cleanup. The test uses a separate connection, because an alarm or a leaderless queue can block
+// it.
+func (c *canary) testParking(ctx context.Context) pathOutcome {
+	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
+	defer cancel()
+	var v pathOutcome
+	err := c.client.Connected(ctx, func(s *session.Session) error {
+		return s.Call(ctx, func() (err error) {
+			v, err = c.publishUnroutable(ctx, s.Channel)
+			return err
+		})
+	})
+	if v == (pathOutcome{}) {
+		return outcomeOfStep("send a message to "+c.client.Ladder.ParkingQueue(), err)
+	}
+	return v
+}
+
+func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathOutcome, error) {
+	l, queue := c.client.Ladder, c.client.Ladder.ParkingQueue()
+	withoutPolicy := pathOutcome{PathSkipped, "ladders of other formats park only after `ladder parking policy --apply`"}
+	state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+	switch {
+	case broker.IsNotFound(err) && !c.client.Format.Parks:
+		return withoutPolicy, nil
+	case err != nil:
+		return pathOutcome{}, err
+	case state.Messages > 0: // a message expires only at the head of its queue
+		return pathOutcome{PathSkipped, fmt.Sprintf("%s is not empty, and a test message would stay behind the others", queue)}, nil
+	case state.Consumers > 0:
+		return pathOutcome{PathSkipped, fmt.Sprintf("%s has a consumer, which would get the test message", queue)}, nil
+	}
+	route, err := l.Route(0, c.unboundDestination())
+	if err != nil {
+		return pathOutcome{}, err
+	}
+	returned, closed := ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))
+	if err := ch.Confirm(false); err != nil {
+		return pathOutcome{}, err
+	}
+	confirm, err := ch.PublishWithDeferredConfirm(l.DeliveryExchange(), route.Key, true, false, amqp.Publishing{Expiration: "0"})
+	if err != nil {
+		return pathOutcome{}, err
+	}
+	taken, err := confirm.WaitContext(ctx)
+	switch {
+	case err != nil:
+		return pathOutcome{}, err
+	case !taken && ch.IsClosed():
+		if reason := <-closed; reason != nil {
+			return pathOutcome{}, reason
+		}
+		return pathOutcome{}, amqp.ErrClosed
+	case !taken:
+		return pathOutcome{PathFailed, queue + " refused a message"}, nil
+	case len(returned) == 0: // a return comes before the confirm
+		return pathOutcome{PathPassed, "a message into the parking queue"}, nil
+	case !c.client.Format.Parks:
+		return withoutPolicy, nil
+	}
+	return pathOutcome{PathFailed, "a message that no queue is bound for did not reach " + queue}, nil
+}
+
+const (
+	// holdingCheckTimeout limits the wait for a publisher to verify that holding queues work.
+	holdingCheckTimeout = 10 * time.Second
+	// holdingProbeDelay is about how long a canary's messages wait in holding queues.
+	holdingProbeDelay = 2 * time.Second
+)
+
+// withHoldingPublisher calls f with a publisher that uses holding queues, or returns why it cannot.
+func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publisher) error) (whyNot string, err error) {
+	p, err := ladder.NewPublisher(o.client.Ladder, ladder.PublisherConfig{Connection: o.config.Connection, Passive: true})
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, p.Close(context.WithoutCancel(ctx))) }()
+	waiting, cancel := context.WithTimeout(ctx, holdingCheckTimeout)
+	defer cancel()
+	switch reason := broker.Internals.AwaitHolding(waiting, p); {
+	case reason == nil:
+		return "", f(p)
+	case errors.Is(reason, ladder.ErrTopologyMissing):
+		return "they are not declared, which `ladder declare` does", ctx.Err()
+	default:
+		return reason.Error(), ctx.Err()
+	}
+}
+
+// holdingDestinations returns one destination for each holding queue. The destination determines
+// which holding queue a message uses, so it tries prefix-0, prefix-1 and so on.
+func holdingDestinations(l *ladder.Ladder, prefix string) []string {
+	var all []string
+	for i, queues := 0, l.HoldingQueues(); len(all) < len(queues); i++ {
+		if destination := prefix + "-" + strconv.Itoa(i); l.HoldingQueue(destination) == queues[len(all)] {
+			all = append(all, destination)
+		}
+	}
+	return all
+}
+
+// holdingProbe returns the probe for a destination's holding queue. The delay is a whole number of
+// units, so the message is on time even if the publisher falls back to the levels.
+func holdingProbe(l *ladder.Ladder, destination string, config CanaryConfig) Probe {
+	unit := l.Config().Unit
+	delay := max(unit, min(holdingProbeDelay, config.MaxDelay).Truncate(unit))
+	return Probe{Delay: delay, Level: -1, Hops: 1, Queue: l.HoldingQueue(destination)}
 }

@@ -2,9 +2,7 @@ package ops
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
 )
 
@@ -35,25 +33,4 @@ func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
 		err = c.Run(ctx)
 	}
 	return Cleaned{Queues: c.Queues, Exchanges: c.Exchanges}, err
-}
-
-// checkLeftovers reports the objects that deleted queues have left behind. There can be some for
-// each past pod of a service, so they share one finding.
-func (d *diagnosis) checkLeftovers() {
-	var names []string
-	for _, e := range d.snapshot.Leftovers.Entries {
-		if e.Queue.Name == "" {
-			names = append(names, e.Exchanges...)
-		} else if e.Counted() {
-			names = append(names, e.Queue.Name)
-		}
-		if q := d.snapshot.Leftovers.Failed[e.Names]; q.Messages != nil {
-			names = append(names, q.Name)
-		}
-	}
-	if len(names) > 0 {
-		d.add(Warning, Leftovers, "ladder "+d.ladder.String(),
-			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", broker.Some(names)),
-			"If those queues are gone for good, run `ladder clean`. It deletes no messages.")
-	}
 }
