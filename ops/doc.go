@@ -1,13 +1,15 @@
 // Package ops inspects, tests and repairs ladders. It is for programs that operate a ladder; the
 // command ladder is built on it.
 //
-// A ladder can fail silently. A policy can shorten the wait of a level, a destination can be
-// unbound, and messages can be stuck in a dead-letter worker, where no ready count shows them.
-// [Operator.Inspect] reports each problem as a [Finding] with a [Code]. [Operator.Verify] checks a
-// ladder before a deployment.
+// Create an [Operator] with [New]. Most programs start with one of these, which have examples:
 //
-// A [JournalReader] lists the retries that wait, the history of a message, and what operators have
-// done.
+//   - [Operator.Inspect] reports each problem as a [Finding] with a remedy. A ladder can fail
+//     silently: a policy can shorten a delay, or messages can be stuck in a dead-letter worker.
+//   - [Operator.ReplayFailed] sends failed messages back to their queue. A [Filter] selects them.
+//   - [Operator.PauseFor] stops the consumers of a queue for a time, or until [Operator.Resume].
+//   - A [JournalReader] lists waiting retries, the history of a message, and operators' actions.
+//
+// For deployments, see [Operator.Declare], [Definitions] and [Operator.Verify].
 //
 // Most checks need RabbitMQ's management API. Without it, operations use AMQP alone, and
 // Report.Unseen lists what they could not check.
