@@ -30,9 +30,9 @@ type Limiter struct {
 	OnUnseen func(string) // gets each new line of Unseen; can be nil
 
 	// The gate has its own connection, because that of a reader is throttled during a batch.
-	session *session.Session
-	queues  map[string]*queue
-	next    time.Time // when the rate allows the next message
+	session    *session.Session
+	queues     map[string]*queue
+	nextSendAt time.Time // when the rate allows the next message
 }
 
 // LeastRate is the lowest Rate.
@@ -46,9 +46,9 @@ type Load struct {
 
 // LoadOf returns the load of a message that is republished to some queues.
 func LoadOf(d *amqp.Delivery, queues []string) Load {
-	const added = 256 // headers of the replay
+	const replayHeaderBytes = 256 // headers of the replay
 	msg := wire.PublishingOf(d)
-	return Load{queues, int64(len(d.Body)), int64(wire.FrameSize(&msg) + added)}
+	return Load{queues, int64(len(d.Body)), int64(wire.FrameSize(&msg) + replayHeaderBytes)}
 }
 
 // A FullError says why a queue cannot take a message.
@@ -62,48 +62,48 @@ func (e FullError) Error() string {
 // follow those in loads. Call Sent after sending them.
 //
 // A [FullError] or ladder.ErrUnroutable means that the first message must stay, and others may go.
-func (g *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
-	most := len(loads)
-	if g.Rate > 0 && !g.Dry {
-		most = int(min(float64(most), max(g.Rate/10, 1)))
-		if err := await.Sleep(ctx, time.Until(g.next)); err != nil {
+func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
+	limit := len(loads)
+	if l.Rate > 0 && !l.Dry {
+		limit = int(min(float64(limit), max(l.Rate/10, 1)))
+		if err := await.Sleep(ctx, time.Until(l.nextSendAt)); err != nil {
 			return 0, err
 		}
 	}
 	for began := time.Now(); ; {
-		if n, err = g.fit(ctx, loads, most, more); err != nil {
+		if n, err = l.reserve(ctx, loads, limit, more); err != nil {
 			return 0, err
 		}
 		if n > 0 {
 			break
 		}
-		if err := await.Sleep(ctx, pause(began)); err != nil {
+		if err := await.Sleep(ctx, pollInterval(began)); err != nil {
 			return 0, err
 		}
 	}
-	if g.Rate > 0 {
-		g.next = time.Now().Add(time.Duration(float64(n) / g.Rate * float64(time.Second)))
+	if l.Rate > 0 {
+		l.nextSendAt = time.Now().Add(time.Duration(float64(n) / l.Rate * float64(time.Second)))
 	}
 	return n, nil
 }
 
-// pause returns how long to wait before a queue is counted again.
-func pause(began time.Time) time.Duration {
+// pollInterval returns how long to wait before a queue is counted again.
+func pollInterval(began time.Time) time.Duration {
 	return min(2*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)
 }
 
-// fit reserves room for the first messages, up to most, and returns their number.
-func (g *Limiter) fit(ctx context.Context, loads []Load, most, more int) (int, error) {
+// reserve reserves room for the first messages, up to most, and returns their number.
+func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (int, error) {
 	measured := map[string]bool{}
-	for n, load := range loads[:most] {
+	for n, load := range loads[:limit] {
 		for _, name := range load.queues {
-			q, err := g.queue(ctx, name)
+			q, err := l.queue(ctx, name)
 			if err == nil && !measured[name] {
 				measured[name], err = true, q.measure(ctx, loads[n:], more)
 			}
 			fits := false
 			if err == nil {
-				fits, err = q.takes(load, n == 0)
+				fits, err = q.hasRoomFor(load, n == 0)
 			}
 			if !fits && n > 0 {
 				return n, nil // an error comes again when this message is the first
@@ -113,40 +113,40 @@ func (g *Limiter) fit(ctx context.Context, loads []Load, most, more int) (int, e
 			}
 		}
 		for _, name := range load.queues {
-			g.queues[name].reserve(load)
+			l.queues[name].reserve(load)
 		}
 	}
-	return most, nil
+	return limit, nil
 }
 
 // Sent notes that the admitted messages were confirmed, except for some that have failed. It
 // returns the queues that may lose or have lost messages. They take no more.
-func (g *Limiter) Sent(ctx context.Context, failed int) (endangered []FullError, err error) {
-	for _, q := range g.queues {
-		err := q.follow(ctx, q.sent()-failed)
+func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err error) {
+	for _, q := range l.queues {
+		err := q.verifyAfterSend(ctx, q.commitReserved()-failed)
 		if full, ok := errors.AsType[FullError](err); ok {
-			endangered = append(endangered, full)
+			atRisk = append(atRisk, full)
 		} else if err != nil {
-			return endangered, err
+			return atRisk, err
 		}
 	}
-	return endangered, nil
+	return atRisk, nil
 }
 
 // queue returns a queue with its limits.
-func (g *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
-	if g.session == nil {
-		if g.session, err = session.Open(ctx, g.Site.Session, g.Site.Logger); err != nil {
+func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
+	if l.session == nil {
+		if l.session, err = session.Open(ctx, l.Site.Session, l.Site.Logger); err != nil {
 			return nil, err
 		}
-		g.queues = map[string]*queue{}
+		l.queues = map[string]*queue{}
 	}
-	if q = g.queues[name]; q == nil {
-		q = &queue{gate: g, name: name}
-		if err := q.learn(ctx); err != nil {
+	if q = l.queues[name]; q == nil {
+		q = &queue{limiter: l, name: name}
+		if err := q.loadLimits(ctx); err != nil {
 			return nil, err
 		}
-		g.queues[name] = q
+		l.queues[name] = q
 	}
 	if q.missing { // if it is declared meanwhile, its limits are unknown
 		return nil, ladder.ErrUnroutable
@@ -155,22 +155,22 @@ func (g *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 }
 
 // Note adds something that could not be checked, once.
-func (g *Limiter) Note(unseen string) {
-	if unseen = "not checked: " + unseen; !slices.Contains(g.Unseen, unseen) {
-		g.Unseen = append(g.Unseen, unseen)
-		if g.OnUnseen != nil {
-			g.OnUnseen(unseen)
+func (l *Limiter) Note(line string) {
+	if line = "not checked: " + line; !slices.Contains(l.Unseen, line) {
+		l.Unseen = append(l.Unseen, line)
+		if l.OnUnseen != nil {
+			l.OnUnseen(line)
 		}
 	}
 }
 
 // Session returns the gate's connection. It is nil until a message for a queue was admitted.
-func (g *Limiter) Session() *session.Session { return g.session }
+func (l *Limiter) Session() *session.Session { return l.session }
 
 // Close closes the gate's connection.
-func (g *Limiter) Close(ctx context.Context) error {
-	if g.session == nil {
+func (l *Limiter) Close(ctx context.Context) error {
+	if l.session == nil {
 		return nil
 	}
-	return g.session.Close(ctx)
+	return l.session.Close(ctx)
 }

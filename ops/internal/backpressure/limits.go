@@ -27,9 +27,9 @@ type limits struct {
 	amount
 	countsHeaders bool // towards the bytes
 
-	expires     bool // it has a message TTL
-	ttl         time.Duration
-	deadLetters bool // it has a dead-letter exchange
+	hasTTL                bool // it has a message TTL
+	ttl                   time.Duration
+	hasDeadLetterExchange bool // it has a dead-letter exchange
 }
 
 // limitsOf returns the limits of a type of queue. setting returns the value of a policy's key.
@@ -43,12 +43,12 @@ func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)
 	}
 	l := limits{amount: amount{limit("max-length"), limit("max-length-bytes")}, countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0)}
 	if ms := limit("message-ttl"); ms < int64(unlimited/time.Millisecond) {
-		l.expires, l.ttl = true, time.Duration(ms)*time.Millisecond
+		l.hasTTL, l.ttl = true, time.Duration(ms)*time.Millisecond
 	}
 	return l
 }
 
-func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited || l.expires }
+func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited || l.hasTTL }
 
 func (l limits) String() string {
 	var parts []string
@@ -58,7 +58,7 @@ func (l limits) String() string {
 	if l.bytes != unlimited {
 		parts = append(parts, fmt.Sprint("max-length-bytes ", l.bytes))
 	}
-	if l.expires {
+	if l.hasTTL {
 		parts = append(parts, fmt.Sprint("a message TTL of ", l.ttl))
 	}
 	return cmp.Or(strings.Join(parts, " and "), "unknown policies")
@@ -72,56 +72,56 @@ func (l limits) size(load Load) amount {
 	return amount{1, load.body}
 }
 
-// learn finds the limits of a queue through the management API, or else its arguments through AMQP.
-func (q *queue) learn(ctx context.Context) error {
-	g, why := q.gate, "this needs the management API"
-	if g.Site.Management != nil {
-		err := q.ask(ctx)
+// loadLimits finds the limits of a queue through the management API, or else its arguments through AMQP.
+func (q *queue) loadLimits(ctx context.Context) error {
+	l, why := q.limiter, "this needs the management API"
+	if l.Site.Management != nil {
+		err := q.refreshFromAPI(ctx)
 		if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
 			return err
 		}
 		why = err.Error()
 	}
-	facts, _ := declare.Learn(ctx, g.session, q.name, map[string]any{})
+	facts, _ := declare.Learn(ctx, l.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
-	q.limits = limitsOf(kind, g.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
-	q.limits.deadLetters, q.blind = facts.Arguments["x-dead-letter-exchange"] != nil, true
+	q.limits = limitsOf(kind, l.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
+	q.limits.hasDeadLetterExchange, q.policiesUnknown = facts.Arguments["x-dead-letter-exchange"] != nil, true
 	if facts.Arguments != nil {
-		g.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+		l.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
 	}
-	err := g.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
+	err := l.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
 		return err
 	})
 	if broker.IsNotFound(err) {
-		q.missing = !g.Indirect // a destination can lead to another queue than it names
-		q.uncounted = true
+		q.missing = !l.Indirect // a destination can lead to another queue than it names
+		q.uncountable = true
 		return nil
 	}
 	if _, refused := broker.Refusal(err); err != nil && !refused && !errors.Is(err, session.ErrGarbled) {
 		return err
 	}
-	g.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+	l.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 	return nil
 }
 
-// ask reads the limits and the statistics of a queue from the management API.
-func (q *queue) ask(ctx context.Context) error {
-	at := q.gate.Site
+// refreshFromAPI reads the limits and the statistics of a queue from the management API.
+func (q *queue) refreshFromAPI(ctx context.Context) error {
+	at := q.limiter.Site
 	found, err := at.Management.Queue(ctx, at.VHost, q.name)
 	if err != nil {
 		return err
 	}
-	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.gate.session.Version()}}
+	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.limiter.session.Version()}}
 	// Without the policies, the queue's effective definition decides, which comes with its statistics.
 	err = snapshot.ReadPolicies(ctx, at, s)
-	if q.blind = err != nil && found.Effective == nil && found.Messages == nil; q.blind {
-		q.gate.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
+	if q.policiesUnknown = err != nil && found.Effective == nil && found.Messages == nil; q.policiesUnknown {
+		q.limiter.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
 	}
 	q.limits = limitsOf(found.Type, s.Broker.Version, func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) })
-	q.limits.deadLetters = s.Setting(found, "dead-letter-exchange") != nil
-	q.asked, q.reported = time.Now(), nil
+	q.limits.hasDeadLetterExchange = s.Setting(found, "dead-letter-exchange") != nil
+	q.refreshedAt, q.reported = time.Now(), nil
 	if found.Ready != nil && found.ReadyBytes != nil {
 		q.reported = &amount{*found.Ready, *found.ReadyBytes}
 	}

@@ -12,12 +12,12 @@ func TestAMatchingCountProvesNoSize(t *testing.T) {
 	own := amount{9, 90}
 	for _, consumers := range []int{0, 1} {
 		for _, reported := range []*amount{{9, 9000}, {}, nil} {
-			q := &queue{gate: &Limiter{}, limits: limits{amount: amount{unlimited, 10_000}}, consumers: consumers}
-			q.estimate() // it is empty
-			q.sinceEmpty, q.recent = own, []portion{{own, time.Now()}}
+			q := &queue{limiter: &Limiter{}, limits: limits{amount: amount{unlimited, 10_000}}, consumers: consumers}
+			q.estimateUsed() // it is empty
+			q.sinceEmpty, q.recent = own, []sentBatch{{own, time.Now()}}
 			q.ready, q.reported = 9, reported
-			q.estimate()
-			trusted := q.weighed && q.used.bytes < 9000
+			q.estimateUsed()
+			trusted := q.bytesKnown && q.used.bytes < 9000
 			assert.Equal(t, consumers == 0 && (reported == nil || reported.bytes == 0), trusted, "%d consumers, %v", consumers, reported)
 		}
 	}

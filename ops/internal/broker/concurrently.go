@@ -5,12 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// Concurrently runs calls, up to AtOnce at a time. It stops at the first error and returns it.
+// Concurrently runs calls, up to MaxConcurrency at a time. It stops at the first error and returns it.
 func Concurrently(calls []func() error) error {
 	var wg sync.WaitGroup
 	var next atomic.Int64
 	var failure atomic.Pointer[error]
-	for range min(AtOnce, len(calls)) {
+	for range min(MaxConcurrency, len(calls)) {
 		wg.Go(func() {
 			for failure.Load() == nil {
 				i := next.Add(1) - 1
@@ -30,8 +30,8 @@ func Concurrently(calls []func() error) error {
 	return nil
 }
 
-// InTurn runs calls one after the other. It stops at the first error and returns it.
-func InTurn(calls []func() error) error {
+// Sequentially runs calls one after the other. It stops at the first error and returns it.
+func Sequentially(calls []func() error) error {
 	for _, call := range calls {
 		if err := call(); err != nil {
 			return err
@@ -40,6 +40,6 @@ func InTurn(calls []func() error) error {
 	return nil
 }
 
-// AtOnce is how many requests the management client makes at the same time. More would wait in the
+// MaxConcurrency is how many requests the management client makes at the same time. More would wait in the
 // client, which counts against their timeout.
-const AtOnce = 8
+const MaxConcurrency = 8

@@ -12,8 +12,8 @@ import (
 )
 
 // Connected calls f with a session, which is closed afterwards.
-func (at *Client) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
-	s, err := session.Open(ctx, at.Session, at.Logger)
+func (c *Client) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
+	s, err := session.Open(ctx, c.Session, c.Logger)
 	if err != nil {
 		return CutOff(ctx, err)
 	}

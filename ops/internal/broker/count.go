@@ -15,15 +15,15 @@ var ErrUncounted = errors.New("the queue does not answer")
 
 // The patience with queues that do not answer.
 const (
-	CountTries = 6 // how often a slow queue is asked
-	MostSilent = 3 // after so many silent queues, an inspection asks no others
+	MaxCountAttempts  = 6 // how often a slow queue is asked
+	MaxTimedOutQueues = 3 // after so many silent queues, an inspection asks no others
 )
 
 // DeclarePassively returns the numbers of a queue. late is true if the broker may have stopped
 // waiting for them.
-func DeclarePassively(ctx context.Context, with *session.Session, queue string) (state amqp.Queue, late bool, err error) {
+func DeclarePassively(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
 	start := time.Now()
-	err = with.Do(ctx, func(ch *amqp.Channel) (err error) {
+	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {
 		roundTrip := time.Since(start) // of opening the channel
 		state, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		late = time.Since(start)-roundTrip >= max(session.CountTimeout, roundTrip+session.CountTimeout/2)
@@ -33,9 +33,9 @@ func DeclarePassively(ctx context.Context, with *session.Session, queue string) 
 }
 
 // Count returns the numbers of a queue, or ErrUncounted. A busy quorum queue reports zeros.
-func Count(ctx context.Context, with *session.Session, queue string) (amqp.Queue, error) {
-	for range CountTries {
-		if state, late, err := DeclarePassively(ctx, with, queue); err != nil || !late || state.Messages+state.Consumers > 0 {
+func Count(ctx context.Context, sess *session.Session, queue string) (amqp.Queue, error) {
+	for range MaxCountAttempts {
+		if state, late, err := DeclarePassively(ctx, sess, queue); err != nil || !late || state.Messages+state.Consumers > 0 {
 			return state, err
 		}
 	}
@@ -43,7 +43,7 @@ func Count(ctx context.Context, with *session.Session, queue string) (amqp.Queue
 }
 
 // DepthOf returns the number of ready messages that a passive declaration reports.
-func DepthOf(ctx context.Context, with *session.Session, queue string) (int64, error) {
-	state, _, err := DeclarePassively(ctx, with, queue)
+func DepthOf(ctx context.Context, sess *session.Session, queue string) (int64, error) {
+	state, _, err := DeclarePassively(ctx, sess, queue)
 	return int64(state.Messages), err
 }

@@ -29,16 +29,16 @@ func JournalFlags(l *ladder.Ladder) string {
 }
 
 // Journal returns the ladder's journal.
-func (at *Client) Journal() journal.Stream {
-	return journal.Stream{Name: at.Ladder.JournalStream(), Session: at.Session, Logger: at.Logger}
+func (c *Client) Journal() journal.Stream {
+	return journal.Stream{Name: c.Ladder.JournalStream(), Session: c.Session, Logger: c.Logger}
 }
 
 // HasJournal reports whether the journal's stream exists. The broker logs each look for a missing
 // queue, so it avoids one where the ladder is not known to have a journal.
-func (at *Client) HasJournal(ctx context.Context) (exists bool, err error) {
-	name := at.Ladder.JournalStream()
-	if at.Management != nil {
-		q, err := at.Management.Queue(ctx, at.VHost, name)
+func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
+	name := c.Ladder.JournalStream()
+	if c.Management != nil {
+		q, err := c.Management.Queue(ctx, c.VHost, name)
 		if err == nil || errors.Is(err, management.ErrNotFound) {
 			return err == nil && q.Type == "stream", nil
 		}
@@ -46,8 +46,8 @@ func (at *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 			return false, err
 		}
 	}
-	err = at.Connected(ctx, func(s *session.Session) error {
-		if !at.Ladder.Config().Journal {
+	err = c.Connected(ctx, func(s *session.Session) error {
+		if !c.Ladder.Config().Journal {
 			// Like a mark, the journal's exchange is in use as long as it is bound.
 			var bound bool
 			err := s.Call(ctx, func() (err error) {
@@ -72,18 +72,18 @@ func (at *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 
 // ReadJournal calls f with a reader. Only a node with a replica can deliver a stream's messages, so
 // it tries one URL after the other.
-func (at *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
-	name := at.Ladder.JournalStream()
-	if at.Management != nil { // it keeps a missing stream out of the broker's log
-		if exists, err := at.HasJournal(ctx); err == nil && !exists {
+func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
+	name := c.Ladder.JournalStream()
+	if c.Management != nil { // it keeps a missing stream out of the broker's log
+		if exists, err := c.HasJournal(ctx); err == nil && !exists {
 			return ErrNoStream
 		}
 	}
-	for _, i := range rand.Perm(len(at.Session.URLs)) {
-		node := *at
-		node.Session.URLs = at.Session.URLs[i : i+1]
+	for _, i := range rand.Perm(len(c.Session.URLs)) {
+		node := *c
+		node.Session.URLs = c.Session.URLs[i : i+1]
 		failure := node.Connected(ctx, func(s *session.Session) error {
-			return f(&journal.Reader{On: s, Stream: name, Patience: cmp.Or(deadline.Limit(ctx), at.Session.SetupTimeout)})
+			return f(&journal.Reader{On: s, Stream: name, Patience: cmp.Or(deadline.Limit(ctx), c.Session.SetupTimeout)})
 		})
 		switch {
 		case failure == nil:
@@ -91,7 +91,7 @@ func (at *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error
 		case IsNotFound(failure):
 			return ErrNoStream
 		case errors.Is(failure, ladder.ErrAccessRefused) && strings.Contains(failure.Error(), name):
-			return fmt.Errorf("ladder: read %s: %w; try `ladder %spermissions reader`", name, failure, Internals.CommandFlags(at.Ladder))
+			return fmt.Errorf("ladder: read %s: %w; try `ladder %spermissions reader`", name, failure, Internals.CommandFlags(c.Ladder))
 		case declare.LacksReplica(failure):
 			err = fmt.Errorf("%w; connect to a node that has a replica, or add one with `rabbitmq-streams add_replica`", failure)
 		case !errors.Is(failure, ladder.ErrNotConnected) || ctx.Err() != nil:

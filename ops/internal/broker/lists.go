@@ -7,8 +7,8 @@ import (
 )
 
 // MissingFrom returns the elements of all that are not in some.
-func MissingFrom(some, all []string) []string {
-	sorted := slices.Sorted(slices.Values(some))
+func MissingFrom(exclude, all []string) []string {
+	sorted := slices.Sorted(slices.Values(exclude))
 	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {
 		_, found := slices.BinarySearch(sorted, name)
 		return found
@@ -18,9 +18,9 @@ func MissingFrom(some, all []string) []string {
 // Some lists the first three in sorted order, and how many more there are.
 func Some(all []string) string {
 	all = slices.Sorted(slices.Values(all))
-	const most = 3
-	if len(all) <= most {
+	const maxShown = 3
+	if len(all) <= maxShown {
 		return strings.Join(all, ", ")
 	}
-	return strings.Join(all[:most], ", ") + fmt.Sprintf(" and %d more", len(all)-most)
+	return strings.Join(all[:maxShown], ", ") + fmt.Sprintf(" and %d more", len(all)-maxShown)
 }

@@ -51,9 +51,9 @@ func LevelsOf(l *ladder.Ladder) []string {
 }
 
 // OwnsQueue tells whether a queue is part of the ladder.
-func (at *Client) OwnsQueue(queue string) bool {
-	if strings.HasPrefix(queue, at.Ladder.String()+".") {
+func (c *Client) OwnsQueue(queue string) bool {
+	if strings.HasPrefix(queue, c.Ladder.String()+".") {
 		return true
 	}
-	return !at.Format.Prefixed && (queue == at.Ladder.ParkingQueue() || slices.Contains(LevelsOf(at.Ladder), queue))
+	return !c.Format.Prefixed && (queue == c.Ladder.ParkingQueue() || slices.Contains(LevelsOf(c.Ladder), queue))
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// Joined repeats how a ladder joins the parts of its topology. A new kind of object must be in
+// MergeTopologies repeats how a ladder joins the parts of its topology. A new kind of object must be in
 // both.
-func TestJoinedAgreesWithTopology(t *testing.T) {
+func TestMergeTopologiesAgreesWithTopology(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})
 	require.NoError(t, err)

@@ -33,13 +33,13 @@ func factor(all []sequence) sequence {
 		return all[0]
 	}
 	filled := slices.DeleteFunc(slices.Clone(all), func(s sequence) bool { return len(s) == 0 })
-	choices := withClass(shareEndings(shareBeginnings(filled)))
+	choices := withClass(factorSuffixes(factorPrefixes(filled)))
 	optional := len(filled) < len(all)
 	if len(choices) == 1 && !optional {
 		return choices[0]
 	}
 	group := alternatives(choices)
-	if !repeatable.MatchString(group) {
+	if !singleAtom.MatchString(group) {
 		group = "(" + group + ")"
 	}
 	if optional {
@@ -50,7 +50,7 @@ func factor(all []sequence) sequence {
 
 var (
 	// RabbitMQ matches bytes, so "?" and classes are only for characters of one byte.
-	repeatable   = regexp.MustCompile(`^(\w|\[[\w-]+\])$`)
+	singleAtom   = regexp.MustCompile(`^(\w|\[[\w-]+\])$`)
 	alphanumeric = regexp.MustCompile(`^[[:alnum:]]$`)
 )
 
@@ -62,7 +62,7 @@ func alternatives(all []sequence) string {
 	return strings.Join(texts, "|")
 }
 
-func shareBeginnings(all []sequence) (shared []sequence) {
+func factorPrefixes(all []sequence) (shared []sequence) {
 	for _, group := range groupBy(all, func(s sequence) string { return s[0] }) {
 		var rests []sequence
 		for _, s := range group {
@@ -73,8 +73,8 @@ func shareBeginnings(all []sequence) (shared []sequence) {
 	return shared
 }
 
-// shareEndings leaves sequences apart if their ending is too short to pay for the parentheses.
-func shareEndings(all []sequence) (shared []sequence) {
+// factorSuffixes leaves sequences apart if their ending is too short to pay for the parentheses.
+func factorSuffixes(all []sequence) (shared []sequence) {
 	for _, group := range groupBy(all, func(s sequence) string { return s[len(s)-1] }) {
 		var rests []sequence
 		for _, s := range group {

@@ -33,9 +33,9 @@ func RosterPattern(l *ladder.Ladder) string {
 	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
 }
 
-// AnyGeometry matches the part of an object's name that follows the ladder's name, such as
+// SizePattern matches the part of an object's name that follows the ladder's name, such as
 // ".25x1s.".
-const AnyGeometry = `\.\d+x\d+(ms|s|m|h)\.`
+const SizePattern = `\.\d+x\d+(ms|s|m|h)\.`
 
 // AnyOf matches names that begin with one of the patterns. Without patterns, it matches no name.
 func AnyOf(patterns ...string) string {

@@ -24,8 +24,8 @@ type ReplayExchanges struct {
 
 // For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
 // It returns "" if the queue is missing or the user lacks a permission.
-func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue string) (string, error) {
-	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, on.VHost()) {
+func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue string) (string, error) {
+	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, sess.VHost()) {
 		return name, nil
 	}
 	if e.byQueue == nil {
@@ -33,7 +33,7 @@ func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue st
 	}
 	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
-	err := session.Explain(on.Do(ctx, func(ch *amqp.Channel) error {
+	err := session.Explain(sess.Do(ctx, func(ch *amqp.Channel) error {
 		// If the process is killed, the exchange ends with the queue.
 		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
 			return err
@@ -43,7 +43,7 @@ func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue st
 	if !session.Refused(err) {
 		return name, err
 	}
-	deleteExchange(ctx, on, name)
+	deleteExchange(ctx, sess, name)
 	e.byQueue[queue] = ""
 	if errors.Is(err, session.ErrAccessRefused) {
 		e.Refused(queue, err)
@@ -52,17 +52,17 @@ func (e *ReplayExchanges) For(ctx context.Context, on *session.Session, queue st
 }
 
 // Close deletes the exchanges, even if ctx has ended.
-func (e *ReplayExchanges) Close(ctx context.Context, on *session.Session) {
+func (e *ReplayExchanges) Close(ctx context.Context, sess *session.Session) {
 	for _, name := range e.byQueue {
 		if name != "" {
-			deleteExchange(ctx, on, name)
+			deleteExchange(ctx, sess, name)
 		}
 	}
 }
 
-func deleteExchange(ctx context.Context, on *session.Session, name string) {
+func deleteExchange(ctx context.Context, sess *session.Session, name string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	// Nothing is published to an exchange that stays behind.
-	_ = on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
+	_ = sess.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
 }

@@ -17,20 +17,20 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// spreading is how long a new connection or queue may take to appear in the management API.
-const spreading = 2 * time.Second
+// propagationDelay is how long a new connection or queue may take to appear in the management API.
+const propagationDelay = 2 * time.Second
 
 // RequireSameCluster returns an error if there is proof that the management API belongs to another
 // cluster than the AMQP URLs. It declares a queue only if the API does not show our connections.
-func (at *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
+func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
 	overview, err := api.Overview(ctx)
 	if err != nil {
 		return err
 	}
 	var user string
 	var shown bool
-	if err := at.Connected(ctx, func(s *session.Session) error {
-		if ours, theirs := s.Cluster(), overview.ClusterName; namedApart(ours, theirs) {
+	if err := c.Connected(ctx, func(s *session.Session) error {
+		if ours, theirs := s.Cluster(), overview.ClusterName; areDifferentClusters(ours, theirs) {
 			return fmt.Errorf("%w: ManagementURL %s belongs to cluster %q, but the AMQP URL to cluster %q", ladder.ErrInvalidConfig, api, theirs, ours)
 		}
 		user, shown = s.User, showsAddress(ctx, api, s)
@@ -38,15 +38,15 @@ func (at *Client) RequireSameCluster(ctx context.Context, api *management.Client
 	}); err != nil || shown {
 		return err
 	}
-	if at.isElsewhere(ctx, api, user) && ctx.Err() == nil {
+	if c.isOtherBroker(ctx, api, user) && ctx.Err() == nil {
 		return fmt.Errorf("%w: ManagementURL %s belongs to another broker than the AMQP URL", ladder.ErrInvalidConfig, api)
 	}
 	return context.Cause(ctx)
 }
 
-// namedApart tells whether two names must be of different clusters. Unless a name is configured,
+// areDifferentClusters tells whether two names must be of different clusters. Unless a name is configured,
 // each node reports a different one, such as rabbit@host.
-func namedApart(a, b string) bool {
+func areDifferentClusters(a, b string) bool {
 	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
 }
 
@@ -57,53 +57,53 @@ func showsAddress(ctx context.Context, api *management.Client, s *session.Sessio
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })
 }
 
-// isElsewhere tells whether the API misses a new queue or, if we may declare none, new connections.
-func (at *Client) isElsewhere(ctx context.Context, api *management.Client, user string) bool {
+// isOtherBroker tells whether the API misses a new queue or, if we may declare none, new connections.
+func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user string) bool {
 	nodes, _ := api.Nodes(ctx)
 	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
 		return false // AMQP may lead to a node that is cut off
 	}
-	limited, cancel := context.WithTimeout(ctx, 2*spreading)
+	limited, cancel := context.WithTimeout(ctx, 2*propagationDelay)
 	defer cancel()
-	shown, err := at.showsProbeQueue(limited, api, spreading)
+	shown, err := c.showsProbeQueue(limited, api, propagationDelay)
 	// Timing is weaker evidence: other clients connect too, and an overloaded broker lists us late.
-	if _, refused := Refusal(err); refused && user != "" && !at.mayUseToken() {
-		shown, err = at.followsConnections(ctx, api, user)
+	if _, refused := Refusal(err); refused && user != "" && !c.mayUseToken() {
+		shown, err = c.tracksOurConnections(ctx, api, user)
 	}
 	return err == nil && !shown
 }
 
 // mayUseToken tells whether the password can be a JSON web token. The broker then takes the user's
 // name from the token.
-func (at *Client) mayUseToken() bool {
-	return at.Session.SASL != nil || slices.ContainsFunc(at.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
+func (c *Client) mayUseToken() bool {
+	return c.Session.SASL != nil || slices.ContainsFunc(c.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
 }
 
-// followsConnections tells whether the API shows our connections come and go. Behind a load
+// tracksOurConnections tells whether the API shows our connections come and go. Behind a load
 // balancer only their timing identifies them, so it needs two in a row.
-func (at *Client) followsConnections(ctx context.Context, api *management.Client, user string) (follows bool, err error) {
-	for lag := spreading / 400; lag <= spreading && !follows && err == nil; lag *= 20 {
-		if follows, err = at.followsConnection(ctx, api, user, lag); follows {
-			follows, err = at.followsConnection(ctx, api, user, lag)
+func (c *Client) tracksOurConnections(ctx context.Context, api *management.Client, user string) (tracks bool, err error) {
+	for lag := propagationDelay / 400; lag <= propagationDelay && !tracks && err == nil; lag *= 20 {
+		if tracks, err = c.tracksOneConnection(ctx, api, user, lag); tracks {
+			tracks, err = c.tracksOneConnection(ctx, api, user, lag)
 		}
 	}
-	return follows, err
+	return tracks, err
 }
 
-// followsConnection tells whether the API lists some connection only while ours is open.
-func (at *Client) followsConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
+// tracksOneConnection tells whether the API lists some connection only while ours is open.
+func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
 	listAfter := func(lag time.Duration) ([]string, error) {
 		if err := await.Sleep(ctx, lag); err != nil {
 			return nil, err
 		}
-		return api.Connections(ctx, at.VHost, user)
+		return api.Connections(ctx, c.VHost, user)
 	}
 	before, err := listAfter(0)
 	if err != nil {
 		return false, err
 	}
 	var opened []string
-	if err := at.Connected(ctx, func(*session.Session) error {
+	if err := c.Connected(ctx, func(*session.Session) error {
 		open, err := listAfter(lag)
 		opened = MissingFrom(before, open)
 		return err
@@ -116,18 +116,18 @@ func (at *Client) followsConnection(ctx context.Context, api *management.Client,
 
 // RequireSameBroker returns an error unless there is proof that the management API belongs to the
 // broker of the AMQP URL.
-func (at *Client) RequireSameBroker(ctx context.Context) error {
-	if shown, err := at.showsProbeQueue(ctx, at.Management, 5*spreading); shown || err != nil {
+func (c *Client) RequireSameBroker(ctx context.Context) error {
+	if shown, err := c.showsProbeQueue(ctx, c.Management, 5*propagationDelay); shown || err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, at.Management)
+	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, c.Management)
 }
 
 // showsProbeQueue tells whether a queue that is declared through AMQP appears in the API in time.
-func (at *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
-	err = at.withProbeQueue(ctx, func(probe string) error {
+func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
+	err = c.withProbeQueue(ctx, func(probe string) error {
 		for range within / Quiet {
-			if _, err := api.Queue(ctx, at.VHost, probe); !errors.Is(err, management.ErrNotFound) {
+			if _, err := api.Queue(ctx, c.VHost, probe); !errors.Is(err, management.ErrNotFound) {
 				shown = err == nil
 				return err
 			}
@@ -143,8 +143,8 @@ func (at *Client) showsProbeQueue(ctx context.Context, api *management.Client, w
 // SharesVHost tells whether two sites use the same virtual host of the same broker. URLs can
 // differ for the same broker, so it declares a queue through one site and looks for it through the
 // other.
-func (at *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
-	err = at.withProbeQueue(ctx, func(probe string) error {
+func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
+	err = c.withProbeQueue(ctx, func(probe string) error {
 		return other.Connected(ctx, func(s *session.Session) error {
 			err := s.Do(ctx, func(ch *amqp.Channel) error {
 				_, err := ch.QueueDeclarePassive(probe, false, true, true, false, nil)
@@ -156,7 +156,7 @@ func (at *Client) SharesVHost(ctx context.Context, other *Client) (same bool, er
 				return During(ctx, "look for queue "+probe, err)
 			case refused.Code == amqp.AccessRefused:
 				// The other user may only have permissions for its own names.
-				same = other.VHost == at.VHost
+				same = other.VHost == c.VHost
 			default:
 				same = refused.Code == amqp.ResourceLocked
 			}
@@ -167,9 +167,9 @@ func (at *Client) SharesVHost(ctx context.Context, other *Client) (same bool, er
 }
 
 // withProbeQueue calls f with the name of a queue that exists until f returns.
-func (at *Client) withProbeQueue(ctx context.Context, f func(probe string) error) error {
-	probe := at.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
-	return at.Connected(ctx, func(s *session.Session) error {
+func (c *Client) withProbeQueue(ctx context.Context, f func(probe string) error) error {
+	probe := c.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
+	return c.Connected(ctx, func(s *session.Session) error {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error {
 			_, err := ch.QueueDeclare(probe, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
 			return err

@@ -29,7 +29,7 @@ type Cleanup struct {
 	*broker.Client
 	Queues, Exchanges []string // those that Run has deleted
 
-	fenced map[string][]management.Binding // the bindings that it has removed, by entry queue
+	removedBindings map[string][]management.Binding // the bindings that it has removed, by entry queue
 
 	listed   map[entry.Names]bool // the queues that existed at listedAt
 	listedAt time.Time
@@ -37,22 +37,22 @@ type Cleanup struct {
 
 // Run deletes the leftovers. It binds the entries again that stay, even if ctx ends.
 func (c *Cleanup) Run(ctx context.Context) (err error) {
-	before, err := c.look(ctx)
+	before, err := c.readSnapshot(ctx)
 	if err == nil {
 		err = c.deleteReplayExchanges(ctx)
 	}
 	if err != nil || len(before.Leftovers.Entries) == 0 {
 		return err
 	}
-	c.fenced = map[string][]management.Binding{}
-	defer func() { err = errors.Join(err, c.unfenceAll(ctx)) }()
-	if err := c.Connected(ctx, func(s *session.Session) error { return c.fence(ctx, s, before) }); err != nil {
+	c.removedBindings = map[string][]management.Binding{}
+	defer func() { err = errors.Join(err, c.restoreAllBindings(ctx)) }()
+	if err := c.Connected(ctx, func(s *session.Session) error { return c.unbindEntries(ctx, s, before) }); err != nil {
 		return err
 	}
 	if err := await.Sleep(ctx, c.StatisticsWait); err != nil {
 		return err
 	}
-	after, err := c.look(ctx)
+	after, err := c.readSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	return c.Connected(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
 }
 
-func (c *Cleanup) look(ctx context.Context) (*snapshot.Snapshot, error) {
+func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) {
 	s, err := snapshot.Read(ctx, c.Client)
 	if err != nil {
 		return nil, err
@@ -77,9 +77,9 @@ func (c *Cleanup) look(ctx context.Context) (*snapshot.Snapshot, error) {
 	return s, s.Failure
 }
 
-// inlets returns the bindings of the delivery exchange to entries, by entry queue. The bypass of an
+// entryBindings returns the bindings of the delivery exchange to entries, by entry queue. The bypass of an
 // interrupted switch leads to its entry, too.
-func (c *Cleanup) inlets(s *snapshot.Snapshot) map[string][]management.Binding {
+func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
 	inlets := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
 		if b.DestinationType == string(ladder.ToQueue) {
@@ -91,17 +91,17 @@ func (c *Cleanup) inlets(s *snapshot.Snapshot) map[string][]management.Binding {
 	return inlets
 }
 
-// fence unbinds the entries. The ladder then parks their retries, as the entries did.
-func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
-	inlets := c.inlets(before)
+// unbindEntries unbinds the entries. The ladder then parks their retries, as the entries did.
+func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
+	inlets := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
 		name := e.Names.Queue()
-		if back, err := c.isBack(ctx, s, e.Names); err != nil {
+		if exists, err := c.targetExists(ctx, s, e.Names); err != nil {
 			return err
-		} else if back {
+		} else if exists {
 			continue
 		}
-		c.fenced[name] = inlets[name]
+		c.removedBindings[name] = inlets[name]
 		for _, b := range inlets[name] {
 			if err := s.Do(ctx, func(ch *amqp.Channel) error { return unbind(ch, b) }); err != nil {
 				return broker.During(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
@@ -110,9 +110,9 @@ func (c *Cleanup) fence(ctx context.Context, s *session.Session, before *snapsho
 	}
 	c.listedAt = time.Time{}
 	for _, e := range before.Leftovers.Entries {
-		back, err := c.isBack(ctx, s, e.Names)
-		if back { // its consumer may just have made these bindings
-			err = c.unfence(ctx, s, e.Names.Queue())
+		exists, err := c.targetExists(ctx, s, e.Names)
+		if exists { // its consumer may just have made these bindings
+			err = c.restoreBindings(ctx, s, e.Names.Queue())
 		}
 		if err != nil {
 			return err
@@ -135,9 +135,9 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// isBack reports whether an entry's queue exists, which the last snapshot lacked. AMQP cannot look
+// targetExists reports whether an entry's queue exists, which the last snapshot lacked. AMQP cannot look
 // for a hash. One listing serves such entries for a second, because there can be many.
-func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
+func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
 		refused, _ := broker.Refusal(err)
@@ -156,25 +156,25 @@ func (c *Cleanup) isBack(ctx context.Context, s *session.Session, names entry.Na
 	return c.listed[names], nil
 }
 
-func (c *Cleanup) unfence(ctx context.Context, s *session.Session, name string) error {
-	for _, b := range c.fenced[name] {
+func (c *Cleanup) restoreBindings(ctx context.Context, s *session.Session, name string) error {
+	for _, b := range c.removedBindings[name] {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !broker.IsNotFound(err) {
 			return broker.During(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 		}
 	}
-	delete(c.fenced, name)
+	delete(c.removedBindings, name)
 	return nil
 }
 
-func (c *Cleanup) unfenceAll(ctx context.Context) error {
-	if len(c.fenced) == 0 {
+func (c *Cleanup) restoreAllBindings(ctx context.Context) error {
+	if len(c.removedBindings) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), c.Session.DialTimeout+broker.StatisticsAge)
 	defer cancel()
 	return c.Connected(ctx, func(s *session.Session) error {
-		for name := range c.fenced {
-			if err := c.unfence(ctx, s, name); err != nil {
+		for name := range c.removedBindings {
+			if err := c.restoreBindings(ctx, s, name); err != nil {
 				return fmt.Errorf("%w; entry queues stay unbound until their consumers start", err)
 			}
 		}
@@ -183,18 +183,18 @@ func (c *Cleanup) unfenceAll(ctx context.Context) error {
 }
 
 func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before, after *snapshot.Snapshot) error {
-	inlets := c.inlets(after)
+	inlets := c.entryBindings(after)
 	for _, e := range after.Leftovers.Entries {
 		name := e.Names.Queue()
-		if _, fenced := c.fenced[name]; !fenced || len(inlets[name]) > 0 || !e.Counted() {
+		if _, fenced := c.removedBindings[name]; !fenced || len(inlets[name]) > 0 || !e.Counted() {
 			continue
 		}
 		failed := after.Leftovers.Failed[e.Names]
 		if _, wasIdle := before.Leftovers.Failed[e.Names]; !wasIdle || failed.Messages == nil {
 			failed.Name = ""
 		}
-		back, err := c.isBack(ctx, s, e.Names)
-		if err == nil && !back {
+		exists, err := c.targetExists(ctx, s, e.Names)
+		if err == nil && !exists {
 			err = c.deleteEntry(ctx, s, e, failed.Name)
 		}
 		if err != nil {
@@ -207,15 +207,15 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 // deleteEntry deletes an entry, and its failed queue unless that is "". It begins with the only
 // step that the broker refuses for an entry in use. The entry queue goes last, so that the next run
 // finds what a failure has left.
-func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftEntry, failed string) error {
+func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
 	if refused, ok := broker.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
-		return c.unfence(ctx, s, name) // it leads to a queue again
+		return c.restoreBindings(ctx, s, name) // it leads to a queue again
 	} else if err != nil {
 		return broker.During(ctx, "delete exchange "+name, session.Explain(err))
 	}
-	delete(c.fenced, name) // without its exchange, the entry would keep its messages
+	delete(c.removedBindings, name) // without its exchange, the entry would keep its messages
 	if slices.Contains(e.Exchanges, name) {
 		c.Exchanges = append(c.Exchanges, name)
 	}

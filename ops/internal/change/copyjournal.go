@@ -16,8 +16,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// copyWindow is how many batches wait for their confirms together.
-const copyWindow = 500
+// maxUnconfirmedBatches is how many batches wait for their confirms together.
+const maxUnconfirmedBatches = 500
 
 // A JournalCopy appends batches to a journal, unless that has them already. Readers would skip such
 // a batch, but it would push other notes out of the stream.
@@ -29,23 +29,23 @@ type JournalCopy struct {
 	seed  maphash.Seed
 	known map[uint64]struct{} // the hashes of the journal's batches
 
-	on       *session.Session
-	patience time.Duration
-	returned <-chan amqp.Return
-	pending  []*amqp.DeferredConfirmation
+	sess         *session.Session
+	writeTimeout time.Duration
+	returned     <-chan amqp.Return
+	pending      []*amqp.DeferredConfirmation
 }
 
 // NewJournalCopy reads the batches that a journal has. The error can be [broker.ErrNoStream].
 func NewJournalCopy(ctx context.Context, to *broker.Client) (*JournalCopy, error) {
-	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, patience: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
+	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, writeTimeout: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
 	return c, eachBatch(ctx, to, func(body []byte) error {
-		c.learn(body)
+		c.addIfNew(body)
 		return nil
 	})
 }
 
-func eachBatch(ctx context.Context, at *broker.Client, f func(body []byte) error) error {
-	return at.ReadJournal(ctx, func(r *journal.Reader) error {
+func eachBatch(ctx context.Context, client *broker.Client, f func(body []byte) error) error {
+	return client.ReadJournal(ctx, func(r *journal.Reader) error {
 		span, err := r.Span(ctx, time.Time{})
 		if err != nil {
 			return err
@@ -54,8 +54,8 @@ func eachBatch(ctx context.Context, at *broker.Client, f func(body []byte) error
 	})
 }
 
-// learn remembers a batch, and tells whether it is new.
-func (c *JournalCopy) learn(body []byte) bool {
+// addIfNew remembers a batch, and tells whether it is new.
+func (c *JournalCopy) addIfNew(body []byte) bool {
 	before := len(c.known)
 	c.known[maphash.Bytes(c.seed, body)] = struct{}{}
 	return len(c.known) > before
@@ -65,52 +65,52 @@ var errNotWritten = errors.New("the batch was not written")
 
 // From copies the batches of another journal, in their order. The error can be [broker.ErrNoStream].
 func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
-	return c.to.Connected(ctx, func(on *session.Session) error {
-		stop := context.AfterFunc(ctx, func() { on.Drop(ctx.Err()) }) // ends a write that is stuck
+	return c.to.Connected(ctx, func(sess *session.Session) error {
+		stop := context.AfterFunc(ctx, func() { sess.Drop(ctx.Err()) }) // ends a write that is stuck
 		defer stop()
-		c.on, c.returned = on, on.Channel.NotifyReturn(make(chan amqp.Return, copyWindow))
-		if err := c.write(func() error { return on.Channel.Confirm(false) }); err != nil {
+		c.sess, c.returned = sess, sess.Channel.NotifyReturn(make(chan amqp.Return, maxUnconfirmedBatches))
+		if err := c.withWriteTimeout(func() error { return sess.Channel.Confirm(false) }); err != nil {
 			return err
 		}
-		var unwritten error // kept apart, because the reader would take it for a fault of its own stream
+		var writeErr error // kept apart, because the reader would take it for a fault of its own stream
 		err := eachBatch(ctx, from, func(body []byte) error {
-			if !c.learn(body) {
+			if !c.addIfNew(body) {
 				return nil
 			}
-			if unwritten = c.write(func() error { return c.publish(body) }); unwritten != nil {
+			if writeErr = c.withWriteTimeout(func() error { return c.publish(body) }); writeErr != nil {
 				return errNotWritten
 			}
 			return nil
 		})
 		if err != nil {
-			return cmp.Or(unwritten, err)
+			return cmp.Or(writeErr, err)
 		}
-		return c.write(c.awaitConfirms)
+		return c.withWriteTimeout(c.awaitConfirms)
 	})
 }
 
-// write calls f, and ends the connection if that takes too long.
-func (c *JournalCopy) write(f func() error) error {
-	limit := time.AfterFunc(c.patience, func() { c.on.Drop(context.DeadlineExceeded) })
+// withWriteTimeout calls f, and ends the connection if that takes too long.
+func (c *JournalCopy) withWriteTimeout(f func() error) error {
+	limit := time.AfterFunc(c.writeTimeout, func() { c.sess.Drop(context.DeadlineExceeded) })
 	err := f()
 	switch inTime := limit.Stop(); {
 	case !inTime:
-		err = fmt.Errorf("no confirm within %v: the stream may lack a majority of its replicas, or the broker has an alarm", c.patience)
+		err = fmt.Errorf("no confirm within %v: the stream may lack a majority of its replicas, or the broker has an alarm", c.writeTimeout)
 	case err == nil:
 		return nil
-	case c.on.Channel.IsClosed():
-		err = cmp.Or(session.Explain(c.on.Err()), err)
+	case c.sess.Channel.IsClosed():
+		err = cmp.Or(session.Explain(c.sess.Err()), err)
 	}
 	return fmt.Errorf("ladder: write to %s: %w", c.to.Ladder.JournalStream(), err)
 }
 
 func (c *JournalCopy) publish(body []byte) error {
-	confirm, err := c.on.Channel.PublishWithDeferredConfirm(c.to.Ladder.JournalStream(), "", true, false,
+	confirm, err := c.sess.Channel.PublishWithDeferredConfirm(c.to.Ladder.JournalStream(), "", true, false,
 		amqp.Publishing{ContentType: journal.ContentType, DeliveryMode: amqp.Persistent, Body: body})
 	if err != nil {
 		return err
 	}
-	if c.pending = append(c.pending, confirm); len(c.pending) < copyWindow {
+	if c.pending = append(c.pending, confirm); len(c.pending) < maxUnconfirmedBatches {
 		return nil
 	}
 	return c.awaitConfirms()

@@ -17,7 +17,7 @@ import (
 
 // A Pause sets the marks of a pause. Those of a pause for a time are auto-delete, so they last as
 // long as they have a binding: to themselves, or to a timer, which is a queue that expires. Each step
-// can be repeated, and an interruption leaves a pause without an end. Only setMark has a moment in
+// can be repeated, and an interruption leaves a pause without an end. Only setMarker has a moment in
 // which it leaves none.
 type Pause struct {
 	*broker.Client
@@ -44,22 +44,22 @@ func (p Pause) Set(ctx context.Context) error {
 func (p Pause) set(ctx context.Context, s *session.Session) error {
 	if p.For > 0 {
 		// Otherwise one operator could unbind the marks while another replaces the timer.
-		if err := step(ctx, s, "declare queue "+p.Names.PauseLock(), p.lock); err != nil {
+		if err := runStep(ctx, s, "declare queue "+p.Names.PauseLock(), p.lock); err != nil {
 			return err
 		}
 	}
-	for _, mark := range p.marks() {
-		if err := p.setMark(ctx, s, mark); err != nil {
+	for _, marker := range p.markers() {
+		if err := p.setMarker(ctx, s, marker); err != nil {
 			return err
 		}
 	}
-	err := step(ctx, s, "declare exchange "+p.Names.PauseNote(), p.storeNote)
+	err := runStep(ctx, s, "declare exchange "+p.Names.PauseNote(), p.storeNote)
 	if p.For == 0 && errors.Is(err, session.ErrAccessRefused) { // permissions for the marks are enough for this pause
 		p.Logger.WarnContext(ctx, "ladder: the queue is paused, but the operator's name and note were not stored", "error", err)
 		return nil
 	}
 	if err == nil && p.For > 0 {
-		err = step(ctx, s, "declare queue "+p.Names.PauseTimer(), p.startTimer)
+		err = runStep(ctx, s, "declare queue "+p.Names.PauseTimer(), p.startTimer)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; the queue is paused, and may stay so until it is resumed", err)
@@ -67,8 +67,8 @@ func (p Pause) set(ctx context.Context, s *session.Session) error {
 	return nil
 }
 
-// marks returns the marks in the order in which they are set.
-func (p Pause) marks() []string {
+// markers returns the marks in the order in which they are set.
+func (p Pause) markers() []string {
 	return []string{string(p.Names.PauseHint()), string(p.Names.Paused())}
 }
 
@@ -78,13 +78,13 @@ func (p Pause) lock(ch *amqp.Channel) error {
 	return err
 }
 
-// setMark binds a mark to itself. The broker keeps the arguments of the first declaration, and does
+// setMarker binds a mark to itself. The broker keeps the arguments of the first declaration, and does
 // not compare them, so the time stays that of the first pause.
-func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) error {
-	bind := func(ch *amqp.Channel) error { return ch.ExchangeBind(mark, "", mark, false, nil) }
-	since := stamp(entry.PausedSince, time.Now())
-	err := step(ctx, s, "declare exchange "+mark, func(ch *amqp.Channel) error {
-		if err := ch.ExchangeDeclare(mark, "fanout", true, p.For > 0, true, false, since); err != nil {
+func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string) error {
+	bind := func(ch *amqp.Channel) error { return ch.ExchangeBind(marker, "", marker, false, nil) }
+	since := timeArgument(entry.PausedSince, time.Now())
+	err := runStep(ctx, s, "declare exchange "+marker, func(ch *amqp.Channel) error {
+		if err := ch.ExchangeDeclare(marker, "fanout", true, p.For > 0, true, false, since); err != nil {
 			return err
 		}
 		return bind(ch)
@@ -94,9 +94,9 @@ func (p Pause) setMark(ctx context.Context, s *session.Session, mark string) err
 	}
 	// The mark is of the other kind. A binding makes one that is auto-delete last, but a lasting one must
 	// be replaced. Those calls wait for no answer, so that it is missing as briefly as possible.
-	return step(ctx, s, "change the pause, which may have ended: declare exchange "+mark, func(ch *amqp.Channel) error {
+	return runStep(ctx, s, "change the pause, which may have ended: declare exchange "+marker, func(ch *amqp.Channel) error {
 		if p.For > 0 {
-			if err := errors.Join(ch.ExchangeDelete(mark, false, true), ch.ExchangeDeclare(mark, "fanout", true, true, true, true, since)); err != nil {
+			if err := errors.Join(ch.ExchangeDelete(marker, false, true), ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)); err != nil {
 				return err
 			}
 		}
@@ -125,18 +125,18 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 	if _, err := ch.QueueDelete(timer, false, false, false); err != nil {
 		return err
 	}
-	until := stamp(entry.PausedUntil, time.Now().Add(p.For))
+	until := timeArgument(entry.PausedUntil, time.Now().Add(p.For))
 	expires := (p.For + time.Millisecond - 1).Milliseconds()
 	if _, err := ch.QueueDeclare(timer, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-expires": expires}); err != nil {
 		return err
 	}
-	for _, mark := range p.marks() {
-		if err := ch.QueueBind(timer, "", mark, false, until); err != nil {
+	for _, marker := range p.markers() {
+		if err := ch.QueueBind(timer, "", marker, false, until); err != nil {
 			return err
 		}
 	}
-	for _, mark := range p.marks() {
-		if err := ch.ExchangeUnbind(mark, "", mark, false, nil); err != nil {
+	for _, marker := range p.markers() {
+		if err := ch.ExchangeUnbind(marker, "", marker, false, nil); err != nil {
 			return err
 		}
 	}
@@ -144,10 +144,10 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 }
 
 // Resume deletes the objects of a pause.
-func Resume(ctx context.Context, at *broker.Client, names entry.Names) error {
-	return at.Connected(ctx, func(s *session.Session) error {
-		for _, mark := range []entry.Mark{names.Paused(), names.PauseHint()} {
-			if err := mark.Clear(ctx, s); err != nil {
+func Resume(ctx context.Context, client *broker.Client, names entry.Names) error {
+	return client.Connected(ctx, func(s *session.Session) error {
+		for _, marker := range []entry.Mark{names.Paused(), names.PauseHint()} {
+			if err := marker.Clear(ctx, s); err != nil {
 				return err
 			}
 		}
@@ -161,11 +161,11 @@ func Resume(ctx context.Context, at *broker.Client, names entry.Names) error {
 	})
 }
 
-func stamp(argument string, t time.Time) amqp.Table {
+func timeArgument(argument string, t time.Time) amqp.Table {
 	return amqp.Table{argument: t.UTC().Format(time.RFC3339Nano)}
 }
 
-func step(ctx context.Context, s *session.Session, what string, call func(*amqp.Channel) error) error {
+func runStep(ctx context.Context, s *session.Session, what string, call func(*amqp.Channel) error) error {
 	if err := s.Do(ctx, call); err != nil {
 		return broker.During(ctx, what, session.Explain(err))
 	}

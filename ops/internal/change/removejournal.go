@@ -12,30 +12,30 @@ import (
 
 // RemoveJournal deletes the journal of a ladder that was just removed, if it has one. The stream
 // goes first, because AMQP finds it by its exchange.
-func RemoveJournal(ctx context.Context, at *broker.Client) error {
-	name, configured := []string{at.Ladder.JournalStream()}, at.Ladder.Config().Journal
-	switch exists, err := at.HasJournal(ctx); {
+func RemoveJournal(ctx context.Context, client *broker.Client) error {
+	name, configured := []string{client.Ladder.JournalStream()}, client.Ladder.Config().Journal
+	switch exists, err := client.HasJournal(ctx); {
 	case errors.Is(err, ladder.ErrAccessRefused) && !configured:
 		return nil // users of a ladder without a journal need no permission for its name
 	case err != nil:
 		return declare.JournalStays(err)
 	case exists:
-		return declare.JournalStays(DeleteEntries(ctx, at, name, name, nil))
-	case configured || hasUnboundExchange(ctx, at):
-		return declare.JournalStays(DeleteEntries(ctx, at, nil, name, nil))
+		return declare.JournalStays(DeleteEntries(ctx, client, name, name, nil))
+	case configured || hasUnboundExchange(ctx, client):
+		return declare.JournalStays(DeleteEntries(ctx, client, nil, name, nil))
 	}
 	return nil
 }
 
 // hasUnboundExchange tells whether the management API shows the exchange of a deleted stream.
-func hasUnboundExchange(ctx context.Context, at *broker.Client) bool {
-	if at.Management == nil {
+func hasUnboundExchange(ctx context.Context, client *broker.Client) bool {
+	if client.Management == nil {
 		return false
 	}
-	name := at.Ladder.JournalStream()
-	if _, err := at.Management.Exchange(ctx, at.VHost, name); err != nil {
+	name := client.Ladder.JournalStream()
+	if _, err := client.Management.Exchange(ctx, client.VHost, name); err != nil {
 		return false
 	}
-	bindings, err := at.Management.BindingsFrom(ctx, at.VHost, name)
+	bindings, err := client.Management.BindingsFrom(ctx, client.VHost, name)
 	return len(bindings) == 0 && (err == nil || errors.Is(err, management.ErrNotFound))
 }

@@ -31,30 +31,30 @@ type Switchovers struct {
 	Isolate  bool           // the direction
 	Progress func(done int) // is called after each queue
 
-	turns chan struct{} // has an element for each switchover that is not waiting
+	slots chan struct{} // has an element for each switchover that is not waiting
 
-	listing  sync.Mutex   // is held during a listing, and guards its result
-	listings atomic.Int64 // how many have begun
-	listed   inlets
-	unlisted error
+	listMu          sync.Mutex   // is held during a listing, and guards its result
+	listingsStarted atomic.Int64 // how many have begun
+	lastListing     bindingsByTarget
+	listErr         error
 }
 
-// mostLoad limits the sum of the queues and their bindings in the switchovers that overlap.
-const mostLoad = 256
+// maxLoad limits the sum of the queues and their bindings in the switchovers that overlap.
+const maxLoad = 256
 
-// An outcome is the end of a switchover.
-type outcome struct {
-	queue   string
-	load    int
-	crowded bool // more than broker.AtOnce could overlap when it began
-	err     error
+// An switchResult is the end of a switchover.
+type switchResult struct {
+	queue           string
+	load            int
+	highConcurrency bool // more than broker.MaxConcurrency could overlap when it began
+	err             error
 }
 
 // Run switches the queues, and returns how many it has begun. After an error or the end of ctx, it
 // begins no more. Those that have begun get ten more seconds when ctx ends.
 func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, err error) {
-	all.turns = make(chan struct{}, broker.AtOnce)
-	first, err := all.list(ctx)
+	all.slots = make(chan struct{}, broker.MaxConcurrency)
+	first, err := all.listBindings(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -64,26 +64,26 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })
 	defer stop()
 
-	waiting, ended := slices.Clone(queues), make(chan outcome, len(queues))
-	running, load, done, failed, crowded := 0, 0, 0, 0, true
+	waiting, ended := slices.Clone(queues), make(chan switchResult, len(queues))
+	running, load, done, failed, highConcurrency := 0, 0, 0, 0, true
 	for running > 0 || err == nil && len(waiting) > 0 {
-		var turn chan<- struct{}
-		if err == nil && len(waiting) > 0 && len(ended) == 0 && (running < broker.AtOnce || crowded && load < mostLoad) {
-			turn = all.turns
+		var slot chan<- struct{}
+		if err == nil && len(waiting) > 0 && len(ended) == 0 && (running < broker.MaxConcurrency || highConcurrency && load < maxLoad) {
+			slot = all.slots
 		}
 		select {
-		case turn <- struct{}{}:
+		case slot <- struct{}{}:
 			if err = context.Cause(ctx); err != nil {
-				<-all.turns
+				<-all.slots
 				continue
 			}
-			w := &switchover{Switchovers: all, queue: waiting[0], names: entry.Of(all.Ladder.String(), waiting[0]), seen: first}
-			o := outcome{queue: w.queue, load: 1 + len(w.toMove()), crowded: crowded}
+			w := &switchover{Switchovers: all, queue: waiting[0], names: entry.Of(all.Ladder.String(), waiting[0]), bindings: first}
+			o := switchResult{queue: w.queue, load: 1 + len(w.bindingsToMove()), highConcurrency: highConcurrency}
 			waiting, running, load = waiting[1:], running+1, load+o.load
 			go func() {
 				o.err = w.run(finishing)
 				ended <- o
-				<-all.turns
+				<-all.slots
 			}()
 		case o := <-ended:
 			running, load = running-1, load-o.load
@@ -91,8 +91,8 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 			case o.err == nil:
 				done++
 				all.Progress(done)
-			case o.crowded && lacksRoom(o.err): // each lock is a queue
-				waiting, crowded = append(waiting, o.queue), false
+			case o.highConcurrency && isQueueLimitError(o.err): // each lock is a queue
+				waiting, highConcurrency = append(waiting, o.queue), false
 			default:
 				err, failed = cmp.Or(err, o.err), failed+1
 			}
@@ -104,45 +104,45 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 	return len(queues) - len(waiting), err
 }
 
-// lacksRoom tells whether the broker has refused a queue because it allows no more.
-func lacksRoom(err error) bool {
+// isQueueLimitError tells whether the broker has refused a queue because it allows no more.
+func isQueueLimitError(err error) bool {
 	refused, ok := broker.Refusal(err)
 	return ok && strings.Contains(refused.Reason, "queue limit")
 }
 
-// aside calls f while another switchover has the caller's turn.
-func (all *Switchovers) aside(f func()) {
-	<-all.turns
+// withSlotReleased calls f while another switchover has the caller's turn.
+func (all *Switchovers) withSlotReleased(f func()) {
+	<-all.slots
 	f()
-	all.turns <- struct{}{}
+	all.slots <- struct{}{}
 }
 
 func (all *Switchovers) sleep(ctx context.Context, d time.Duration) (err error) {
-	all.aside(func() { err = await.Sleep(ctx, d) })
+	all.withSlotReleased(func() { err = await.Sleep(ctx, d) })
 	return err
 }
 
-// inlets are the bindings of the delivery exchange, by the object that they lead to.
-type inlets map[target][]management.Binding
+// bindingsByTarget are the bindings of the delivery exchange, by the object that they lead to.
+type bindingsByTarget map[target][]management.Binding
 
 type target struct {
 	kind ladder.BindingTarget
 	name string
 }
 
-// list returns a listing that has begun after the call, so it shows the caller's changes. All
+// listBindings returns a listing that has begun after the call, so it shows the caller's changes. All
 // callers that wait for one listing share the next. They must not change it.
-func (all *Switchovers) list(ctx context.Context) (inlets, error) {
-	before := all.listings.Load()
-	all.listing.Lock()
-	defer all.listing.Unlock()
-	if all.listings.CompareAndSwap(before, before+1) {
+func (all *Switchovers) listBindings(ctx context.Context) (bindingsByTarget, error) {
+	before := all.listingsStarted.Load()
+	all.listMu.Lock()
+	defer all.listMu.Unlock()
+	if all.listingsStarted.CompareAndSwap(before, before+1) {
 		bindings, err := all.Management.BindingsFrom(ctx, all.VHost, all.Ladder.DeliveryExchange())
-		all.listed, all.unlisted = inlets{}, err
+		all.lastListing, all.listErr = bindingsByTarget{}, err
 		for _, b := range bindings {
 			to := target{ladder.BindingTarget(b.DestinationType), b.Destination}
-			all.listed[to] = append(all.listed[to], b)
+			all.lastListing[to] = append(all.lastListing[to], b)
 		}
 	}
-	return all.listed, all.unlisted
+	return all.lastListing, all.listErr
 }

@@ -21,7 +21,7 @@ type Exchange struct {
 // ladders, and the other objects that have bindings.
 func (f *File) Lacking() (internal []Exchange, others []Reference) {
 	seen := map[Reference]bool{}
-	for i, r := range slices.Concat(f.bound, f.named) {
+	for i, r := range slices.Concat(f.missingInBindings, f.missingInArguments) {
 		if seen[r] || !f.lacks(r) {
 			continue
 		}
@@ -30,7 +30,7 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 			// The marks of a pause for a time are auto-delete.
 			timer, isMark := entry.TimerOfMark(r.Name)
 			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
-		} else if i < len(f.bound) {
+		} else if i < len(f.missingInBindings) {
 			others = append(others, r)
 		}
 	}
@@ -39,7 +39,7 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 
 var (
 	// ownObject matches the name of a ladder of this library's format, and a dot.
-	ownObject = regexp.MustCompile(broker.AnyGeometry)
+	ownObject = regexp.MustCompile(broker.SizePattern)
 	// foreignUnroutable matches the exchange of a parking policy.
 	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
 	// foreignPause matches the marks of a pause in a ladder of another format.

@@ -23,12 +23,12 @@ type File struct {
 	// Dropped are the transient objects that have bindings but are not in the file.
 	Dropped []Reference
 
-	text    []byte
-	defined map[Reference]bool
-	bound   []Reference // ends of bindings that are not defined
-	named   []Reference // exchanges in arguments
-	end     int         // offset of the bracket that closes the exchanges
-	cuts    []span      // the bindings of Dropped, and transient parameters
+	text               []byte
+	defined            map[Reference]bool
+	missingInBindings  []Reference // ends of bindings that are not defined
+	missingInArguments []Reference // exchanges in arguments
+	exchangesEnd       int         // offset of the bracket that closes the exchanges
+	cuts               []span      // the bindings of Dropped, and transient parameters
 }
 
 // A span is a part of the text.
@@ -47,33 +47,33 @@ func Parse(file []byte) (*File, error) {
 		}
 		return nil, err
 	}
-	values := valuesOf(f.text)
+	values := valueSpans(f.text)
 	exchanges := values["exchanges"]
 	if !bytes.HasPrefix(f.text[exchanges.from:exchanges.to], []byte("[")) {
 		return nil, errors.New(`it has no list "exchanges"`)
 	}
-	f.end = exchanges.to - 1
+	f.exchangesEnd = exchanges.to - 1
 	return f, cmp.Or(
-		each(f.text, exchanges, f.define(ladder.ToExchange, topic.AlternateExchange)),
-		each(f.text, values["queues"], f.define(ladder.ToQueue, "x-dead-letter-exchange")),
-		each(f.text, values["bindings"], f.bind()),
-		each(f.text, values["parameters"], f.dropTransient),
+		decodeEach(f.text, exchanges, f.objectVisitor(ladder.ToExchange, topic.AlternateExchange)),
+		decodeEach(f.text, values["queues"], f.objectVisitor(ladder.ToQueue, "x-dead-letter-exchange")),
+		decodeEach(f.text, values["bindings"], f.bindingVisitor()),
+		decodeEach(f.text, values["parameters"], f.dropTransient),
 	)
 }
 
-// define returns a function that notes an object, and the exchange that its argument names. That
+// objectVisitor returns a function that notes an object, and the exchange that its argument names. That
 // of an entry has no binding if the consumer's queue was deleted, but must still park its messages.
-func (f *File) define(kind ladder.BindingTarget, argument string) func(object, span) {
+func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(object, span) {
 	return func(o object, _ span) {
 		f.defined[Reference{kind, o.VHost, o.Name}] = true
 		if r := (Reference{ladder.ToExchange, o.VHost, o.argument(argument)}); f.lacks(r) {
-			f.named = append(f.named, r)
+			f.missingInArguments = append(f.missingInArguments, r)
 		}
 	}
 }
 
-// bind returns a function that notes the ends of a binding that are not defined.
-func (f *File) bind() func(binding, span) {
+// bindingVisitor returns a function that notes the ends of a binding that are not defined.
+func (f *File) bindingVisitor() func(binding, span) {
 	dropped, bound := map[Reference]bool{}, map[Reference]bool{}
 	return func(b binding, at span) {
 		ends := []Reference{{ladder.ToExchange, b.VHost, b.Source}, {ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination}}
@@ -87,7 +87,7 @@ func (f *File) bind() func(binding, span) {
 		}
 		for _, r := range ends {
 			if f.lacks(r) && !bound[r] {
-				bound[r], f.bound = true, append(f.bound, r)
+				bound[r], f.missingInBindings = true, append(f.missingInBindings, r)
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func (f *File) With(exchanges []any) ([]byte, error) {
 		}
 		added = append(append(added, ','), text...)
 	}
-	insertion := span{f.end, f.end}
+	insertion := span{f.exchangesEnd, f.exchangesEnd}
 	edits := append(slices.Clone(f.cuts), insertion)
 	slices.SortFunc(edits, func(a, b span) int { return a.from - b.from })
 	var pieces [][]byte

@@ -8,8 +8,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// valuesOf finds the values of a valid JSON object, by key. A json.Decoder would copy each of them.
-func valuesOf(text []byte) map[string]span {
+// valueSpans finds the values of a valid JSON object, by key. A json.Decoder would copy each of them.
+func valueSpans(text []byte) map[string]span {
 	values := map[string]span{}
 	member, colon, depth := 0, 0, 0 // the offsets are those of the current member
 	for at := 0; at < len(text); at += tokenSize(text[at:]) {
@@ -36,9 +36,9 @@ func valuesOf(text []byte) map[string]span {
 	return values
 }
 
-// each decodes the elements of a list one by one. It calls f with each, and with its place in the
+// decodeEach decodes the elements of a list one by one. It calls f with each, and with its place in the
 // text, which can include the comma before it. The list can be missing or null.
-func each[T object | binding | parameter](text []byte, list span, f func(T, span)) error {
+func decodeEach[T object | binding | parameter](text []byte, list span, f func(T, span)) error {
 	d := json.NewDecoder(bytes.NewReader(text[list.from:list.to]))
 	if first, _ := d.Token(); first == nil {
 		return nil

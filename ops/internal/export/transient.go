@@ -10,7 +10,7 @@ import (
 )
 
 // anyLadder matches the end of a ladder's name in any format, and a dot.
-const anyLadder = `(` + broker.AnyGeometry + `|^nsb\.v2\.|(^|_)celery_delayed\.)`
+const anyLadder = `(` + broker.SizePattern + `|^nsb\.v2\.|(^|_)celery_delayed\.)`
 
 var (
 	// An echo's queue is exclusive, so no export has it. RabbitMQ lists bindings last, so an export
@@ -18,7 +18,7 @@ var (
 	transientQueue    = regexp.MustCompile(anyLadder + `(echo-[A-Z2-7]+$|canary-)`)
 	transientExchange = regexp.MustCompile(anyLadder + `(` + regexp.QuoteMeta(wire.ReplayInfix[1:]) + `|pause-note[.-])`)
 
-	anyDelivery = regexp.MustCompile(`(` + broker.AnyGeometry + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
+	anyDelivery = regexp.MustCompile(`(` + broker.SizePattern + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
 )
 
 // isTransient tells whether a restored broker has no use for one end of a binding. That includes a

@@ -13,12 +13,12 @@ import (
 // A Index takes the batches of a stream in order. Its zero value is empty.
 type Index struct {
 	view    View
-	pen     pen
-	writers map[string]written
+	encoder encoder
+	writers map[string]lastBatch
 }
 
-// written is the last batch of a writer.
-type written struct{ number, offset int64 }
+// lastBatch is the last batch of a writer.
+type lastBatch struct{ number, offset int64 }
 
 // A View is what a notebook had at one time. Later batches do not change it.
 type View struct {
@@ -27,8 +27,8 @@ type View struct {
 	// Gaps say where notes are lacking.
 	Gaps []Gap
 
-	from  int64 // the first offset that counts
-	pages []page
+	minOffset int64 // the first offset that counts
+	pages     []page
 }
 
 // An Event is a note that is not about a message.
@@ -39,8 +39,8 @@ type Event struct {
 	Offset int64
 }
 
-// mostEvents limits the memory that forged notes can take.
-const mostEvents = 100_000
+// maxEvents limits the memory that forged notes can take.
+const maxEvents = 100_000
 
 // A Gap is notes that a writer has dropped, or that were not understood.
 type Gap struct {
@@ -49,17 +49,17 @@ type Gap struct {
 }
 
 // Add adds a batch, unless it repeats one.
-func (b *Index) Add(batch *journal.Batch) {
+func (x *Index) Add(batch *journal.Batch) {
 	if h := batch.Header; h.Writer != "" {
-		if b.writers == nil {
-			b.writers = map[string]written{}
+		if x.writers == nil {
+			x.writers = map[string]lastBatch{}
 		}
-		if h.Number <= b.writers[h.Writer].number {
+		if h.Number <= x.writers[h.Writer].number {
 			return
 		}
-		b.writers[h.Writer] = written{h.Number, batch.Offset}
+		x.writers[h.Writer] = lastBatch{h.Number, batch.Offset}
 	}
-	v := &b.view
+	v := &x.view
 	gap := Gap{batch.Header.Dropped, batch.Skipped, batch.Offset}
 	for i := range batch.Notes {
 		n := &batch.Notes[i]
@@ -69,10 +69,10 @@ func (b *Index) Add(batch *journal.Batch) {
 			}
 			continue
 		}
-		if len(v.pages) == 0 || v.pages[len(v.pages)-1].notes == pageNotes {
+		if len(v.pages) == 0 || v.pages[len(v.pages)-1].notes == notesPerPage {
 			v.pages = append(v.pages, page{})
 		}
-		b.pen.write(&v.pages[len(v.pages)-1], batch, n)
+		x.encoder.write(&v.pages[len(v.pages)-1], batch, n)
 	}
 	if gap.Dropped+gap.Skipped > 0 {
 		v.Gaps = append(v.Gaps, gap)
@@ -81,7 +81,7 @@ func (b *Index) Add(batch *journal.Batch) {
 
 // addEvent returns false if there are too many.
 func (v *View) addEvent(e Event) bool {
-	if _, known := v.Events[e.Ref]; !known && len(v.Events) == mostEvents {
+	if _, known := v.Events[e.Ref]; !known && len(v.Events) == maxEvents {
 		return false
 	}
 	if v.Events == nil {
@@ -92,16 +92,16 @@ func (v *View) addEvent(e Event) bool {
 }
 
 // Forget drops the notes before an offset, as the stream has.
-func (b *Index) Forget(offset int64) {
-	v := &b.view
-	if offset <= v.from {
+func (x *Index) Forget(offset int64) {
+	v := &x.view
+	if offset <= v.minOffset {
 		return
 	}
-	v.from = offset
-	v.pages = without(v.pages, func(p page) bool { return p.last < offset })
+	v.minOffset = offset
+	v.pages = without(v.pages, func(p page) bool { return p.lastOffset < offset })
 	maps.DeleteFunc(v.Events, func(_ string, e Event) bool { return e.Offset < offset })
 	v.Gaps = without(v.Gaps, func(g Gap) bool { return g.offset < offset })
-	maps.DeleteFunc(b.writers, func(_ string, w written) bool { return w.offset < offset })
+	maps.DeleteFunc(x.writers, func(_ string, w lastBatch) bool { return w.offset < offset })
 }
 
 // without returns a copy, because views share the list.
@@ -110,14 +110,14 @@ func without[T any](list []T, old func(T) bool) []T {
 }
 
 // View returns what the notebook has now.
-func (b *Index) View() *View {
-	v := b.view
+func (x *Index) View() *View {
+	v := x.view
 	v.pages, v.Events = slices.Clone(v.pages), maps.Clone(v.Events)
 	return &v
 }
 
-// size returns at least the number of notes about messages.
-func (v *View) size() int { return len(v.pages) * pageNotes }
+// capacity returns at least the number of notes about messages.
+func (v *View) capacity() int { return len(v.pages) * notesPerPage }
 
 // All yields the notes about messages in the order of the stream. It reuses the Entry.
 func (v *View) All() iter.Seq[*Entry] {
@@ -127,8 +127,8 @@ func (v *View) All() iter.Seq[*Entry] {
 			p := &v.pages[i]
 			for at := 0; at < len(p.data); {
 				e.index++
-				e.place = place{int32(i), int32(at)}
-				if at = p.read(&e, at); e.offset >= v.from && !yield(&e) {
+				e.position = position{int32(i), int32(at)}
+				if at = p.read(&e, at); e.offset >= v.minOffset && !yield(&e) {
 					return
 				}
 			}
@@ -140,25 +140,25 @@ func (v *View) All() iter.Seq[*Entry] {
 func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Seq[*Entry] {
 	type found struct {
 		time int64
-		place
+		position
 	}
 	return func(yield func(*Entry) bool) {
 		var list []found
 		for e := range entries {
-			if len(list) == pageNotes { // growing step by step would take several times the memory
-				list = slices.Grow(list, v.size()-len(list))
+			if len(list) == notesPerPage { // growing step by step would take several times the memory
+				list = slices.Grow(list, v.capacity()-len(list))
 			}
-			list = append(list, found{time(e), e.place})
+			list = append(list, found{time(e), e.position})
 		}
 		slices.SortFunc(list, func(a, b found) int {
 			if a.time != b.time {
 				return cmp.Compare(a.time, b.time)
 			}
-			return cmp.Or(cmp.Compare(a.page, b.page), cmp.Compare(a.at, b.at))
+			return cmp.Or(cmp.Compare(a.page, b.page), cmp.Compare(a.start, b.start))
 		})
 		var e Entry
 		for _, f := range list {
-			v.read(&e, f.place)
+			v.read(&e, f.position)
 			if !yield(&e) {
 				return
 			}
@@ -166,7 +166,7 @@ func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Se
 	}
 }
 
-func (v *View) read(e *Entry, p place) {
-	e.place = p
-	v.pages[p.page].read(e, int(p.at))
+func (v *View) read(e *Entry, p position) {
+	e.position = p
+	v.pages[p.page].read(e, int(p.start))
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// bookOf returns a notebook with a batch for each note.
-func bookOf(notes ...journal.Note) *Index {
+// indexOf returns an index with a batch for each note.
+func indexOf(notes ...journal.Note) *Index {
 	var b Index
 	for i := range notes {
 		b.Add(&journal.Batch{Offset: int64(i), Notes: notes[i : i+1]})
@@ -39,7 +39,7 @@ func TestNotesComeBackWhole(t *testing.T) {
 			}
 		})).Draw(t, "notes")
 		read := []journal.Note{}
-		for e := range bookOf(notes...).View().All() {
+		for e := range indexOf(notes...).View().All() {
 			read = append(read, journal.Note{
 				Kind: e.Kind, Time: e.Time, Due: e.Due, Next: e.Next, Queue: e.Queue, ID: string(e.ID), Attempt: e.Attempt, Reason: e.Reason(), Again: e.Again,
 			})
@@ -70,15 +70,15 @@ func TestWaitingIsWhatReallyWaits(t *testing.T) {
 				want = append(want, fmt.Sprint(n.Queue, " ", n.ID, " ", n.Next))
 			}
 		}
-		require.ElementsMatch(t, want, waiting(bookOf(rapid.Permutation(notes).Draw(t, "order")...).View(), 1000))
+		require.ElementsMatch(t, want, waiting(indexOf(rapid.Permutation(notes).Draw(t, "order")...).View(), 1000))
 	})
 }
 
 func TestALaterAttemptStandsInForALostNote(t *testing.T) {
 	first := journal.Note{Kind: journal.Retried, Queue: "q", ID: "m", Time: 10, Next: 20}
 	third := journal.Note{Kind: journal.Retried, Queue: "q", ID: "m", Time: 40, Again: true, Due: 40, Next: 80}
-	assert.Equal(t, []string{"q m 20"}, waiting(bookOf(first).View(), 50))
-	assert.Equal(t, []string{"q m 80"}, waiting(bookOf(first, third).View(), 50))
+	assert.Equal(t, []string{"q m 20"}, waiting(indexOf(first).View(), 50))
+	assert.Equal(t, []string{"q m 80"}, waiting(indexOf(first, third).View(), 50))
 }
 
 func TestARepeatedBatchCountsOnce(t *testing.T) {
@@ -93,16 +93,16 @@ func TestARepeatedBatchCountsOnce(t *testing.T) {
 	assert.Len(t, b.View().Gaps, 2)
 }
 
-func TestForgetFreesPagesAndLeavesEarlierViews(t *testing.T) {
-	notes := make([]journal.Note, 3*pageNotes)
+func TestTrimBeforeFreesPagesAndLeavesEarlierViews(t *testing.T) {
+	notes := make([]journal.Note, 3*notesPerPage)
 	for i := range notes {
 		notes[i] = journal.Note{Kind: journal.Retried, Queue: "q", ID: strconv.Itoa(i), Next: 9}
 	}
-	b := bookOf(notes...)
+	b := indexOf(notes...)
 	before := b.View()
-	b.Forget(3*pageNotes - 1)
-	b.Add(&journal.Batch{Offset: 3 * pageNotes, Notes: notes[:1]})
-	assert.Equal(t, []string{fmt.Sprintf("q %d 9", 3*pageNotes-1), "q 0 9"}, waiting(b.View(), 0))
+	b.Forget(3*notesPerPage - 1)
+	b.Add(&journal.Batch{Offset: 3 * notesPerPage, Notes: notes[:1]})
+	assert.Equal(t, []string{fmt.Sprintf("q %d 9", 3*notesPerPage-1), "q 0 9"}, waiting(b.View(), 0))
 	assert.Len(t, b.View().pages, 2)
 	assert.Len(t, waiting(before, 0), len(notes))
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/cause"
 )
 
-// pageNotes is the number of notes on a full page.
-const pageNotes = 1 << 13
+// notesPerPage is the number of notes on a full page.
+const notesPerPage = 1 << 13
 
 // A page has notes about messages, in about 60 bytes each. Its tables have the texts that many
 // notes share. It only grows, so a copy of it stays valid.
 type page struct {
-	first, last int64 // offsets
-	base        int64 // the time that the others are relative to
-	notes, ends int   // all, and those that end a wait
-	data        []byte
-	sources     []Source
-	groups      []group
+	firstOffset, lastOffset int64 // offsets
+	baseTime                int64 // the time that the others are relative to
+	notes, waitEnds         int   // all, and those that end a wait
+	data                    []byte
+	sources                 []Source
+	groups                  []reasonGroup
 }
 
 // A Source is what many notes have in common.
@@ -31,66 +31,66 @@ type Source struct {
 	Slack                           float64
 }
 
-// A group is the reasons with one cause. A note stores only how its own differs from the example.
-type group struct{ cause, example string }
+// A reasonGroup is the reasons with one cause. A note stores only how its own differs from the example.
+type reasonGroup struct{ cause, example string }
 
-// A pen writes the last page.
-type pen struct {
+// A encoder writes the last page.
+type encoder struct {
 	sources map[Source]int
 	groups  map[string]int // by cause
 	cause   []byte
 }
 
-func (w *pen) write(p *page, b *journal.Batch, n *journal.Note) {
+func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 	if p.notes == 0 {
-		p.first, p.base, w.sources, w.groups = b.Offset, n.Time, map[Source]int{}, map[string]int{}
+		p.firstOffset, p.baseTime, enc.sources, enc.groups = b.Offset, n.Time, map[Source]int{}, map[string]int{}
 	}
-	p.last = b.Offset
+	p.lastOffset = b.Offset
 	p.notes++
 	if n.Again {
-		p.ends++
+		p.waitEnds++
 	}
 
 	source := Source{n.Kind, n.Again, n.Queue, n.Destination, b.Header.Program, n.By, b.Header.Slack}
-	s, known := w.sources[source]
+	s, known := enc.sources[source]
 	if !known {
 		source.Kind, source.Queue, source.Destination = journal.Kind(strings.Clone(string(n.Kind))), strings.Clone(n.Queue), strings.Clone(n.Destination)
 		s, p.sources = len(p.sources), append(p.sources, source)
-		w.sources[source] = s
+		enc.sources[source] = s
 	}
 	reason := n.Reason + n.Comment // a note about a message has only one of them
-	w.cause = cause.Append(w.cause[:0], reason)
-	g, known := w.groups[string(w.cause)]
+	enc.cause = cause.Append(enc.cause[:0], reason)
+	g, known := enc.groups[string(enc.cause)]
 	if !known {
 		reason = strings.Clone(reason)
 		general := reason
-		if general != string(w.cause) {
-			general = string(w.cause)
+		if general != string(enc.cause) {
+			general = string(enc.cause)
 		}
-		g, p.groups = len(p.groups), append(p.groups, group{general, reason})
-		w.groups[general] = g
+		g, p.groups = len(p.groups), append(p.groups, reasonGroup{general, reason})
+		enc.groups[general] = g
 	}
-	head, tail := shared(reason, p.groups[g].example)
+	head, tail := commonAffixes(reason, p.groups[g].example)
 	middle := reason[head : len(reason)-tail]
 	for _, number := range [...]int64{
-		b.Offset - p.first, n.Time - p.base, n.Due - n.Time, n.Next - n.Time,
+		b.Offset - p.firstOffset, n.Time - p.baseTime, n.Due - n.Time, n.Next - n.Time,
 		int64(n.Attempt), int64(s), int64(g), int64(head), int64(tail), int64(len(n.ID)), int64(len(middle)),
 	} {
 		p.data = binary.AppendVarint(p.data, number)
 	}
 	p.data = append(append(p.data, n.ID...), middle...)
-	if p.notes == pageNotes {
+	if p.notes == notesPerPage {
 		p.data = slices.Clone(p.data) // without spare room
 	}
 }
 
-// shared returns how many bytes two texts share at their beginning, and then at their end.
-func shared(a, b string) (head, tail int) {
-	most := min(len(a), len(b))
-	for head < most && a[head] == b[head] {
+// commonAffixes returns how many bytes two texts share at their beginning, and then at their end.
+func commonAffixes(a, b string) (head, tail int) {
+	limit := min(len(a), len(b))
+	for head < limit && a[head] == b[head] {
 		head++
 	}
-	for head+tail < most && a[len(a)-1-tail] == b[len(b)-1-tail] {
+	for head+tail < limit && a[len(a)-1-tail] == b[len(b)-1-tail] {
 		tail++
 	}
 	return head, tail
@@ -103,24 +103,24 @@ type Entry struct {
 	Attempt         int
 	ID              []byte // must not be changed
 
-	index      int // among all of a View, in All
-	place      place
-	offset     int64
-	group      *group
-	head, tail int
-	middle     []byte
+	index                int // among all of a View, in All
+	position             position
+	offset               int64
+	group                *reasonGroup
+	prefixLen, suffixLen int
+	middle               []byte
 }
 
-// A place is where a note begins.
-type place struct{ page, at int32 }
+// A position is where a note begins.
+type position struct{ page, start int32 }
 
 // Reason returns the error of an attempt, or the note of an operator.
 func (e *Entry) Reason() string {
 	example := e.group.example
-	if e.head == len(example) && len(e.middle) == 0 {
+	if e.prefixLen == len(example) && len(e.middle) == 0 {
 		return example
 	}
-	return example[:e.head] + string(e.middle) + example[len(example)-e.tail:]
+	return example[:e.prefixLen] + string(e.middle) + example[len(example)-e.suffixLen:]
 }
 
 // Cause returns the reason without what differs between messages.
@@ -133,9 +133,9 @@ func (p *page) read(e *Entry, at int) (next int) {
 		number, size := binary.Varint(p.data[at:])
 		v[i], at = number, at+size
 	}
-	e.offset, e.Time = p.first+v[0], p.base+v[1]
+	e.offset, e.Time = p.firstOffset+v[0], p.baseTime+v[1]
 	e.Due, e.Next, e.Attempt = e.Time+v[2], e.Time+v[3], int(v[4])
-	e.Source, e.group, e.head, e.tail = &p.sources[v[5]], &p.groups[v[6]], int(v[7]), int(v[8])
+	e.Source, e.group, e.prefixLen, e.suffixLen = &p.sources[v[5]], &p.groups[v[6]], int(v[7]), int(v[8])
 	middle := at + int(v[9])
 	next = middle + int(v[10])
 	e.ID, e.middle = p.data[at:middle], p.data[middle:next]

@@ -17,14 +17,14 @@ import (
 // a beginning also ends the earlier waits of its message, if those were due before now.
 func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
-		k := keys{maphash.MakeSeed()}
-		ends := v.ends(k)
-		open := make([]bool, v.size())
+		h := hasher{maphash.MakeSeed()}
+		ends := v.countWaitEnds(h)
+		open := make([]bool, v.capacity())
 		for e := range v.All() {
 			if e.Kind != journal.Retried && e.Kind != journal.Postponed {
 				continue
 			}
-			switch key := k.wait(e, e.Next); ends[key] {
+			switch key := h.waitKey(e, e.Next); ends[key] {
 			case 0:
 				open[e.index] = true
 			case 1:
@@ -33,54 +33,54 @@ func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 				ends[key]--
 			}
 		}
-		leftOver := v.latestOf(ends, k)
+		unpairedEnd := v.latestEndByMessage(ends, h)
 		for e := range v.All() {
-			if waits := open[e.index] && (e.Next >= now || leftOver[k.message(e)] <= e.Time); waits && !yield(e) {
+			if waits := open[e.index] && (e.Next >= now || unpairedEnd[h.messageKey(e)] <= e.Time); waits && !yield(e) {
 				return
 			}
 		}
 	}
 }
 
-// ends counts the notes that end each wait.
-func (v *View) ends(k keys) map[uint64]int32 {
+// countWaitEnds counts the notes that end each wait.
+func (v *View) countWaitEnds(h hasher) map[uint64]int32 {
 	count := 0
 	for _, p := range v.pages {
-		count += p.ends
+		count += p.waitEnds
 	}
 	ends := make(map[uint64]int32, count)
 	for e := range v.All() {
 		if e.Again {
-			ends[k.wait(e, e.Due)]++
+			ends[h.waitKey(e, e.Due)]++
 		}
 	}
 	return ends
 }
 
-// latestOf returns the time of each message's last note among those that end one of these waits.
-func (v *View) latestOf(ends map[uint64]int32, k keys) map[uint64]int64 {
+// latestEndByMessage returns the time of each message's last note among those that end one of these waits.
+func (v *View) latestEndByMessage(ends map[uint64]int32, h hasher) map[uint64]int64 {
 	latest := map[uint64]int64{}
 	if len(ends) == 0 {
 		return latest
 	}
 	for e := range v.All() {
-		if e.Again && ends[k.wait(e, e.Due)] > 0 {
-			latest[k.message(e)] = max(latest[k.message(e)], e.Time)
+		if e.Again && ends[h.waitKey(e, e.Due)] > 0 {
+			latest[h.messageKey(e)] = max(latest[h.messageKey(e)], e.Time)
 		}
 	}
 	return latest
 }
 
-// keys stand for messages and waits. Among a million, two are equal once in 30 million readings.
-type keys struct{ seed maphash.Seed }
+// hasher stand for messages and waits. Among a million, two are equal once in 30 million readings.
+type hasher struct{ seed maphash.Seed }
 
-func (k keys) message(e *Entry) uint64 {
-	return maphash.Comparable(k.seed, [2]uint64{maphash.Bytes(k.seed, e.ID), maphash.String(k.seed, e.Queue)})
+func (h hasher) messageKey(e *Entry) uint64 {
+	return maphash.Comparable(h.seed, [2]uint64{maphash.Bytes(h.seed, e.ID), maphash.String(h.seed, e.Queue)})
 }
 
-func (k keys) wait(e *Entry, due int64) uint64 {
-	return maphash.Comparable(k.seed, struct {
+func (h hasher) waitKey(e *Entry, due int64) uint64 {
+	return maphash.Comparable(h.seed, struct {
 		message uint64
 		due     int64
-	}{k.message(e), due})
+	}{h.messageKey(e), due})
 }

@@ -31,17 +31,17 @@ type Broker struct {
 func (b *Broker) Nodes() int { return len(b.Up) + len(b.Down) }
 
 // ReadOverview reads the broker's version and name, and whether it has statistics.
-func ReadOverview(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	overview, err := at.Management.Overview(ctx)
-	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = at.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
+func ReadOverview(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	overview, err := client.Management.Overview(ctx)
+	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = client.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
 	if s.Broker.statisticsOff {
-		lookAtTotals(ctx, at, s)
+		readTotals(ctx, client, s)
 	}
 	return err
 }
 
-func lookAtFlags(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	flags, err := at.Management.FeatureFlags(ctx)
+func readFeatureFlags(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	flags, err := client.Management.FeatureFlags(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func lookAtFlags(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	return nil
 }
 
-func lookAtAlarms(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
-	s.Broker.Alarms, err = at.Management.Alarms(ctx)
+func readAlarms(ctx context.Context, client *broker.Client, s *Snapshot) (err error) {
+	s.Broker.Alarms, err = client.Management.Alarms(ctx)
 	return err
 }
 
 // ReadNodes reads which nodes run, and since when.
-func ReadNodes(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	nodes, err := at.Management.Nodes(ctx)
+func ReadNodes(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	nodes, err := client.Management.Nodes(ctx)
 	if err != nil {
 		return err
 	}

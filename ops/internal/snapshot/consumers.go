@@ -18,20 +18,20 @@ type Consumers struct {
 	Paused map[entry.Names]Pause
 }
 
-// lookAtConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
+// readConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
 // most, however many there are.
-func lookAtConsumerQueues(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	paused, err := listPauses(ctx, at, s)
+func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	paused, err := listPauses(ctx, client, s)
 	if err != nil {
 		return err
 	}
-	wanted := namesOfBound(at, s)
+	wanted := boundQueueNames(client, s)
 	for names := range paused {
 		if wanted[names] == "" {
 			wanted[names] = names.Target()
 		}
 	}
-	found, err := findQueues(ctx, at, s, wanted)
+	found, err := findQueues(ctx, client, s, wanted)
 	if err != nil {
 		return err
 	}
@@ -54,17 +54,17 @@ func lookAtConsumerQueues(ctx context.Context, at *broker.Client, s *Snapshot) e
 	return nil
 }
 
-// namesOfBound returns the users' queues that the delivery exchange leads to. A name is "" if only
+// boundQueueNames returns the users' queues that the delivery exchange leads to. A name is "" if only
 // its hash is known.
-func namesOfBound(at *broker.Client, s *Snapshot) map[entry.Names]string {
+func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
-	for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
-		names, entered := entryIn(at.Ladder.String(), b)
+	for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {
+		names, isEntry := entryOfBinding(client.Ladder.String(), b)
 		switch {
-		case entered && bound[names] == "":
+		case isEntry && bound[names] == "":
 			bound[names] = names.Target()
-		case b.DestinationType == string(ladder.ToQueue) && !at.OwnsQueue(b.Destination):
-			bound[entry.Of(at.Ladder.String(), b.Destination)] = b.Destination
+		case b.DestinationType == string(ladder.ToQueue) && !client.OwnsQueue(b.Destination):
+			bound[entry.Of(client.Ladder.String(), b.Destination)] = b.Destination
 		}
 	}
 	return bound
@@ -72,28 +72,28 @@ func namesOfBound(at *broker.Client, s *Snapshot) map[entry.Names]string {
 
 // findQueues returns the wanted queues that exist, and maybe others. It lists those that the
 // snapshot lacks.
-func findQueues(ctx context.Context, at *broker.Client, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
+func findQueues(ctx context.Context, client *broker.Client, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
 	found := map[entry.Names]management.Queue{}
-	var lacking []string
+	var unlisted []string
 	for names, name := range wanted {
 		if q, ok := s.Queue[name]; ok {
 			found[names] = q
 		} else if names.Target() != "" {
-			lacking = append(lacking, regexp.QuoteMeta(name)+"$")
+			unlisted = append(unlisted, regexp.QuoteMeta(name)+"$")
 		} else {
-			lacking = append(lacking, ".") // the broker cannot match a hash, nor every unusual name
+			unlisted = append(unlisted, ".") // the broker cannot match a hash, nor every unusual name
 		}
 	}
-	if len(lacking) == 0 {
+	if len(unlisted) == 0 {
 		return found, nil
 	}
-	pattern := broker.AnyOf(lacking...)
-	if len(pattern) > longestPattern {
+	pattern := broker.AnyOf(unlisted...)
+	if len(pattern) > maxPatternBytes {
 		pattern = "."
 	}
-	listed, err := listQueues(ctx, at, s, pattern)
+	listed, err := listQueues(ctx, client, s, pattern)
 	for _, q := range listed {
-		found[entry.Of(at.Ladder.String(), q.Name)] = q
+		found[entry.Of(client.Ladder.String(), q.Name)] = q
 	}
 	return found, err
 }

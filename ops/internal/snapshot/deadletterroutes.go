@@ -28,22 +28,22 @@ type DeadLetterExchange struct {
 	Bindings []management.Binding
 }
 
-// lookAtDeadLetterRoutes reads the bindings around the queues that get retries. It needs the
+// readDeadLetterRoutes reads the bindings around the queues that get retries. It needs the
 // policies.
-func lookAtDeadLetterRoutes(ctx context.Context, at *broker.Client, s *Snapshot) error {
+func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	routes := DeadLetterRoutes{Queues: map[string]KeyedQueue{}, Exchanges: map[string]DeadLetterExchange{}}
 	var mu sync.Mutex
 	var calls []func() error
-	for _, w := range s.Ways(at.Ladder) {
+	for _, w := range s.Ways(client.Ladder) {
 		q, exists := s.Queue[w.Destination]
 		name, deadLetters := s.Setting(q, "dead-letter-exchange").(string)
 		_, seen := routes.Queues[q.Name]
-		if !exists || seen || !deadLetters || s.Setting(q, "dead-letter-routing-key") != nil || !IsForRetries(at.Ladder, w.Key) {
+		if !exists || seen || !deadLetters || s.Setting(q, "dead-letter-routing-key") != nil || !IsForRetries(client.Ladder, w.Key) {
 			continue
 		}
 		routes.Queues[q.Name] = KeyedQueue{Exchange: name}
 		calls = append(calls, func() error {
-			sources, err := at.Management.BindingsTo(ctx, at.VHost, q.Name)
+			sources, err := client.Management.BindingsTo(ctx, client.VHost, q.Name)
 			mu.Lock()
 			defer mu.Unlock()
 			routes.Queues[q.Name] = KeyedQueue{name, sources}
@@ -57,7 +57,7 @@ func lookAtDeadLetterRoutes(ctx context.Context, at *broker.Client, s *Snapshot)
 		}
 		routes.Exchanges[name] = DeadLetterExchange{}
 		calls = append(calls, func() error {
-			e, bindings, err := exchangeBehind(ctx, at, name)
+			e, bindings, err := fetchExchange(ctx, client, name)
 			mu.Lock()
 			defer mu.Unlock()
 			routes.Exchanges[name] = DeadLetterExchange{e, bindings}

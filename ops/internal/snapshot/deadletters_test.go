@@ -9,18 +9,18 @@ import (
 func TestBacklogsOfAHoldingQueue(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		samples      []backlog
+		samples      []deadLetterSample
 		stuck, maybe int64
 	}{
-		"the same":                 {[]backlog{{1, 9, 50, 7}, {1, 9, 60, 7}, {1, 9, 70, 7}}, 1, 0},
-		"the same, but busy":       {[]backlog{{1, 9, 50, 7}, {1, 9, 60, 8}, {1, 9, 70, 9}}, 0, 1},
-		"a few more":               {[]backlog{{1, 1, 50, 7}, {2, 2, 60, 8}, {3, 3, 70, 9}}, 0, 0},
-		"a full worker":            {[]backlog{{32, 32, 50, 7}, {40, 40, 50, 8}, {45, 45, 50, 9}}, 0, 45},
-		"a full worker that works": {[]backlog{{32, 32, 90, 7}, {40, 40, 80, 8}, {45, 45, 70, 9}}, 0, 0},
+		"the same":                 {[]deadLetterSample{{1, 9, 50, 7}, {1, 9, 60, 7}, {1, 9, 70, 7}}, 1, 0},
+		"the same, but busy":       {[]deadLetterSample{{1, 9, 50, 7}, {1, 9, 60, 8}, {1, 9, 70, 9}}, 0, 1},
+		"a few more":               {[]deadLetterSample{{1, 1, 50, 7}, {2, 2, 60, 8}, {3, 3, 70, 9}}, 0, 0},
+		"a full worker":            {[]deadLetterSample{{32, 32, 50, 7}, {40, 40, 50, 8}, {45, 45, 50, 9}}, 0, 45},
+		"a full worker that works": {[]deadLetterSample{{32, 32, 90, 7}, {40, 40, 80, 8}, {45, 45, 70, 9}}, 0, 0},
 	} {
 		s := New()
 		s.Holding.Queues = []string{"hold"}
-		s.judgeBacklog("hold", c.samples)
+		s.classifySamples("hold", c.samples)
 		assert.Equal(t, c.stuck, s.DeadLetters.Stuck["hold"], name)
 		assert.Equal(t, c.maybe, s.DeadLetters.MaybeStuck["hold"], name)
 	}

@@ -14,8 +14,8 @@ type DeadLetterTargets struct {
 	Missing map[string]string // by consumer's queue
 }
 
-// lookAtDeadLetterTargets needs the policies, the failed queues and the consumers' queues.
-func lookAtDeadLetterTargets(ctx context.Context, at *broker.Client, s *Snapshot) error {
+// readDeadLetterTargets needs the policies, the failed queues and the consumers' queues.
+func readDeadLetterTargets(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	sources := map[string][]string{} // by target
 	for _, listed := range s.Consumers.Queues {
 		q := s.Queue[listed.Name]
@@ -28,7 +28,7 @@ func lookAtDeadLetterTargets(ctx context.Context, at *broker.Client, s *Snapshot
 	missing := make(chan string, len(sources))
 	for target := range sources {
 		calls = append(calls, func() error {
-			_, err := at.Management.Queue(ctx, at.VHost, target)
+			_, err := client.Management.Queue(ctx, client.VHost, target)
 			if errors.Is(err, management.ErrNotFound) {
 				missing <- target
 				return nil

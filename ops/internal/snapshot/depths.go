@@ -24,10 +24,10 @@ type Depths struct {
 
 // ReadDepths reads the number of ready messages of the ladder's queues, of failed queues and of
 // the siblings.
-func ReadDepths(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
+func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	unknown, fullest := s.failedToCount()
-	for _, name := range append(broker.QueueNames(broker.WithParking(at.Ladder)), unknown...) {
-		state, err := count(ctx, at, with, s, name)
+	for _, name := range append(broker.QueueNames(broker.WithParking(client.Ladder)), unknown...) {
+		state, err := countQueue(ctx, client, sess, s, name)
 		refused, ok := broker.Refusal(err)
 		switch {
 		case err == nil:
@@ -46,14 +46,14 @@ func ReadDepths(ctx context.Context, at *broker.Client, with *session.Session, s
 			}
 		}
 	}
-	if err := recount(ctx, at, with, s, fullest); err != nil {
+	if err := refreshDepths(ctx, client, sess, s, fullest); err != nil {
 		return err
 	}
-	s.countFailed()
+	s.updateFailedCounts()
 	for i := range s.Ladders.Siblings {
-		countSibling(ctx, at, with, s, &s.Ladders.Siblings[i])
+		countSibling(ctx, client, sess, s, &s.Ladders.Siblings[i])
 	}
-	err := lookAtHolding(ctx, at, with, s)
+	err := readHoldingDepths(ctx, client, sess, s)
 	if len(s.Depths.Uncounted) > 0 {
 		slices.Sort(s.Depths.Uncounted)
 		s.Unseen = append(s.Unseen, "the depth of "+broker.Some(s.Depths.Uncounted)+": no leader, or no answer")
@@ -61,11 +61,11 @@ func ReadDepths(ctx context.Context, at *broker.Client, with *session.Session, s
 	return err
 }
 
-// recount replaces the statistics of queues with current numbers. It stops if the user lacks a
+// refreshDepths replaces the statistics of queues with current numbers. It stops if the user lacks a
 // permission, because the broker logs each refusal.
-func recount(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, names []string) error {
+func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
-		state, err := count(ctx, at, with, s, name)
+		state, err := countQueue(ctx, client, sess, s, name)
 		switch refused, ok := broker.Refusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
@@ -79,10 +79,10 @@ func recount(ctx context.Context, at *broker.Client, with *session.Session, s *S
 	return nil
 }
 
-// count returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
+// countQueue returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
 // does not answer, so count accepts only a plausible 0.
-func count(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	state, err := ask(ctx, at, with, s, queue)
+func countQueue(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+	state, err := countWithTimeout(ctx, client, sess, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
 		err = broker.ErrUncounted
 	}
@@ -95,17 +95,17 @@ func count(ctx context.Context, at *broker.Client, with *session.Session, s *Sna
 	return state, err
 }
 
-// ask returns the numbers of a queue if they arrive in time.
-func ask(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
+// countWithTimeout returns the numbers of a queue if they arrive in time.
+func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. The
 	// management API may have used up a whole DialTimeout for the same reason.
-	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
-	for range broker.CountTries {
-		state, late, err := broker.DeclarePassively(limited, with, queue)
+	for range broker.MaxCountAttempts {
+		state, late, err := broker.DeclarePassively(limited, sess, queue)
 		if limited.Err() != nil && ctx.Err() == nil {
 			break
 		}
@@ -114,7 +114,7 @@ func ask(ctx context.Context, at *broker.Client, with *session.Session, s *Snaps
 		}
 	}
 	s.Depths.Silent = append(s.Depths.Silent, queue)
-	s.Depths.GaveUp = len(s.Depths.Silent) >= broker.MostSilent || limited.Err() != nil // the timeout ends the session
+	s.Depths.GaveUp = len(s.Depths.Silent) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session
 	return amqp.Queue{}, broker.ErrUncounted
 }
 

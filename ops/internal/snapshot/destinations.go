@@ -15,20 +15,20 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-func lookAtDestinations(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	if err := lookAtEntries(ctx, at, s); err != nil {
+func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	if err := readEntries(ctx, client, s); err != nil {
 		return err
 	}
 	var bindings []management.Binding
-	for _, w := range s.Ways(at.Ladder) {
+	for _, w := range s.Ways(client.Ladder) {
 		bindings = append(bindings, w.Binding)
 	}
-	if at.Format.ViaExchanges {
-		for _, b := range s.Bindings[at.Ladder.DeliveryExchange()] {
+	if client.Format.ViaExchanges {
+		for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {
 			if _, seen := s.Bindings[b.Destination]; seen || b.DestinationType != "exchange" {
 				continue
 			}
-			found, onward, err := exchangeBehind(ctx, at, b.Destination)
+			found, onward, err := fetchExchange(ctx, client, b.Destination)
 			if err != nil {
 				return err
 			}
@@ -42,14 +42,14 @@ func lookAtDestinations(ctx context.Context, at *broker.Client, s *Snapshot) err
 			names[b.Destination] = true
 		}
 	}
-	return broker.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
+	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
 }
 
-// exchangeBehind reads an exchange that is bound to the delivery exchange. It ignores an exchange
+// fetchExchange reads an exchange that is bound to the delivery exchange. It ignores an exchange
 // that was just deleted.
-func exchangeBehind(ctx context.Context, at *broker.Client, name string) (e management.Exchange, onward []management.Binding, err error) {
-	if e, err = at.Management.Exchange(ctx, at.VHost, name); err == nil {
-		onward, err = at.Management.BindingsFrom(ctx, at.VHost, name)
+func fetchExchange(ctx context.Context, client *broker.Client, name string) (e management.Exchange, onward []management.Binding, err error) {
+	if e, err = client.Management.Exchange(ctx, client.VHost, name); err == nil {
+		onward, err = client.Management.BindingsFrom(ctx, client.VHost, name)
 	}
 	if errors.Is(err, management.ErrNotFound) {
 		err = nil
@@ -57,8 +57,8 @@ func exchangeBehind(ctx context.Context, at *broker.Client, name string) (e mana
 	return e, onward, err
 }
 
-// boundQueues returns a test of whether a ladder's bindings lead to a queue or to its entry.
-func boundQueues(ladderName string, bindings []management.Binding) func(queue string) bool {
+// isBoundFunc returns a test of whether a ladder's bindings lead to a queue or to its entry.
+func isBoundFunc(ladderName string, bindings []management.Binding) func(queue string) bool {
 	bound := map[string]bool{}
 	for _, b := range bindings {
 		bound[b.Destination] = b.DestinationType == "queue"
@@ -76,7 +76,7 @@ type Way struct {
 // addresses of entries, and entries that lead to no queue.
 func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
-		names, ok := entryIn(l.String(), b)
+		names, ok := entryOfBinding(l.String(), b)
 		if !ok {
 			all = append(all, Way{Binding: b})
 			continue

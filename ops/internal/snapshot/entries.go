@@ -26,8 +26,8 @@ type Entries struct {
 	IsolatesNew bool // the ladder has the mark that isolates new queues
 }
 
-// entryIn returns the ladder's entry that a binding leads to, or whose bypass it leads to.
-func entryIn(ladderName string, b management.Binding) (entry.Names, bool) {
+// entryOfBinding returns the ladder's entry that a binding leads to, or whose bypass it leads to.
+func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool) {
 	name := b.Destination
 	if b.DestinationType == "exchange" {
 		id, ok := strings.CutPrefix(name, entry.Names{Ladder: ladderName}.Bypass())
@@ -40,8 +40,8 @@ func entryIn(ladderName string, b management.Binding) (entry.Names, bool) {
 	return names, ok && names.Ladder == ladderName
 }
 
-// sortOutEntries takes the entry queues out of the listed queues.
-func (s *Snapshot) sortOutEntries(l *ladder.Ladder) {
+// extractEntries takes the entry queues out of the listed queues.
+func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 	s.Ladders.listed = slices.DeleteFunc(s.Ladders.listed, func(q management.Queue) bool {
 		names, ok := entry.Parse(q.Name)
 		if ok {
@@ -54,45 +54,45 @@ func (s *Snapshot) sortOutEntries(l *ladder.Ladder) {
 	})
 }
 
-// lookAtEntries reads all that concerns the listed entries.
-func lookAtEntries(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	if !broker.HasEntries(at.Ladder) && len(s.Entries.Queues) == 0 {
+// readEntries reads all that concerns the listed entries.
+func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	if !broker.HasEntries(client.Ladder) && len(s.Entries.Queues) == 0 {
 		return nil
 	}
-	if err := lookForMarks(ctx, at, s); err != nil {
+	if err := readMarkers(ctx, client, s); err != nil {
 		return err
 	}
-	if err := lookBehind(ctx, at, s, slices.Collect(maps.Keys(s.Entries.Queues))); err != nil {
+	if err := readEntryTargets(ctx, client, s, slices.Collect(maps.Keys(s.Entries.Queues))); err != nil {
 		return err
 	}
-	return lookAtBacklogs(ctx, at, s, s.Occupied())
+	return readBacklogAges(ctx, client, s, s.Occupied())
 }
 
-// glanceAtEntries examines only the fullest entries, because each takes three requests.
-func glanceAtEntries(ctx context.Context, at *broker.Client, s *Snapshot) error {
+// readFullestEntries examines only the fullest entries, because each takes three requests.
+func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	fullest := s.Occupied()
-	fullest = fullest[:min(len(fullest), broker.AtOnce)]
-	if err := lookBehind(ctx, at, s, fullest); err != nil {
+	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
+	if err := readEntryTargets(ctx, client, s, fullest); err != nil {
 		return err
 	}
-	return lookAtBacklogs(ctx, at, s, fullest)
+	return readBacklogAges(ctx, client, s, fullest)
 }
 
-var anyMark = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
+var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
 
-// lookForMarks reads the marks. That of a running switchover has a queue of the same name.
-func lookForMarks(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	marks, err := at.Management.Names(ctx, "exchanges", at.VHost, anyMark)
+// readMarkers reads the marks. That of a running switchover has a queue of the same name.
+func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	marks, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
 	if err != nil {
 		return err
 	}
-	s.Entries.IsolatesNew = slices.Contains(marks, string(entry.AllIsolated(at.Ladder.String())))
+	s.Entries.IsolatesNew = slices.Contains(marks, string(entry.AllIsolated(client.Ladder.String())))
 	for names := range s.Entries.Queues {
 		mark := string(names.Switching())
 		if !slices.Contains(marks, mark) {
 			continue
 		}
-		_, err := at.Management.Queue(ctx, at.VHost, mark)
+		_, err := client.Management.Queue(ctx, client.VHost, mark)
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
@@ -101,8 +101,8 @@ func lookForMarks(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	return nil
 }
 
-// lookBehind reads where entries and their bypasses lead, and the queues that they belong to.
-func lookBehind(ctx context.Context, at *broker.Client, s *Snapshot, entries []entry.Names) error {
+// readEntryTargets reads where entries and their bypasses lead, and the queues that they belong to.
+func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var exchanges, queues []string
 	for _, names := range entries {
 		exchanges = append(exchanges, names.Queue())
@@ -110,7 +110,7 @@ func lookBehind(ctx context.Context, at *broker.Client, s *Snapshot, entries []e
 			exchanges = append(exchanges, names.Bypass())
 		}
 	}
-	if err := lookAtBindings(ctx, at, s, exchanges); err != nil {
+	if err := readBindings(ctx, client, s, exchanges); err != nil {
 		return err
 	}
 	for _, names := range entries {
@@ -118,12 +118,12 @@ func lookBehind(ctx context.Context, at *broker.Client, s *Snapshot, entries []e
 			queues = append(queues, queue)
 		}
 	}
-	return broker.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), queues))
+	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
 // Behind returns the queue that an entry leads to, or "".
 func (s *Snapshot) Behind(names entry.Names) string {
-	return ownerAmong(s.Bindings[names.Queue()], names)
+	return findTarget(s.Bindings[names.Queue()], names)
 }
 
 // OwnerOf returns the queue that an entry should lead to, or "" if only its hash is known.
@@ -131,10 +131,10 @@ func (s *Snapshot) OwnerOf(names entry.Names) string {
 	if queue := cmp.Or(names.Target(), s.Behind(names)); queue != "" {
 		return queue
 	}
-	return ownerAmong(s.Bindings[names.Ladder+".delivery"], names)
+	return findTarget(s.Bindings[names.Ladder+".delivery"], names)
 }
 
-func ownerAmong(bindings []management.Binding, names entry.Names) string {
+func findTarget(bindings []management.Binding, names entry.Names) string {
 	for _, b := range bindings {
 		if b.DestinationType == "queue" && entry.Of(names.Ladder, b.Destination) == names {
 			return b.Destination

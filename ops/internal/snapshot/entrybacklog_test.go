@@ -31,7 +31,7 @@ func TestBacklogsOfAnEntryWithoutAVisibleCause(t *testing.T) {
 			history = append(history, management.Sample{At: int64(-5000 * i), Messages: n})
 		}
 		s, names := New(), entry.Of("ladder.3x1s", "orders")
-		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, standstill(history)
+		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, stallDuration(history)
 		assert.Equal(t, c.seconds, int(s.Entries.BacklogAge[names].Seconds()), name)
 		assert.Equal(t, c.stuck, s.IsStuck(names), name)
 	}

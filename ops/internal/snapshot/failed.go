@@ -31,14 +31,14 @@ type FailedQueue struct {
 	Limited               bool
 }
 
-// lookAtFailed reads the failed queues.
-func lookAtFailed(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	queues, err := listFailedQueues(ctx, at, s)
+// readFailedQueues reads the failed queues.
+func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	queues, err := listFailedQueues(ctx, client, s)
 	if err != nil {
 		return err
 	}
-	for _, name := range at.FailedQueues {
-		q, err := at.Management.Queue(ctx, at.VHost, name)
+	for _, name := range client.FailedQueues {
+		q, err := client.Management.Queue(ctx, client.VHost, name)
 		switch {
 		case errors.Is(err, management.ErrNotFound):
 			s.Unseen = append(s.Unseen, "the failed queue "+name+": it does not exist")
@@ -52,7 +52,7 @@ func lookAtFailed(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	s.Failed.Queues = []FailedQueue{}
 	for _, q := range queues {
 		if _, seen := s.Queue[q.Name]; !seen {
-			s.Queue[q.Name] = s.counted(q)
+			s.Queue[q.Name] = s.withTotals(q)
 		}
 		s.Failed.Queues = append(s.Failed.Queues, FailedQueue{Queue: q.Name, Limited: s.ReadingHarms(q)})
 	}
@@ -73,7 +73,7 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 			continue
 		}
 		queue := b.Destination
-		if names, entered := entryIn(l.String(), b); entered {
+		if names, isEntry := entryOfBinding(l.String(), b); isEntry {
 			queue = cmp.Or(named[names], names.Target())
 		}
 		if _, exists := s.Queue[ladder.FailedQueue(queue)]; queue != "" && !exists {
@@ -86,23 +86,23 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 
 // listFailedQueues returns the failed queues of the queues that are bound to the ladder, and those
 // that are abandoned. Nothing tells the ladder of an abandoned one, so each ladder reports it.
-func listFailedQueues(ctx context.Context, at *broker.Client, s *Snapshot) ([]management.Queue, error) {
-	queues, err := listQueues(ctx, at, s, `\.failed$`)
+func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) ([]management.Queue, error) {
+	queues, err := listQueues(ctx, client, s, `\.failed$`)
 	if err != nil {
 		return nil, err
 	}
 	queues = slices.DeleteFunc(queues, func(q management.Queue) bool {
 		_, isEntry := entry.Parse(q.Name)
-		return isEntry || slices.Contains(at.FailedQueues, q.Name)
+		return isEntry || slices.Contains(client.FailedQueues, q.Name)
 	})
-	bindings := s.Bindings[at.Ladder.DeliveryExchange()]
-	consumed := s.ConsumedQueues(at.Ladder)
-	if s.Failed.Abandoned, err = findAbandoned(ctx, at, queues, bindings, consumed); err != nil {
+	bindings := s.Bindings[client.Ladder.DeliveryExchange()]
+	sourceOf := s.ConsumedQueues(client.Ladder)
+	if s.Failed.Abandoned, err = findAbandoned(ctx, client, queues, bindings, sourceOf); err != nil {
 		return nil, err
 	}
-	bound := boundQueues(at.Ladder.String(), bindings)
+	bound := isBoundFunc(client.Ladder.String(), bindings)
 	s.Failed.listed = slices.Clone(queues)
-	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(consumed(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
+	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
 }
 
 // ConsumedQueues returns a function that maps a failed queue to its consumer's queue. If the name
@@ -122,9 +122,9 @@ func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
 // findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
 // not exist. It lists the broker's queues only if the bindings leave that open.
 func findAbandoned(
-	ctx context.Context, at *broker.Client, queues []management.Queue, bindings []management.Binding, consumed func(string) string,
+	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {
-	abandoned, bound := map[string]bool{}, boundQueues(at.Ladder.String(), bindings)
+	abandoned, bound := map[string]bool{}, isBoundFunc(client.Ladder.String(), bindings)
 	for _, q := range queues {
 		if bound(q.Name) || OrZero(q.Consumers) > 0 {
 			continue // it is in use
@@ -135,7 +135,7 @@ func findAbandoned(
 		}
 	}
 	for _, q := range queues {
-		delete(abandoned, consumed(q.Name)) // a consumer's queue, such as "payment.failed"
+		delete(abandoned, sourceOf(q.Name)) // a consumer's queue, such as "payment.failed"
 	}
 	for _, b := range bindings {
 		if b.DestinationType == "queue" {
@@ -145,7 +145,7 @@ func findAbandoned(
 	if len(abandoned) == 0 {
 		return abandoned, nil
 	}
-	names, err := at.Management.Names(ctx, "queues", at.VHost, anyQueueName)
+	names, err := client.Management.Names(ctx, "queues", client.VHost, anyQueueName)
 	for _, name := range names {
 		delete(abandoned, ladder.FailedQueue(name))
 	}
@@ -154,8 +154,8 @@ func findAbandoned(
 
 var anyQueueName = regexp.MustCompile(".")
 
-// mostRecounted limits the failed queues that AMQP counts although the management API has a number.
-const mostRecounted = 50
+// maxRecountedQueues limits the failed queues that AMQP counts although the management API has a number.
+const maxRecountedQueues = 50
 
 // failedToCount returns the failed queues without a valid number, and the fullest of the others.
 func (s *Snapshot) failedToCount() (unknown, fullest []string) {
@@ -167,11 +167,11 @@ func (s *Snapshot) failedToCount() (unknown, fullest []string) {
 		}
 	}
 	slices.SortStableFunc(fullest, func(a, b string) int { return cmp.Compare(OrZero(s.Queue[b].Messages), OrZero(s.Queue[a].Messages)) })
-	return unknown, fullest[:min(len(fullest), mostRecounted)]
+	return unknown, fullest[:min(len(fullest), maxRecountedQueues)]
 }
 
-// countFailed gives the failed queues their latest numbers.
-func (s *Snapshot) countFailed() {
+// updateFailedCounts gives the failed queues their latest numbers.
+func (s *Snapshot) updateFailedCounts() {
 	for i, q := range s.Failed.Queues {
 		ready, _ := s.Depth(q.Queue)
 		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = OrZero(ready), s.Taken(q.Queue)

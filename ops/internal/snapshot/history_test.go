@@ -11,13 +11,13 @@ import (
 // historyOf returns the history of a level with these dead letters, newest first, and none before.
 // The ready messages of a busy level vary.
 func historyOf(busy bool, dead ...int64) history {
-	h := make(history, longStay/HistoryStep+1)
+	h := make(history, longWindow/HistoryStep+1)
 	for i := range h {
 		if i < len(dead) {
-			h[i] = moment{all: dead[i], dead: dead[i]}
+			h[i] = measurement{total: dead[i], deadLetters: dead[i]}
 		}
 		if busy {
-			h[i].all += int64(i % 3)
+			h[i].total += int64(i % 3)
 		}
 	}
 	return h
@@ -47,14 +47,14 @@ func TestWhenDeadLettersAreStuck(t *testing.T) {
 		for cause := range never {
 			assert.Equal(t, cause >= c.from, c.history.isStuck(cause), "%s, cause %d", name, cause)
 		}
-		assert.Equal(t, c.doubtful, c.history.isDoubtful(), name)
+		assert.Equal(t, c.doubtful, c.history.mayBeStuck(), name)
 	}
 }
 
 func TestAStandstillStaysAFinding(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
-	for _, most := range []int64{1, 2, 20, 2 * slowGrowth, 50_000} { // more in each step
+	for _, most := range []int64{1, 2, 20, 2 * maxStuckGrowth, 50_000} { // more in each step
 		dead, found := []int64{40}, false
 		for range 50 {
 			dead = slices.Insert(dead, 0, dead[0]+random.Int64N(most))

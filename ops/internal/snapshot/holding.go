@@ -26,9 +26,9 @@ type Holding struct {
 	Consumed map[string]bool // by queue: a consumer takes its messages
 }
 
-// holdingPart returns the holding queues with their exchanges and bindings. It omits the objects
+// holdingTopology returns the holding queues with their exchanges and bindings. It omits the objects
 // for test messages: a fault in those only makes publishers use the levels.
-func holdingPart(l *ladder.Ladder) ladder.Topology {
+func holdingTopology(l *ladder.Ladder) ladder.Topology {
 	t, names := l.Holding(), l.HoldingQueues()
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return !slices.Contains(names, e.Name) })
 	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return !slices.Contains(names, q.Name) })
@@ -48,33 +48,33 @@ func (s *Snapshot) HeldBy(l *ladder.Ladder) (n int64) {
 	return n
 }
 
-// lookAtHolding reads the ready messages and the consumers of the holding queues. Without the
+// readHoldingDepths reads the ready messages and the consumers of the holding queues. Without the
 // management API, it also finds out which of them exist.
-func lookAtHolding(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
-	if s.Ladders.listedSeen {
-		_, err := readHolding(ctx, at, with, s, s.Holding.Queues...)
+func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
+	if s.Ladders.hasListing {
+		_, err := countHoldingQueues(ctx, client, sess, s, s.Holding.Queues...)
 		return err
 	}
-	if !holding.Offered(at.Ladder, with) {
+	if !holding.Offered(client.Ladder, sess) {
 		return nil
 	}
 	// The broker logs an error for each missing queue, so try the first and the last one first.
-	names := at.Ladder.HoldingQueues()
-	found, err := readHolding(ctx, at, with, s, names[0], names[len(names)-1])
+	names := client.Ladder.HoldingQueues()
+	found, err := countHoldingQueues(ctx, client, sess, s, names[0], names[len(names)-1])
 	if len(found) == 0 {
 		return err
 	}
 	s.Unseen = append(s.Unseen, "the arguments of the holding queues, and how many messages wait in them: this needs the management API")
-	s.Holding.Queues, err = readHolding(ctx, at, with, s, names...)
+	s.Holding.Queues, err = countHoldingQueues(ctx, client, sess, s, names...)
 	return err
 }
 
-// readHolding reads the current numbers of holding queues, and returns the queues that answered.
-func readHolding(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, names ...string) (found []string, err error) {
+// countHoldingQueues reads the current numbers of holding queues, and returns the queues that answered.
+func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
 	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
-	used := version.Holds(with.Version()) || version.Holds(s.Broker.Version)
+	used := version.Holds(sess.Version()) || version.Holds(s.Broker.Version)
 	for _, name := range names {
-		state, err := count(ctx, at, with, s, name)
+		state, err := countQueue(ctx, client, sess, s, name)
 		switch refused, ok := broker.Refusal(err); {
 		case err == nil:
 			s.Depths.Ready[name], s.Holding.Consumed[name] = int64(state.Messages), used && state.Consumers > 0
@@ -82,7 +82,7 @@ func readHolding(ctx context.Context, at *broker.Client, with *session.Session, 
 		case errors.Is(err, broker.ErrUncounted):
 		case !ok || ctx.Err() != nil:
 			return nil, broker.During(ctx, "look into queue "+name, err)
-		case refused.Code != amqp.NotFound && s.Ladders.listedSeen:
+		case refused.Code != amqp.NotFound && s.Ladders.hasListing:
 			s.Unseen = append(s.Unseen, "the depth of queue "+name+": "+refused.Reason)
 		}
 	}
@@ -95,9 +95,9 @@ const (
 	readyInterval = 100 * time.Millisecond
 )
 
-// lookForBlocked finds holding queues whose ready messages do not leave. A busy queue always has
+// findBlockedHolding finds holding queues whose ready messages do not leave. A busy queue always has
 // some, but their number soon falls.
-func lookForBlocked(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
+func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsStopped(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
 		// With equal intervals, a publisher with the same rhythm would always show the same number.
@@ -105,7 +105,7 @@ func lookForBlocked(ctx context.Context, at *broker.Client, with *session.Sessio
 			return err
 		}
 		before := maps.Clone(s.Depths.Ready)
-		found, err := readHolding(ctx, at, with, s, s.Holding.Blocked...)
+		found, err := countHoldingQueues(ctx, client, sess, s, s.Holding.Blocked...)
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func lookForBlocked(ctx context.Context, at *broker.Client, with *session.Sessio
 // PresentHolding returns the holding objects that the management API showed. Missing ones are no
 // fault, because publishers then use the levels.
 func (s *Snapshot) PresentHolding(l *ladder.Ladder) ladder.Topology {
-	t := holdingPart(l)
+	t := holdingTopology(l)
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return s.Exchange[e.Name].Name == "" })
 	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return s.Queue[q.Name].Name == "" })
 	t.Bindings = slices.DeleteFunc(t.Bindings, func(want ladder.Binding) bool {

@@ -33,20 +33,20 @@ func (j Journal) Exists() bool {
 	return j.Queue.Name != "" && (j.Queue.Type == "stream" || j.Queue.Type == "")
 }
 
-// lookAtJournal reads the journal. That takes one request for a ladder without one.
-func lookAtJournal(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	name := at.Ladder.JournalStream()
-	q, err := at.Management.Queue(ctx, at.VHost, name)
+// readJournal reads the journal. That takes one request for a ladder without one.
+func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	name := client.Ladder.JournalStream()
+	q, err := client.Management.Queue(ctx, client.VHost, name)
 	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
-	j := Journal{Seen: true, Queue: s.counted(q)}
+	j := Journal{Seen: true, Queue: s.withTotals(q)}
 	j.Queue.Online = broker.MissingFrom(s.Broker.Down, q.Online) // the statistics are older
 	if j.Exists() {
-		if j.Exchange, err = at.Management.Exchange(ctx, at.VHost, name); err != nil && !errors.Is(err, management.ErrNotFound) {
+		if j.Exchange, err = client.Management.Exchange(ctx, client.VHost, name); err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
-		bindings, err := at.Management.BindingsFrom(ctx, at.VHost, name)
+		bindings, err := client.Management.BindingsFrom(ctx, client.VHost, name)
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
@@ -56,16 +56,16 @@ func lookAtJournal(ctx context.Context, at *broker.Client, s *Snapshot) error {
 	return nil
 }
 
-// lookForJournal is lookAtJournal without the management API. It only looks for a journal that is
+// readJournalByAMQP is readJournal without the management API. It only looks for a journal that is
 // configured, because the broker logs each look for a missing object. It can end the session.
-func lookForJournal(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
-	if !at.Ladder.Config().Journal || s.Journal.Seen {
+func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
+	if !client.Ladder.Config().Journal || s.Journal.Seen {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
-	name, j := at.Ladder.JournalStream(), Journal{Seen: true}
-	err := with.Do(limited, func(ch *amqp.Channel) error {
+	name, j := client.Ladder.JournalStream(), Journal{Seen: true}
+	err := sess.Do(limited, func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil)
 	})
 	if err == nil {
@@ -73,7 +73,7 @@ func lookForJournal(ctx context.Context, at *broker.Client, with *session.Sessio
 	}
 	var state amqp.Queue
 	if err == nil || broker.IsNotFound(err) {
-		state, _, err = broker.DeclarePassively(limited, with, name)
+		state, _, err = broker.DeclarePassively(limited, sess, name)
 	}
 	switch refused, ok := broker.Refusal(err); {
 	case ctx.Err() != nil:

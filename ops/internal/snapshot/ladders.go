@@ -23,19 +23,19 @@ type Ladders struct {
 	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
 	Shared    map[string][]string
 	InEntries map[string]int64 // the messages in all entries, by ladder
-	// listed are the levels, parking and holding queues of all ladders, if listedSeen is true.
+	// listed are the levels, parking and holding queues of all ladders, if hasListing is true.
 	listed     []management.Queue
-	listedSeen bool
+	hasListing bool
 }
 
 // listLadders lists the queues of all ladders of this library's format.
-func listLadders(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
-	if s.Ladders.listed, err = listQueues(ctx, at, s, broker.AnyGeometry+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
+func listLadders(ctx context.Context, client *broker.Client, s *Snapshot) (err error) {
+	if s.Ladders.listed, err = listQueues(ctx, client, s, broker.SizePattern+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
 	}
-	s.Ladders.listedSeen = true
-	s.sortOutEntries(at.Ladder)
-	s.Holding.Queues = slices.DeleteFunc(at.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
+	s.Ladders.hasListing = true
+	s.extractEntries(client.Ladder)
+	s.Holding.Queues = slices.DeleteFunc(client.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
 	return nil
 }
 
@@ -43,23 +43,23 @@ func (s *Snapshot) isListed(queue string) bool {
 	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
-// lookAtOtherLadders finds other ladders by their parking queues, and queues that are bound in
+// readOtherLadders finds other ladders by their parking queues, and queues that are bound in
 // both.
-func lookAtOtherLadders(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	s.Ladders.Siblings = siblingsIn(at, s)
-	ours := s.Ways(at.Ladder)
+func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	s.Ladders.Siblings = findSiblings(client, s)
+	ours := s.Ways(client.Ladder)
 	s.Ladders.Shared = map[string][]string{}
 	for _, q := range s.Ladders.listed {
 		other, parking := strings.CutSuffix(q.Name, ".parking")
-		if !parking || q.Name == at.Ladder.ParkingQueue() {
+		if !parking || q.Name == client.Ladder.ParkingQueue() {
 			continue
 		}
 		s.Ladders.Others = append(s.Ladders.Others, other)
-		theirs, err := at.Management.BindingsFrom(ctx, at.VHost, other+".delivery")
+		theirs, err := client.Management.BindingsFrom(ctx, client.VHost, other+".delivery")
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
-		bound := boundQueues(other, theirs)
+		bound := isBoundFunc(other, theirs)
 		for _, b := range ours {
 			if b.DestinationType == "queue" && bound(b.Destination) && !slices.Contains(s.Ladders.Shared[b.Destination], other) {
 				s.Ladders.Shared[b.Destination] = append(s.Ladders.Shared[b.Destination], other)
@@ -77,11 +77,11 @@ type Sibling struct {
 	Parked, Waiting *int64 // nil if unknown
 }
 
-// siblingsIn finds the siblings by their parking queues, or by holding queues that still have
+// findSiblings finds the siblings by their parking queues, or by holding queues that still have
 // messages. The snapshot must have the policies.
-func siblingsIn(at *broker.Client, s *Snapshot) (siblings []Sibling) {
+func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
-		l, ok := siblingWith(at, q)
+		l, ok := siblingOfQueue(client, q)
 		switch {
 		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
@@ -93,13 +93,13 @@ func siblingsIn(at *broker.Client, s *Snapshot) (siblings []Sibling) {
 	return siblings
 }
 
-// siblingWith returns the sibling that has a parking or holding queue.
-func siblingWith(at *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
+// siblingOfQueue returns the sibling that has a parking or holding queue.
+func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
-	if !at.Format.Sized || name == at.Ladder.String() {
+	if !client.Format.Sized || name == client.Ladder.String() {
 		return nil, false
 	}
-	config := at.Ladder.Config()
+	config := client.Ladder.Config()
 	config.QueueType, config.Journal = cmp.Or(ladder.QueueType(q.Type), config.QueueType), false
 	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
 	// The comparison of names below catches parse errors.
@@ -111,18 +111,18 @@ func siblingWith(at *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 
 // countSibling counts the messages by AMQP, whose numbers are current. It just stops at an error,
 // because the user may have permissions for one ladder only.
-func countSibling(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot, sibling *Sibling) {
+func countSibling(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, sibling *Sibling) {
 	if sibling.Orphan {
 		return
 	}
-	parking, err := count(ctx, at, with, s, sibling.Ladder.ParkingQueue())
+	parking, err := countQueue(ctx, client, sess, s, sibling.Ladder.ParkingQueue())
 	if err != nil {
 		return
 	}
 	sibling.Parked = new(int64(parking.Messages))
 	waiting := s.HeldBy(sibling.Ladder) + s.Ladders.InEntries[sibling.Ladder.String()]
 	for k := range sibling.Ladder.Config().Levels {
-		level, err := count(ctx, at, with, s, sibling.Ladder.Level(k))
+		level, err := countQueue(ctx, client, sess, s, sibling.Ladder.Level(k))
 		if err != nil {
 			return
 		}
@@ -131,23 +131,23 @@ func countSibling(ctx context.Context, at *broker.Client, with *session.Session,
 	sibling.Waiting = &waiting
 }
 
-// earlyLevels is the default number of levels in early versions.
-const earlyLevels = 20
+// legacyDefaultLevels is the default number of levels in early versions.
+const legacyDefaultLevels = 20
 
-// lookForEarlyDefault looks for the only sibling that can be guessed without the management API:
+// findLegacySibling looks for the only sibling that can be guessed without the management API:
 // the ladder that the same configuration had in early versions.
-func lookForEarlyDefault(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) {
-	config := at.Ladder.Config()
+func findLegacySibling(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) {
+	config := client.Ladder.Config()
 	if config.Levels != ladder.DefaultLevels {
 		return
 	}
-	config.Levels, config.Journal = earlyLevels, false
+	config.Levels, config.Journal = legacyDefaultLevels, false
 	l, err := ladder.New(config)
 	if err != nil {
 		return
 	}
-	if ready, err := broker.DepthOf(ctx, with, l.ParkingQueue()); err == nil {
+	if ready, err := broker.DepthOf(ctx, sess, l.ParkingQueue()); err == nil {
 		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
-		countSibling(ctx, at, with, s, &s.Ladders.Siblings[0])
+		countSibling(ctx, client, sess, s, &s.Ladders.Siblings[0])
 	}
 }

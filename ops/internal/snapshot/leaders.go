@@ -15,23 +15,23 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// election is how long a queue may be without a leader, after its declaration or a node's failure.
-const election = 2 * time.Second
+// electionTimeout is how long a queue may be without a leader, after its declaration or a node's failure.
+const electionTimeout = 2 * time.Second
 
-// lookAtLeaders reads the leaders and members of the quorum queues. It waits for elections.
-func lookAtLeaders(ctx context.Context, at *broker.Client, s *Snapshot) (err error) {
-	end := time.Now().Add(election)
-	s.Quorum, err = quorumQueues(ctx, at, s)
+// readLeaders reads the leaders and members of the quorum queues. It waits for elections.
+func readLeaders(ctx context.Context, client *broker.Client, s *Snapshot) (err error) {
+	end := time.Now().Add(electionTimeout)
+	s.Quorum, err = quorumQueues(ctx, client, s)
 	for electing := slices.Collect(maps.Keys(s.Queue)); err == nil; {
 		electing = slices.DeleteFunc(electing, func(name string) bool { return !s.IsLeaderless(s.Quorum[name]) })
 		if len(electing) == 0 || time.Now().After(end) {
 			break
 		}
-		if err := await.Sleep(ctx, election/5); err != nil {
+		if err := await.Sleep(ctx, electionTimeout/5); err != nil {
 			return err
 		}
 		var later map[string]management.Queue
-		if later, err = quorumQueues(ctx, at, s); err == nil {
+		if later, err = quorumQueues(ctx, client, s); err == nil {
 			for _, name := range electing {
 				s.Quorum[name] = later[name]
 			}
@@ -40,19 +40,19 @@ func lookAtLeaders(ctx context.Context, at *broker.Client, s *Snapshot) (err err
 	return err
 }
 
-// glanceAtLeaders is like lookAtLeaders, but ignores errors and does not wait for elections.
-func glanceAtLeaders(ctx context.Context, at *broker.Client, s *Snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/4)
+// readLeadersBestEffort is like readLeaders, but ignores errors and does not wait for elections.
+func readLeadersBestEffort(ctx context.Context, client *broker.Client, s *Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/4)
 	defer cancel()
-	s.Quorum, _ = quorumQueues(ctx, at, s)
+	s.Quorum, _ = quorumQueues(ctx, client, s)
 }
 
 // quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
 // error, it returns the part that it could read.
-func quorumQueues(ctx context.Context, at *broker.Client, s *Snapshot) (map[string]management.Queue, error) {
-	queues, err := at.Management.QuorumQueues(ctx, at.VHost, PatternWith(at, slices.Collect(maps.Keys(s.Queue))))
+func quorumQueues(ctx context.Context, client *broker.Client, s *Snapshot) (map[string]management.Queue, error) {
+	queues, err := client.Management.QuorumQueues(ctx, client.VHost, PatternWith(client, slices.Collect(maps.Keys(s.Queue))))
 	if len(queues) > 0 && !version.Before(s.Broker.Version, 4, 1, 0) {
-		err = dropSilentLeaders(ctx, at, queues)
+		err = clearUnresponsiveLeaders(ctx, client, queues)
 	}
 	for name, q := range queues {
 		if !slices.Contains(q.Online, q.Leader) {
@@ -63,29 +63,29 @@ func quorumQueues(ctx context.Context, at *broker.Client, s *Snapshot) (map[stri
 	return queues, err
 }
 
-// longestPattern is the limit of RabbitMQ 4.3.6 for a name filter, in bytes (measured).
-const longestPattern = 1024
+// maxPatternBytes is the limit of RabbitMQ 4.3.6 for a name filter, in bytes (measured).
+const maxPatternBytes = 1024
 
-var ladderOrFailed = regexp.MustCompile(broker.AnyGeometry + `|\.failed$`)
+var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 
 // PatternWith matches at least the given queues, those of ladders and the failed queues.
-func PatternWith(at *broker.Client, queues []string) string {
-	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(at.Ladder), broker.RosterPattern(at.Ladder)}
-	for _, name := range slices.Concat(queues, at.FailedQueues) {
+func PatternWith(client *broker.Client, queues []string) string {
+	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), broker.RosterPattern(client.Ladder)}
+	for _, name := range slices.Concat(queues, client.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
 			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
 		}
 	}
-	if pattern := strings.Join(patterns, "|"); len(pattern) <= longestPattern {
+	if pattern := strings.Join(patterns, "|"); len(pattern) <= maxPatternBytes {
 		return pattern
 	}
 	return "."
 }
 
-// dropSilentLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
+// clearUnresponsiveLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
 // no member on the node that answers. Behind a load balancer, that can be any node that runs.
-func dropSilentLeaders(ctx context.Context, at *broker.Client, queues map[string]management.Queue) error {
-	names, err := at.Management.WithoutLeader(ctx, at.VHost)
+func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues map[string]management.Queue) error {
+	names, err := client.Management.WithoutLeader(ctx, client.VHost)
 	if errors.Is(err, management.ErrNotFound) {
 		return nil
 	}
@@ -93,7 +93,7 @@ func dropSilentLeaders(ctx context.Context, at *broker.Client, queues map[string
 		return err
 	}
 	cluster := New()
-	if err := ReadNodes(ctx, at, cluster); err != nil {
+	if err := ReadNodes(ctx, client, cluster); err != nil {
 		return err
 	}
 	for _, name := range names {

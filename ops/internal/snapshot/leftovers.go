@@ -18,25 +18,25 @@ import (
 // Leftovers are the objects of consumers' queues that do not exist. Queues with messages are not
 // among them, nor are the marks of a pause.
 type Leftovers struct {
-	Entries []LeftEntry // sorted by name
+	Entries []LeftoverEntry // sorted by name
 	// Failed has the failed queues of those entries. A name alone proves nothing: "payments.failed"
 	// can serve a queue "payments-v2".
 	Failed map[entry.Names]management.Queue
 }
 
-// A LeftEntry has the parts of an entry that exist.
-type LeftEntry struct {
+// A LeftoverEntry has the parts of an entry that exist.
+type LeftoverEntry struct {
 	Names     entry.Names
 	Queue     management.Queue // without a Name if it does not exist
 	Exchanges []string         // its own, the bypass and the marks
 }
 
 // Counted tells whether the entry is known to be empty. A new queue has no statistics yet.
-func (e LeftEntry) Counted() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
+func (e LeftoverEntry) Counted() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
-// lookAtLeftovers finds the leftovers. It lists all queues only if an owner is not in the snapshot.
-func lookAtLeftovers(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	entries, err := listEntryParts(ctx, at, s)
+// findLeftovers finds the leftovers. It lists all queues only if an owner is not in the snapshot.
+func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	entries, err := listEntryObjects(ctx, client, s)
 	if err != nil {
 		return err
 	}
@@ -47,43 +47,43 @@ func lookAtLeftovers(ctx context.Context, at *broker.Client, s *Snapshot) error 
 			failed[q.Name] = q
 		}
 	}
-	spare := func(q management.Queue) {
-		delete(entries, entry.Of(at.Ladder.String(), q.Name))
+	markInUse := func(q management.Queue) {
+		delete(entries, entry.Of(client.Ladder.String(), q.Name))
 		delete(failed, ladder.FailedQueue(q.Name))
 		if key, ok := s.Setting(q, "dead-letter-routing-key").(string); ok {
 			delete(failed, key)
 		}
 	}
 	for q := range maps.Values(s.Queue) {
-		spare(q)
+		markInUse(q)
 	}
 	if len(entries) == 0 {
 		return nil
 	}
-	all, err := at.Management.Queues(ctx, at.VHost, ".")
+	all, err := client.Management.Queues(ctx, client.VHost, ".")
 	if err != nil {
 		return err
 	}
 	for _, q := range all {
-		spare(q)
+		markInUse(q)
 	}
-	s.Leftovers.Entries = slices.DeleteFunc(slices.Collect(maps.Values(entries)), func(e LeftEntry) bool {
+	s.Leftovers.Entries = slices.DeleteFunc(slices.Collect(maps.Values(entries)), func(e LeftoverEntry) bool {
 		return !isIdle(e.Queue) || len(s.Bindings[e.Names.Queue()]) > 0
 	})
-	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
-	left, err := withoutBound(ctx, at, s.failedOfLeftEntries(at.Ladder, failed))
+	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftoverEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
+	left, err := withoutBound(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
 	s.Leftovers.Failed = map[entry.Names]management.Queue{}
 	for _, q := range left {
-		s.Leftovers.Failed[entry.Of(at.Ladder.String(), consumedBy(q.Name))] = q
+		s.Leftovers.Failed[entry.Of(client.Ladder.String(), sourceQueueOf(q.Name))] = q
 	}
 	return err
 }
 
-func consumedBy(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
+func sourceQueueOf(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
 
-// failedOfLeftEntries returns the failed queues whose entries are leftovers. It omits those that a
+// leftoverFailedQueues returns the failed queues whose entries are leftovers. It omits those that a
 // successor may have kept: a lasting queue with a longer name and no failed queue of that name.
-func (s *Snapshot) failedOfLeftEntries(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
+func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
 	gone := map[entry.Names]bool{}
 	for _, e := range s.Leftovers.Entries {
 		gone[e.Names] = true
@@ -93,7 +93,7 @@ func (s *Snapshot) failedOfLeftEntries(l *ladder.Ladder, failed map[string]manag
 		return hasOwn || s.IsTemporary(q)
 	})
 	for name, q := range failed {
-		queue := consumedBy(name)
+		queue := sourceQueueOf(name)
 		if gone[entry.Of(l.String(), queue)] && !slices.ContainsFunc(successors, func(q management.Queue) bool { return strings.Contains(q.Name, queue) }) {
 			left = append(left, q)
 		}
@@ -106,21 +106,21 @@ func isIdle(q management.Queue) bool {
 	return OrZero(q.Messages)+q.Held()+OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
 
-// listEntryParts returns all entries of which a part exists.
-func listEntryParts(ctx context.Context, at *broker.Client, s *Snapshot) (map[entry.Names]LeftEntry, error) {
-	entries := map[entry.Names]LeftEntry{}
-	if !broker.HasEntries(at.Ladder) {
+// listEntryObjects returns all entries of which a part exists.
+func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
+	entries := map[entry.Names]LeftoverEntry{}
+	if !broker.HasEntries(client.Ladder) {
 		return entries, nil
 	}
 	for names, q := range s.Entries.Queues {
-		entries[names] = LeftEntry{Names: names, Queue: q}
+		entries[names] = LeftoverEntry{Names: names, Queue: q}
 	}
-	all := entry.Names{Ladder: at.Ladder.String()}
+	all := entry.Names{Ladder: client.Ladder.String()}
 	prefixes := []string{all.Queue(), all.Bypass(), string(all.Isolated()), string(all.Switching())}
 	for i, prefix := range prefixes {
 		prefixes[i] = regexp.QuoteMeta(prefix)
 	}
-	exchanges, err := at.Management.Names(ctx, "exchanges", at.VHost, regexp.MustCompile(broker.AnyOf(prefixes...)))
+	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, regexp.MustCompile(broker.AnyOf(prefixes...)))
 	for _, name := range exchanges {
 		if names, ok := entry.Owner(all.Ladder, name); ok {
 			e := entries[names]
@@ -132,11 +132,11 @@ func listEntryParts(ctx context.Context, at *broker.Client, s *Snapshot) (map[en
 }
 
 // withoutBound drops the queues that an exchange leads to, such as a consumer's "payment.failed".
-func withoutBound(ctx context.Context, at *broker.Client, queues []management.Queue) ([]management.Queue, error) {
+func withoutBound(ctx context.Context, client *broker.Client, queues []management.Queue) ([]management.Queue, error) {
 	calls := make([]func() error, len(queues))
 	for i, q := range queues {
 		calls[i] = func() error {
-			bindings, err := at.Management.BindingsTo(ctx, at.VHost, q.Name)
+			bindings, err := client.Management.BindingsTo(ctx, client.VHost, q.Name)
 			gone := errors.Is(err, management.ErrNotFound)
 			if gone || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Source != "" }) {
 				queues[i].Name = ""

@@ -14,99 +14,99 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-const onlyManaged = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
+const uncheckedWithoutAPI = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
 
 // Read takes a snapshot.
-func Read(ctx context.Context, at *broker.Client) (*Snapshot, error) {
+func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 	s := New()
-	s.VHost = at.VHost
-	if at.Management == nil {
-		s.Unseen = append(s.Unseen, onlyManaged+"this needs the management API, and no URL of it is configured")
-	} else if err := lookManaged(ctx, at, s); err != nil {
+	s.VHost = client.VHost
+	if client.Management == nil {
+		s.Unseen = append(s.Unseen, uncheckedWithoutAPI+"this needs the management API, and no URL of it is configured")
+	} else if err := readFromAPI(ctx, client, s); err != nil {
 		if !broker.CanContinueWithoutAPI(ctx, err) || errors.Is(err, ladder.ErrNotConnected) {
 			return nil, err
 		}
 		s.Failure = err
-		s.Unseen = append(s.Unseen, onlyManaged+err.Error())
+		s.Unseen = append(s.Unseen, uncheckedWithoutAPI+err.Error())
 	}
 	s.applyLeaders()
-	return s, at.Connected(ctx, func(with *session.Session) error {
+	return s, client.Connected(ctx, func(sess *session.Session) error {
 		if s.Broker.Version == "" {
-			s.Broker.Version = with.Version()
+			s.Broker.Version = sess.Version()
 		}
-		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, with.Cluster())
-		return lookAMQP(ctx, at, with, s)
+		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, sess.Cluster())
+		return readFromAMQP(ctx, client, sess, s)
 	})
 }
 
-// lookManaged reads everything that the management API shows.
-func lookManaged(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	err := s.Take(ctx, at,
-		ReadOverview, listLadders, lookAtObjects, lookAtDestinations,
-		Optional("feature flags", lookAtFlags),
-		Optional("memory and disk alarms", lookAtAlarms),
+// readFromAPI reads everything that the management API shows.
+func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	err := s.Take(ctx, client,
+		ReadOverview, listLadders, readTopology, readDestinations,
+		Optional("feature flags", readFeatureFlags),
+		Optional("memory and disk alarms", readAlarms),
 		Optional("which nodes run, and since when", ReadNodes),
 		Optional("policies", ReadPolicies),
-		Optional("where the consumers' queues dead-letter", lookAtDeadLetterRoutes),
-		lookAtOtherLadders, lookAtFailed, lookAtConsumerQueues, lookAtLeftovers,
-		Optional("whether dead-letter queues exist", lookAtDeadLetterTargets),
-		Optional("the journal", lookAtJournal),
-		Optional("quorum queues without a leader", lookAtLeaders),
-		lookAtDeadLetters, lookForCrashes, sampleDeadLetters,
+		Optional("where the consumers' queues dead-letter", readDeadLetterRoutes),
+		readOtherLadders, readFailedQueues, readConsumerQueues, findLeftovers,
+		Optional("whether dead-letter queues exist", readDeadLetterTargets),
+		Optional("the journal", readJournal),
+		Optional("quorum queues without a leader", readLeaders),
+		readLevelHistories, findCrashedWorkers, sampleDeadLetters,
 	)
-	s.Managed, s.Legacy = err == nil, legacyQueues(at.Ladder, s)
-	s.nameMissingStatistics()
+	s.Managed, s.Legacy = err == nil, legacyQueues(client.Ladder, s)
+	s.reportMissingStatistics()
 	return err
 }
 
-// lookAMQP reads the depths of the queues. Without the management API, it also checks all objects.
-func lookAMQP(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
-	if err := ReadDepths(ctx, at, with, s); err != nil {
+// readFromAMQP reads the depths of the queues. Without the management API, it also checks all objects.
+func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
+	if err := ReadDepths(ctx, client, sess, s); err != nil {
 		return err
 	}
-	if err := lookForBlocked(ctx, at, with, s); err != nil || s.Managed || s.Depths.GaveUp {
+	if err := findBlockedHolding(ctx, client, sess, s); err != nil || s.Managed || s.Depths.GaveUp {
 		return err
 	}
-	if err := verifyObjects(ctx, at, with, s); err != nil {
+	if err := verifyObjects(ctx, client, sess, s); err != nil {
 		return err
 	}
-	lookForEarlyDefault(ctx, at, with, s)
-	return lookForJournal(ctx, at, with, s)
+	findLegacySibling(ctx, client, sess, s)
+	return readJournalByAMQP(ctx, client, sess, s)
 }
 
 // GlanceManaged reads the part of the management API that a glance needs. It returns the
 // dead letters that are stuck without a known cause, by queue.
-func GlanceManaged(ctx context.Context, at *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
-	if err := ReadOverview(ctx, at, s); err != nil {
+func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
+	if err := ReadOverview(ctx, client, s); err != nil {
 		return nil, err
 	}
-	delivery, parking := at.Ladder.DeliveryExchange(), at.Ladder.ParkingQueue()
-	if s.Bindings[delivery], err = at.Management.BindingsFrom(ctx, at.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
+	delivery, parking := client.Ladder.DeliveryExchange(), client.Ladder.ParkingQueue()
+	if s.Bindings[delivery], err = client.Management.BindingsFrom(ctx, client.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
-	if s.Queue[parking], err = at.Management.Queue(ctx, at.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
+	if s.Queue[parking], err = client.Management.Queue(ctx, client.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
-	s.Queue[parking] = s.counted(s.Queue[parking])
-	if err := ReadPolicies(ctx, at, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
+	s.Queue[parking] = s.withTotals(s.Queue[parking])
+	if err := ReadPolicies(ctx, client, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
 		return nil, err
 	}
-	if err := listLadders(ctx, at, s); err != nil {
+	if err := listLadders(ctx, client, s); err != nil {
 		return nil, err
 	}
 	for _, q := range s.Ladders.listed {
-		if q.Held()+OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, at.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
+		if q.Held()+OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, client.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
 			s.Queue[q.Name] = q
 		}
 	}
 	if len(s.Ladders.listed) > 0 {
-		s.nameMissingStatistics()
+		s.reportMissingStatistics()
 	}
-	s.Ladders.Siblings = siblingsIn(at, s)
-	glanceAtLeaders(ctx, at, s)
-	err = s.Take(ctx, at, lookAtDeadLetters, glanceAtEntries, lookAtFailed, lookAtConsumerQueues)
-	stuck, unseen := s.JudgeDeadLetters(at.Ladder, NoCause)
-	s.Unseen = append(s.Unseen, unseen...)
+	s.Ladders.Siblings = findSiblings(client, s)
+	readLeadersBestEffort(ctx, client, s)
+	err = s.Take(ctx, client, readLevelHistories, readFullestEntries, readFailedQueues, readConsumerQueues)
+	stuck, unchecked := s.JudgeDeadLetters(client.Ladder, NoCause)
+	s.Unseen = append(s.Unseen, unchecked...)
 	return stuck, err
 }
 
@@ -114,9 +114,9 @@ func GlanceManaged(ctx context.Context, at *broker.Client, s *Snapshot) (stuck m
 type Step = func(context.Context, *broker.Client, *Snapshot) error
 
 // Take runs steps that fill the snapshot, up to the first error.
-func (s *Snapshot) Take(ctx context.Context, at *broker.Client, steps ...Step) error {
-	for _, look := range steps {
-		if err := look(ctx, at, s); err != nil {
+func (s *Snapshot) Take(ctx context.Context, client *broker.Client, steps ...Step) error {
+	for _, step := range steps {
+		if err := step(ctx, client, s); err != nil {
 			return err
 		}
 	}
@@ -125,11 +125,11 @@ func (s *Snapshot) Take(ctx context.Context, at *broker.Client, steps ...Step) e
 
 // Optional returns a step whose subject stays unseen if the API refuses it or takes long. Health
 // checks wait for frozen nodes.
-func Optional(subject string, look Step) Step {
-	return func(ctx context.Context, at *broker.Client, s *Snapshot) error {
-		limited, cancel := deadline.Within(ctx, at.Session.DialTimeout/2)
+func Optional(subject string, step Step) Step {
+	return func(ctx context.Context, client *broker.Client, s *Snapshot) error {
+		limited, cancel := deadline.Within(ctx, client.Session.DialTimeout/2)
 		defer cancel()
-		err := look(limited, at, s)
+		err := step(limited, client, s)
 		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
 			s.Unseen = append(s.Unseen, subject+": "+err.Error())
 			return nil

@@ -10,23 +10,23 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-func lookAtObjects(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	t := broker.WithParking(at.Ladder)
+func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	t := broker.WithParking(client.Ladder)
 	if len(s.Holding.Queues) > 0 {
-		t = broker.Joined(t, holdingPart(at.Ladder))
+		t = broker.Joined(t, holdingTopology(client.Ladder))
 	}
 	var mu sync.Mutex
 	var calls []func() error
 	for _, e := range t.Exchanges {
 		calls = append(calls, func() error {
-			found, err := at.Management.Exchange(ctx, at.VHost, e.Name)
+			found, err := client.Management.Exchange(ctx, client.VHost, e.Name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			bindings, err := at.Management.BindingsFrom(ctx, at.VHost, e.Name)
+			bindings, err := client.Management.BindingsFrom(ctx, client.VHost, e.Name)
 			if err != nil && !errors.Is(err, management.ErrNotFound) {
 				return err
 			}
@@ -36,15 +36,15 @@ func lookAtObjects(ctx context.Context, at *broker.Client, s *Snapshot) error {
 			return nil
 		})
 	}
-	return broker.Concurrently(append(calls, QueueCalls(ctx, at, s, &mu, broker.QueueNames(t))...))
+	return broker.Concurrently(append(calls, ReadQueueFuncs(ctx, client, s, &mu, broker.QueueNames(t))...))
 }
 
-// QueueCalls returns calls that read queues into the snapshot. They skip queues that do not exist.
-func QueueCalls(ctx context.Context, at *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
+// ReadQueueFuncs returns calls that read queues into the snapshot. They skip queues that do not exist.
+func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
 	calls := make([]func() error, len(names))
 	for i, name := range names {
 		calls[i] = func() error {
-			found, err := at.Management.Queue(ctx, at.VHost, name)
+			found, err := client.Management.Queue(ctx, client.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
@@ -53,20 +53,20 @@ func QueueCalls(ctx context.Context, at *broker.Client, s *Snapshot, mu *sync.Mu
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			s.Queue[name] = s.counted(found)
+			s.Queue[name] = s.withTotals(found)
 			return nil
 		}
 	}
 	return calls
 }
 
-// lookAtBindings reads where exchanges lead. It skips those that are missing.
-func lookAtBindings(ctx context.Context, at *broker.Client, s *Snapshot, exchanges []string) error {
+// readBindings reads where exchanges lead. It skips those that are missing.
+func readBindings(ctx context.Context, client *broker.Client, s *Snapshot, exchanges []string) error {
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range exchanges {
 		calls = append(calls, func() error {
-			onward, err := at.Management.BindingsFrom(ctx, at.VHost, name)
+			onward, err := client.Management.BindingsFrom(ctx, client.VHost, name)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}

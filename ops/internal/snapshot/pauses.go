@@ -20,9 +20,9 @@ type Pause struct {
 
 // listPauses returns the pauses without their queues. It makes one listing, and one request for
 // each pause.
-func listPauses(ctx context.Context, at *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
-	all := entry.Names{Ladder: at.Ladder.String()}
-	listed, err := at.Management.ExchangeArguments(ctx, at.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
+func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
+	all := entry.Names{Ladder: client.Ladder.String()}
+	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
 	if err != nil {
 		return nil, err
 	}
@@ -30,13 +30,13 @@ func listPauses(ctx context.Context, at *broker.Client, s *Snapshot) (map[entry.
 	var marks []string
 	for name, arguments := range listed {
 		if names, ok := entry.ParsePaused(all.Ladder, name); ok {
-			p := Pause{Since: timeIn(arguments, entry.PausedSince)}
+			p := Pause{Since: timeArgument(arguments, entry.PausedSince)}
 			p.By, _ = listed[names.PauseNote()][entry.PausedBy].(string)
 			p.Note, _ = listed[names.PauseNote()][entry.PausedWhy].(string)
 			pauses[names], marks = p, append(marks, name)
 		}
 	}
-	if err := lookAtBindings(ctx, at, s, marks); err != nil {
+	if err := readBindings(ctx, client, s, marks); err != nil {
 		return nil, err
 	}
 	for names, p := range pauses {
@@ -51,11 +51,11 @@ func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
 		return time.Time{}
 	}
-	return timeIn(bindings[0].Arguments, entry.PausedUntil)
+	return timeArgument(bindings[0].Arguments, entry.PausedUntil)
 }
 
-// timeIn returns the time in an argument, or zero.
-func timeIn(arguments management.Definition, name string) time.Time {
+// timeArgument returns the time in an argument, or zero.
+func timeArgument(arguments management.Definition, name string) time.Time {
 	text, _ := arguments[name].(string)
 	t, _ := time.Parse(time.RFC3339Nano, text)
 	return t

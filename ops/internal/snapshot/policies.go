@@ -19,19 +19,19 @@ type Policies struct {
 func (p Policies) Seen() bool { return p.Regular != nil }
 
 // ReadPolicies reads the policies and the operator policies.
-func ReadPolicies(ctx context.Context, at *broker.Client, s *Snapshot) error {
-	policies, err := at.Management.Policies(ctx, at.VHost)
+func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	policies, err := client.Management.Policies(ctx, client.VHost)
 	if err != nil {
 		return err
 	}
-	operators, err := at.Management.OperatorPolicies(ctx, at.VHost)
+	operators, err := client.Management.OperatorPolicies(ctx, client.VHost)
 	if err != nil {
 		return err
 	}
 	s.Policies.Regular = policy.NewList("policy", policies, s.Broker.Version)
 	s.Policies.operator = policy.NewList("operator policy", operators, s.Broker.Version)
 	for _, p := range slices.Concat(s.Policies.Regular.All, s.Policies.operator.All) {
-		if p.Matches == nil && !s.namesPolicies() {
+		if p.Matches == nil && !s.queuesReportPolicies() {
 			s.Unseen = append(s.Unseen, "where "+p.Title+" applies: only RabbitMQ understands its pattern, and the queues have no statistics")
 		}
 	}
@@ -39,16 +39,16 @@ func ReadPolicies(ctx context.Context, at *broker.Client, s *Snapshot) error {
 }
 
 // ReadSettings returns a snapshot with the policies and with those of the queues that exist.
-func ReadSettings(ctx context.Context, at *broker.Client, queues []string) (*Snapshot, error) {
+func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (*Snapshot, error) {
 	s := New()
-	if err := s.Take(ctx, at, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
+	if err := s.Take(ctx, client, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
 		return nil, err
 	}
-	return s, broker.Concurrently(QueueCalls(ctx, at, s, new(sync.Mutex), queues))
+	return s, broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
-// namesPolicies tells whether queues report their policies. Some versions need statistics for that.
-func (s *Snapshot) namesPolicies() bool {
+// queuesReportPolicies tells whether queues report their policies. Some versions need statistics for that.
+func (s *Snapshot) queuesReportPolicies() bool {
 	for _, q := range s.Queue {
 		if q.Messages != nil && !s.Broker.statisticsOff || q.Policy != "" || q.OperatorPolicy != "" {
 			return true

@@ -17,56 +17,56 @@ import (
 type Reach struct {
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
-	// queues has the names of bound queues by the address of their entry, which may be a hash.
-	queues map[string]string
-	behind map[string]string // the consumer's queue of each entry queue
+	// queueByAddress has the names of bound queues by the address of their entry, which may be a hash.
+	queueByAddress map[string]string
+	entryTargets   map[string]string // the consumer's queue of each entry queue
 }
 
 // ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
-func ReachOf(ctx context.Context, at *broker.Client) (*Reach, error) {
-	r := &Reach{ladder: at.Ladder, queues: map[string]string{}, behind: map[string]string{}}
-	if at.Management == nil {
+func ReachOf(ctx context.Context, client *broker.Client) (*Reach, error) {
+	r := &Reach{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}}
+	if client.Management == nil {
 		return r, nil
 	}
-	bindings, err := r.liveBindings(ctx, at)
+	bindings, err := r.liveBindings(ctx, client)
 	if err != nil {
 		if !broker.CanContinueWithoutAPI(ctx, err) {
 			return nil, err
 		}
 		return r, nil // continue with AMQP alone
 	}
-	r.routes = topic.RoutesOf(at.Ladder, bindings)
+	r.routes = topic.RoutesOf(client.Ladder, bindings)
 	for _, b := range bindings {
-		r.queues[entry.Of(at.Ladder.String(), b.Destination).Address()] = b.Destination
+		r.queueByAddress[entry.Of(client.Ladder.String(), b.Destination).Address()] = b.Destination
 	}
 	return r, nil
 }
 
 // liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
 // no queue.
-func (r *Reach) liveBindings(ctx context.Context, at *broker.Client) ([]management.Binding, error) {
+func (r *Reach) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
-	if _, err := at.Management.Exchange(ctx, at.VHost, at.Ladder.DeliveryExchange()); err != nil {
+	if _, err := client.Management.Exchange(ctx, client.VHost, client.Ladder.DeliveryExchange()); err != nil {
 		return nil, err
 	}
-	bindings, err := at.Management.BindingsFrom(ctx, at.VHost, at.Ladder.DeliveryExchange())
+	bindings, err := client.Management.BindingsFrom(ctx, client.VHost, client.Ladder.DeliveryExchange())
 	if err != nil {
 		return nil, err
 	}
 	s, exchanges := New(), map[string]bool{}
 	for _, b := range bindings {
-		if names, ok := entryIn(at.Ladder.String(), b); ok {
+		if names, ok := entryOfBinding(client.Ladder.String(), b); ok {
 			exchanges[names.Queue()] = true
 		}
 	}
-	if err := lookAtBindings(ctx, at, s, slices.Collect(maps.Keys(exchanges))); err != nil {
+	if err := readBindings(ctx, client, s, slices.Collect(maps.Keys(exchanges))); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
-		names, ok := entryIn(at.Ladder.String(), b)
+		names, ok := entryOfBinding(client.Ladder.String(), b)
 		if ok {
-			r.behind[b.Destination] = s.Behind(names)
+			r.entryTargets[b.Destination] = s.Behind(names)
 		}
 		return ok && s.Behind(names) == ""
 	}), nil
@@ -74,28 +74,28 @@ func (r *Reach) liveBindings(ctx context.Context, at *broker.Client) ([]manageme
 
 // Queues returns the queues that messages for a destination reach. sure is false if there may be
 // others.
-func (r *Reach) Queues(destination string) (queues []string, sure bool) {
+func (r *Reach) Queues(destination string) (queues []string, complete bool) {
 	if r.routes == nil {
 		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
 			return []string{queue}, true
 		}
 		return nil, false
 	}
-	sure = true
+	complete = true
 	for _, route := range r.routes.To(destination) {
 		for _, b := range route.Bindings {
 			switch {
-			case r.behind[b.Destination] != "":
-				queues = append(queues, r.behind[b.Destination])
+			case r.entryTargets[b.Destination] != "":
+				queues = append(queues, r.entryTargets[b.Destination])
 			case b.DestinationType == "queue":
 				queues = append(queues, b.Destination)
 			default:
-				sure = false
+				complete = false
 			}
 		}
 	}
 	slices.Sort(queues)
-	return slices.Compact(queues), sure
+	return slices.Compact(queues), complete
 }
 
 // LearnQueues takes the names of queues from another ladder, if this one's are unknown.
@@ -105,7 +105,7 @@ func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
 	}
 	other, err := ReachOf(ctx, from)
 	if err == nil {
-		maps.Copy(r.queues, other.queues)
+		maps.Copy(r.queueByAddress, other.queueByAddress)
 	}
 	return err
 }
@@ -117,7 +117,7 @@ func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true
 	}
-	destination = r.withoutEntry(destination, d)
+	destination = r.replaceEntryAddress(destination, d)
 	if _, err := r.ladder.BindingKey(destination); err != nil {
 		return destination, true // publishing reports an invalid destination
 	}
@@ -131,18 +131,18 @@ func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 // WithoutEntry replaces the address of an entry by its queue's RetryDestination, as far as that is
 // possible without reading bindings.
 func WithoutEntry(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
-	return (&Reach{ladder: l}).withoutEntry(destination, d)
+	return (&Reach{ladder: l}).replaceEntryAddress(destination, d)
 }
 
-// withoutEntry replaces the address of an entry by its queue's RetryDestination. An address with a
+// replaceEntryAddress replaces the address of an entry by its queue's RetryDestination. An address with a
 // hash stays if neither a binding nor the message names the queue.
-func (r *Reach) withoutEntry(destination string, d *ladder.Delivery) string {
+func (r *Reach) replaceEntryAddress(destination string, d *ladder.Delivery) string {
 	names, ok := entry.ParseAddress(r.ladder.String(), destination)
 	if !ok {
 		return destination
 	}
 	failedIn, _ := d.Headers[ladder.HeaderFailureQueue].(string)
-	for _, queue := range []string{names.Target(), r.queues[destination], failedIn} {
+	for _, queue := range []string{names.Target(), r.queueByAddress[destination], failedIn} {
 		if entry.Of(names.Ladder, queue) == names {
 			return r.ladder.RetryDestination(queue)
 		}

@@ -56,7 +56,7 @@ func New() *Snapshot {
 		Bindings: map[string][]management.Binding{},
 		Depths:   Depths{Ready: map[string]int64{}},
 		DeadLetters: DeadLetters{
-			History: map[string]history{}, Stuck: map[string]int64{}, MaybeStuck: map[string]int64{}, stayed: map[string]bool{},
+			History: map[string]history{}, Stuck: map[string]int64{}, MaybeStuck: map[string]int64{}, workerStayedFull: map[string]bool{},
 		},
 		Holding: Holding{Consumed: map[string]bool{}},
 		Entries: Entries{

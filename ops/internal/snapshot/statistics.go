@@ -9,18 +9,18 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// lookAtTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
-func lookAtTotals(ctx context.Context, at *broker.Client, s *Snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, at.Session.DialTimeout/2)
+// readTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
+func readTotals(ctx context.Context, client *broker.Client, s *Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
 	var err error
-	if s.Broker.totals, err = at.Management.Totals(ctx, at.VHost); err != nil {
+	if s.Broker.totals, err = client.Management.Totals(ctx, client.VHost); err != nil {
 		s.Unseen = append(s.Unseen, "messages that are stuck, being read or in holding queues: "+err.Error())
 	}
 }
 
-// counted adds the totals to a queue without statistics.
-func (s *Snapshot) counted(q management.Queue) management.Queue {
+// withTotals adds the totals to a queue without statistics.
+func (s *Snapshot) withTotals(q management.Queue) management.Queue {
 	t := s.Broker.totals[q.Name]
 	if t.Messages == nil || t.Ready == nil || t.Unacknowledged == nil {
 		return q
@@ -34,16 +34,16 @@ func (s *Snapshot) counted(q management.Queue) management.Queue {
 }
 
 // listQueues lists the queues whose names match a pattern, with their numbers.
-func listQueues(ctx context.Context, at *broker.Client, s *Snapshot, pattern string) ([]management.Queue, error) {
-	queues, err := at.Management.Queues(ctx, at.VHost, pattern)
+func listQueues(ctx context.Context, client *broker.Client, s *Snapshot, pattern string) ([]management.Queue, error) {
+	queues, err := client.Management.Queues(ctx, client.VHost, pattern)
 	for i, q := range queues {
-		queues[i] = s.counted(q)
+		queues[i] = s.withTotals(q)
 	}
 	return queues, err
 }
 
-// nameMissingStatistics lists the facts that nothing but statistics shows.
-func (s *Snapshot) nameMissingStatistics() {
+// reportMissingStatistics lists the facts that nothing but statistics shows.
+func (s *Snapshot) reportMissingStatistics() {
 	if !s.Broker.statisticsOff {
 		return
 	}
@@ -75,7 +75,7 @@ func (s *Snapshot) Taken(queue string) int64 {
 // CountUnreadable returns the number of a queue's messages that are held, or hidden by a delayed
 // retry.
 func (s *Snapshot) CountUnreadable(q management.Queue) (int64, error) {
-	q = s.counted(q)
+	q = s.withTotals(q)
 	return q.Held() + OrZero(q.Delayed), nil
 }
 

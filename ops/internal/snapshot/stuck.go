@@ -23,7 +23,7 @@ const (
 // JudgeDeadLetters returns, by queue, the number of dead letters that do not leave. A queue is
 // stuck if the samples showed that, or if its history or the cause c does. unseen describes the
 // queues that cannot be judged yet.
-func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unseen []string) {
+func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unchecked []string) {
 	stuck = map[string]int64{}
 	maps.Copy(stuck, s.DeadLetters.Stuck)
 	for _, name := range slices.Concat(broker.LevelsOf(l), s.Holding.Queues) {
@@ -33,16 +33,16 @@ func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string
 		case slices.Contains(s.DeadLetters.Crashed, q.Leader):
 			stuck[name] = n
 		case len(h) == 0:
-			if c == CertainCause && n >= Blocking || c != NoCause && (s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.stayed[name]) {
+			if c == CertainCause && n >= Blocking || c != NoCause && (s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.workerStayedFull[name]) {
 				stuck[name] = n
 			}
 		case h.isStuck(c):
 			stuck[name] = n
-		case h.isDoubtful() || c != NoCause && n >= Blocking:
-			unseen = append(unseen, ReadAgain(name, n))
+		case h.mayBeStuck() || c != NoCause && n >= Blocking:
+			unchecked = append(unchecked, ReadAgain(name, n))
 		}
 	}
-	return stuck, unseen
+	return stuck, unchecked
 }
 
 // The results of WhyRefusing.

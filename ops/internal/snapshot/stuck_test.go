@@ -17,7 +17,7 @@ func TestABacklogThatDrainsIsNotStuck(t *testing.T) {
 	for last, stuck := range map[int64]int64{10_000: 0, 50_000: 50_000} {
 		s := New()
 		s.Queue[l.Level(0)] = management.Queue{DeadLettering: &last}
-		s.judgeBacklog(l.Level(0), []backlog{{held: 50_000, all: 50_000}, {held: 49_000, all: 49_000}, {held: last, all: last}})
+		s.classifySamples(l.Level(0), []deadLetterSample{{count: 50_000, queueLength: 50_000}, {count: 49_000, queueLength: 49_000}, {count: last, queueLength: last}})
 		judged, _ := s.JudgeDeadLetters(l, PossibleCause)
 		assert.Equal(t, stuck, judged[l.Level(0)])
 		assert.Empty(t, s.DeadLetters.Stuck, "judging changes no snapshot")

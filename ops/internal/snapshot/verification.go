@@ -21,9 +21,9 @@ type Verification struct {
 }
 
 // verifyObjects checks each object of the ladder by AMQP.
-func verifyObjects(ctx context.Context, at *broker.Client, with *session.Session, s *Snapshot) error {
+func verifyObjects(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	var errs map[string]error
-	errs, s.Legacy = broker.Internals.VerifyEach(ctx, at.Ladder, with)
+	errs, s.Legacy = broker.Internals.VerifyEach(ctx, client.Ladder, sess)
 	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
 		_, refused := broker.Refusal(err)
