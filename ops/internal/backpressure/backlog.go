@@ -8,35 +8,40 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 )
 
-// This file limits the backlog of a queue whose messages expire, or whose policies are unknown.
+// This file limits the backlog (the number of ready messages) that a replay builds up in a queue
+// with a message TTL or with unknown policies.
 //
-// The speed at which a queue empties says little: consumers fill their prefetch at once however
-// slow they are, and expired messages leave the queue, too. So the backlog stays small.
+// The backlog is kept small instead of following the rate at which the queue drains. That rate is
+// misleading: even slow consumers fill their prefetch at once, and expired messages leave too.
 
 const (
-	// minTTL is the shortest TTL at which counting can tell a consumed from an expired message.
+	// minTTL is the shortest TTL at which polling the queue's length can distinguish consumed
+	// messages from expired ones.
 	minTTL = time.Second
-	// defaultBacklog is the backlog in front of consumers if a policy may limit the queue.
+	// defaultBacklog is the backlog allowed in a queue with consumers and unknown policies.
 	defaultBacklog = 10
-	// slowConsumerTimeout is how long a replay waits for those consumers before it lets the queue grow. At
-	// that pace, the 200 messages that a reader holds leave within the default consumer_timeout.
+	// slowConsumerTimeout is how long a replay waits for consumers before it exceeds
+	// defaultBacklog. At one message per timeout, the replay still acknowledges its 200 prefetched
+	// messages within RabbitMQ's default consumer_timeout.
 	slowConsumerTimeout = 5 * time.Second
-	// growthDivisor is how many messages a growing queue must have kept for each further one in a portion.
-	// An unknown limit can drop one portion.
+	// growthDivisor limits a batch to 1/16 of the messages that a growing queue has accepted so
+	// far. Batches must be small because an unknown max-length can drop one batch before we notice.
 	growthDivisor = 16
-	// sentPerExtraBacklog is how many messages consumers must have taken for each further one that waits under a
-	// TTL, up to maxExtraBacklog. It is more than a usual prefetch.
+	// The backlog allowed under a TTL grows by one for every sentPerExtraBacklog messages sent, by
+	// at most maxExtraBacklog. 500 exceeds a usual prefetch, so it shows that consumers make
+	// progress.
 	sentPerExtraBacklog, maxExtraBacklog = 500, 100
 )
 
-// mustPreventExpiry reports whether the replay must keep messages from expiring. A queue that dead-letters
-// them loses none, so it is paced only if consumers can be in time.
+// mustPreventExpiry reports whether the replay must slow down so that messages do not expire. A
+// queue with a dead-letter exchange loses no messages, so the replay slows down for such a queue
+// only if consumers have a chance to take them in time.
 func (q *queue) mustPreventExpiry() bool {
 	return q.limits.hasTTL && (!q.limits.hasDeadLetterExchange || q.consumers > 0 && q.limits.ttl >= minTTL)
 }
 
-// maxTTLBacklog returns how many messages may be ready under a TTL. It expects consumers to take one
-// message within patience.
+// maxTTLBacklog returns how many messages may be ready in a queue with a TTL. It assumes that
+// consumers take at least one message per drainTimeout.
 func (q *queue) maxTTLBacklog() int64 {
 	if q.consumers == 0 || q.limits.ttl < minTTL {
 		return 0
@@ -44,7 +49,7 @@ func (q *queue) maxTTLBacklog() int64 {
 	return max(int64(q.limits.ttl/drainTimeout), 1) + min(q.totalSent/sentPerExtraBacklog, maxExtraBacklog)
 }
 
-// maxBacklog returns how many messages may be ready after the next portion.
+// maxBacklog returns how many messages may be ready after the next batch.
 func (q *queue) maxBacklog() int64 {
 	limit := int64(unlimited)
 	switch {
@@ -64,14 +69,15 @@ func (q *queue) maxBacklog() int64 {
 	return limit
 }
 
-// infersLimits reports whether counting stands in for the policies.
+// infersLimits reports whether the replay must detect limits by watching the queue's length,
+// because the policies are unknown.
 func (q *queue) infersLimits() bool { return q.policiesUnknown && !q.uncountable && !q.limiter.Dry }
 
 // mayBeAtLimit reports whether the queue has not become longer since it last failed to grow.
 func (q *queue) mayBeAtLimit() bool { return q.maxReady < q.unreachedLength }
 
-// checkBacklogTimeout is checkFullTimeout for a queue whose backlog is at its limit. If only unknown policies set
-// that limit, it lets the queue grow instead.
+// checkBacklogTimeout returns a [FullError] if the replay should stop waiting for the backlog to
+// shrink. If the backlog is limited only because policies are unknown, a timeout lets it grow.
 func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 	const rest = "replay the rest"
 	switch {
@@ -89,8 +95,8 @@ func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 	return nil
 }
 
-// verifyAfterSend watches a queue after it was sent some messages. It returns a [FullError] if they are in
-// danger. The next measurement would not do: it can come after their expiry, or never.
+// verifyAfterSend polls the queue after a batch, and returns a [FullError] if messages may expire
+// or were dropped. This cannot wait for the next batch, which may come after the expiry, or never.
 func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	expectGrowth := q.infersLimits() && (q.slowConsumers || q.consumers == 0 && !q.limits.hasTTL && !q.limiter.Indirect)
 	if q.limiter.Dry || sent <= 0 || !expectGrowth && !q.mustPreventExpiry() {
@@ -121,8 +127,8 @@ func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	return q.fullErr
 }
 
-// handleMissingGrowth returns an error for a queue that has grown less than it should. A consumer may
-// have taken the difference, so a queue with consumers must stop at the same length twice.
+// handleMissingGrowth returns an error for a queue that grew by fewer messages than were sent. A
+// consumer may have taken the rest, so a queue with consumers must first stop at one length twice.
 func (q *queue) handleMissingGrowth(grown, sent int) error {
 	growth := fmt.Sprintf("grew by %d when it was sent %d", max(grown, 0), sent)
 	if !q.hadConsumer || q.mayBeAtLimit() {

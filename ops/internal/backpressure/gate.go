@@ -1,4 +1,5 @@
-// Package backpressure lets a replay send only as fast as the operator allows and the queues have room.
+// Package backpressure slows down a replay of failed or parked messages, so that it exceeds neither
+// the operator's rate nor the limits of the target queues.
 package backpressure
 
 import (
@@ -21,24 +22,26 @@ import (
 type Limiter struct {
 	Site *broker.Client
 	Rate float64 // messages a second; 0: no limit
-	// Dry means that nothing is sent. The gate then never waits, and assumes that consumers make room.
+	// DryRun means that nothing is sent. The limiter then assumes that consumers make room, and
+	// does not wait for them.
 	Dry bool
-	// Indirect means that messages go to destinations. After their confirm, they can still be in an
-	// entry queue.
+	// Indirect means that messages are routed through the ladder, not published straight to a
+	// queue. A confirmed message can then still be in the entry queue in front of its target.
 	Indirect bool
 	Unseen   []string     // what could not be checked
-	OnUnseen func(string) // gets each new line of Unseen; can be nil
+	OnUnseen func(string) // is called with each new line of Unchecked; can be nil
 
-	// The gate has its own connection, because that of a reader is throttled during a batch.
+	// The limiter has its own connection, because the replay throttles the connection that it reads
+	// messages from while it handles a batch.
 	session    *session.Session
 	queues     map[string]*queue
 	nextSendAt time.Time // when the rate allows the next message
 }
 
-// LeastRate is the lowest Rate.
+// MinRate is the lowest Rate.
 const LeastRate = 0.001
 
-// A Load is what a message adds to its queues.
+// A Load is the size of a message and the queues that it goes to.
 type Load struct {
 	queues        []string
 	body, headers int64 // bytes
@@ -46,7 +49,7 @@ type Load struct {
 
 // LoadOf returns the load of a message that is republished to some queues.
 func LoadOf(d *amqp.Delivery, queues []string) Load {
-	const replayHeaderBytes = 256 // headers of the replay
+	const replayHeaderBytes = 256 // allowance for the headers that a replay adds
 	msg := wire.PublishingOf(d)
 	return Load{queues, int64(len(d.Body)), int64(wire.FrameSize(&msg) + replayHeaderBytes)}
 }
@@ -58,10 +61,10 @@ func (e FullError) Error() string {
 	return fmt.Sprintf("%s has %s, and %s", e.queue, e.limits, e.reason)
 }
 
-// Admit waits until the first message may be sent, and returns how many may. more is how many can
-// follow those in loads. Call Sent after sending them.
+// Admit waits until loads[0] may be sent, and returns how many of loads may be sent now. more is
+// the number of messages that can follow after loads. Call Sent after sending.
 //
-// A [FullError] or ladder.ErrUnroutable means that the first message must stay, and others may go.
+// After a [FullError] or ladder.ErrUnroutable, the caller must skip loads[0] but can continue.
 func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
 	limit := len(loads)
 	if l.Rate > 0 && !l.Dry {
@@ -92,7 +95,7 @@ func pollInterval(began time.Time) time.Duration {
 	return min(2*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)
 }
 
-// reserve reserves room for the first messages, up to most, and returns their number.
+// reserve reserves room for up to limit messages from the start of loads, and returns their number.
 func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (int, error) {
 	measured := map[string]bool{}
 	for n, load := range loads[:limit] {
@@ -106,7 +109,7 @@ func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (i
 				fits, err = q.hasRoomFor(load, n == 0)
 			}
 			if !fits && n > 0 {
-				return n, nil // an error comes again when this message is the first
+				return n, nil // any error recurs in the next call, which starts with this message
 			}
 			if !fits {
 				return 0, err
@@ -119,8 +122,9 @@ func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (i
 	return limit, nil
 }
 
-// Sent notes that the admitted messages were confirmed, except for some that have failed. It
-// returns the queues that may lose or have lost messages. They take no more.
+// Sent records that the admitted messages were published, and how many of them failed. It returns
+// an error for each queue that may lose or has lost messages. Admit refuses these queues
+// afterwards.
 func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err error) {
 	for _, q := range l.queues {
 		err := q.verifyAfterSend(ctx, q.commitReserved()-failed)
@@ -133,7 +137,7 @@ func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err
 	return atRisk, nil
 }
 
-// queue returns a queue with its limits.
+// queue returns the state of a queue, and loads its limits at the first call.
 func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
 	if l.session == nil {
 		if l.session, err = session.Open(ctx, l.Site.Session, l.Site.Logger); err != nil {
@@ -148,13 +152,14 @@ func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 		}
 		l.queues[name] = q
 	}
-	if q.missing { // if it is declared meanwhile, its limits are unknown
+	// The queue may have been declared since, but we would not know its limits.
+	if q.missing {
 		return nil, ladder.ErrUnroutable
 	}
 	return q, nil
 }
 
-// Note adds something that could not be checked, once.
+// ReportUnchecked adds a line to Unchecked, unless it is there already.
 func (l *Limiter) Note(line string) {
 	if line = "not checked: " + line; !slices.Contains(l.Unseen, line) {
 		l.Unseen = append(l.Unseen, line)
@@ -164,10 +169,10 @@ func (l *Limiter) Note(line string) {
 	}
 }
 
-// Session returns the gate's connection. It is nil until a message for a queue was admitted.
+// Session returns the limiter's connection. It is nil until Admit has checked a queue.
 func (l *Limiter) Session() *session.Session { return l.session }
 
-// Close closes the gate's connection.
+// Close closes the limiter's connection.
 func (l *Limiter) Close(ctx context.Context) error {
 	if l.session == nil {
 		return nil

@@ -22,14 +22,14 @@ import (
 // unlimited stands for a limit that a queue does not have.
 const unlimited = math.MaxInt64
 
-// limits are the most ready messages and bytes that a queue holds, and for how long.
+// limits are a queue's max-length, max-length-bytes and message TTL.
 type limits struct {
 	amount
-	countsHeaders bool // towards the bytes
+	countsHeaders bool // headers count towards max-length-bytes
 
-	hasTTL                bool // it has a message TTL
+	hasTTL                bool
 	ttl                   time.Duration
-	hasDeadLetterExchange bool // it has a dead-letter exchange
+	hasDeadLetterExchange bool
 }
 
 // limitsOf returns the limits of a type of queue. setting returns the value of a policy's key.
@@ -72,7 +72,8 @@ func (l limits) size(load Load) amount {
 	return amount{1, load.body}
 }
 
-// loadLimits finds the limits of a queue through the management API, or else its arguments through AMQP.
+// loadLimits reads the queue's limits from the management API. It falls back to AMQP, which reveals
+// the queue's arguments but not its policies.
 func (q *queue) loadLimits(ctx context.Context) error {
 	l, why := q.limiter, "this needs the management API"
 	if l.Site.Management != nil {
@@ -95,7 +96,7 @@ func (q *queue) loadLimits(ctx context.Context) error {
 		return err
 	})
 	if broker.IsNotFound(err) {
-		q.missing = !l.Indirect // a destination can lead to another queue than it names
+		q.missing = !l.Indirect // with Indirect, the name was only guessed from the destination
 		q.uncountable = true
 		return nil
 	}
@@ -114,7 +115,7 @@ func (q *queue) refreshFromAPI(ctx context.Context) error {
 		return err
 	}
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.limiter.session.Version()}}
-	// Without the policies, the queue's effective definition decides, which comes with its statistics.
+	// If the policies cannot be read, Setting uses the effective policy in the queue's statistics.
 	err = snapshot.ReadPolicies(ctx, at, s)
 	if q.policiesUnknown = err != nil && found.Effective == nil && found.Messages == nil; q.policiesUnknown {
 		q.limiter.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))

@@ -13,15 +13,17 @@ import (
 const (
 	// drainTimeout is how long consumers have to take a message out of a full queue.
 	drainTimeout = 30 * time.Second
-	// noConsumerTimeout applies to a queue without consumers. Programs can poll it, or be reconnecting.
+	// noConsumerTimeout is how long a replay waits for a full queue without consumers. A program
+	// may be polling the queue, or reconnecting.
 	noConsumerTimeout = 2 * time.Second
-	// entryTransitTime is how long a confirmed message counts as being in an entry queue.
+	// entryTransitTime is how long a confirmed message is assumed to take through the entry queue
+	// in front of its target.
 	entryTransitTime = time.Second
 	// refreshInterval is how often the limits and the statistics of a queue are read.
 	refreshInterval = 2 * time.Second
 )
 
-// noConsumerHint ends an error about a queue without consumers.
+// noConsumerHint is appended to errors about a queue without consumers.
 const noConsumerHint = " (a consumer that holds back or has a slow RateLimit does not count)"
 
 // An amount is a number of messages with their size.
@@ -31,46 +33,46 @@ func (a amount) plus(b amount) amount { return amount{a.messages + b.messages, a
 
 func (a amount) within(b amount) bool { return a.messages <= b.messages && a.bytes <= b.bytes }
 
-// A sentBatch is what was sent to a queue at one time.
 type sentBatch struct {
 	amount
 	at time.Time
 }
 
-// A queue is the target of a replay.
+// A queue tracks how much room a target queue of the replay has.
 type queue struct {
 	limiter         *Limiter
 	name            string
 	missing         bool
 	limits          limits
-	policiesUnknown bool      // its policies are unknown
-	uncountable     bool      // it has no known limit, and cannot be counted
+	policiesUnknown bool
+	uncountable     bool      // the queue has no known limit, and counting its messages has failed
 	refreshedAt     time.Time // when the management API last answered; can be zero
-	reported        *amount   // its ready messages in that answer; can be nil
+	reported        *amount   // the ready messages according to the management API; can be nil
 
-	// AMQP counts messages but not their bytes, so those are known only for the replay's own.
+	// AMQP reports a queue's length but not its bytes, so the replay tracks the bytes that it
+	// sends.
 	reserved    amount      // admitted, and not sent yet
 	recent      []sentBatch // sent, and maybe not in the statistics yet
 	sinceEmpty  amount      // sent since the queue was last seen empty
-	emptyAt     time.Time   // when that was; can be zero
-	hadConsumer bool        // it has had a consumer since
-	totalSent   int64       // messages sent
+	emptyAt     time.Time   // when the queue was last seen empty; can be zero
+	hadConsumer bool        // the queue has had a consumer since emptyAt
+	totalSent   int64       // in messages
 
 	used, allowed    amount // at the last measurement
 	ready, consumers int
-	maxReady         int       // the most ready messages that it was seen to hold
-	slowConsumers    bool      // its consumers are too slow to wait for, so its growth is checked
-	unreachedLength  int       // a length that it has failed to grow to; can be 0
-	bytesKnown       bool      // used.bytes is known
-	stalledSince     time.Time // since when it is full and has not shrunk; can be zero
-	stalledLength    int       // how many messages it had then
-	fullErr          error     // why the replay has given up on it
+	maxReady         int       // the highest value of ready so far
+	slowConsumers    bool      // the replay no longer waits for consumers, and checks that the queue grows
+	unreachedLength  int       // a length that the queue failed to reach, perhaps because of a limit; can be 0
+	bytesKnown       bool      // used.bytes is valid
+	stalledSince     time.Time // since when the queue has been full without shrinking; can be zero
+	stalledLength    int       // the value of ready at stalledSince
+	fullErr          error     // why the replay sends no more to the queue
 }
 
-// measure finds out how much room the queue has. loads and more are the remaining messages.
+// measure updates used and allowed. The replay still has to send loads, and more further messages.
 func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	if q.fullErr != nil {
-		return nil //nolint:nilerr // takes returns the refusal
+		return nil //nolint:nilerr // hasRoomFor returns fullErr
 	}
 	if !q.refreshedAt.IsZero() && time.Since(q.refreshedAt) > refreshInterval && q.refreshFromAPI(ctx) != nil {
 		q.refreshedAt, q.reported = time.Time{}, nil // the limits that are known still apply
@@ -86,7 +88,7 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	for _, load := range loads {
 		rest = rest.plus(q.limits.size(load))
 	}
-	rest.bytes += int64(more) * (rest.bytes / int64(len(loads))) // the others may be like these
+	rest.bytes += int64(more) * (rest.bytes / int64(len(loads))) // assume the same average size
 	q.allowed = amount{q.limits.messages / 2, q.limits.bytes / 2}
 	if q.consumers == 0 && q.used.plus(rest).within(q.limits.amount) {
 		q.allowed = q.limits.amount
@@ -94,7 +96,7 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	return nil
 }
 
-// count reads the numbers of the queue. If that is impossible, a queue with limits takes no more.
+// count updates ready and consumers. It sets fullErr if a queue with limits cannot be counted.
 func (q *queue) count(ctx context.Context) error {
 	state, err := broker.Count(ctx, q.limiter.session, q.name)
 	_, refused := broker.Refusal(err)
@@ -115,11 +117,11 @@ func (q *queue) count(ctx context.Context) error {
 	return nil
 }
 
-// estimateUsed sets used. The size of the queue is known if it is empty, if it has only the replay's
-// own messages, or if the statistics and those messages account for all that it has.
+// estimateUsed sets used and bytesKnown. The bytes are known if the queue is empty, if it has only
+// replayed messages, or if the statistics and the recently sent messages account for its length.
 //
-// A count alone does not tell whose messages they are: consumers can have taken the replay's, while
-// another publisher has added larger ones.
+// A length that equals the number of sent messages is no proof by itself: consumers may have taken
+// the replayed messages while another publisher added larger ones.
 func (q *queue) estimateUsed() {
 	var inTransit amount
 	switch {
@@ -142,7 +144,7 @@ func (q *queue) estimateUsed() {
 		if q.reported != nil {
 			q.used.bytes = max(q.used.bytes, q.reported.bytes)
 		}
-	case q.reported == nil, q.hadConsumer && time.Since(q.emptyAt) < broker.StatisticsAge: // they may lack all that it has
+	case q.reported == nil, q.hadConsumer && time.Since(q.emptyAt) < broker.StatisticsAge: // the statistics may predate all current messages
 		q.bytesKnown = false
 	default:
 		all := q.reported.plus(q.sentWithin(broker.StatisticsAge))
@@ -159,8 +161,8 @@ func (q *queue) sentWithin(age time.Duration) (sum amount) {
 	return sum
 }
 
-// hasRoomFor reports whether a message fits. An error says that waiting is of no use. first is true if the
-// replay waits for this message.
+// hasRoomFor reports whether a message fits now. It returns an error if waiting would not help.
+// first is true for the first message of a batch, which is the only one that the replay waits for.
 func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 	size, taken := q.limits.size(load), q.used.plus(q.reserved)
 	backlog := q.maxBacklog()
@@ -187,7 +189,7 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 	return false, q.fullErr
 }
 
-// checkFullTimeout returns an error if the replay has waited long enough.
+// checkFullTimeout returns a [FullError] if the replay has waited too long for room.
 func (q *queue) checkFullTimeout(waited time.Duration) error {
 	state := fmt.Sprintf("holds %d, while a replay leaves half of the room to other publishers", q.used.messages)
 	wait := noConsumerTimeout

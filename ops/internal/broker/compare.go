@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 )
 
-// CompareArguments returns what is different in the arguments of an object.
+// CompareArguments describes each difference between the wanted and the actual arguments.
 func CompareArguments(want map[string]any, got management.Definition) []string {
 	var all []string
 	for name, value := range want {
@@ -25,7 +25,7 @@ func CompareArguments(want map[string]any, got management.Definition) []string {
 	return all
 }
 
-// Compare returns what is different in a property, or nil.
+// Compare describes how a property differs from its wanted value. It returns nil if they are equal.
 func Compare(what string, want, got any) []string {
 	if Plain(want) == Plain(got) {
 		return nil
@@ -33,7 +33,8 @@ func Compare(what string, want, got any) []string {
 	return []string{fmt.Sprintf("%s is %s, must be %s", what, Plain(got), Plain(want))}
 }
 
-// Plain writes a value so that one from JSON equals the same one from Go: 1e+06 is 1000000.
+// FormatValue formats a value so that numbers from JSON and from Go compare equal. For example, the
+// float64 1e+06 becomes "1000000".
 func Plain(value any) string {
 	switch value := value.(type) {
 	case nil:

@@ -5,7 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Concurrently runs calls, up to MaxConcurrency at a time. It stops at the first error and returns it.
+// Concurrently runs calls, up to MaxConcurrency at a time. It stops at the first error and returns
+// it.
 func Concurrently(calls []func() error) error {
 	var wg sync.WaitGroup
 	var next atomic.Int64
@@ -40,6 +41,6 @@ func Sequentially(calls []func() error) error {
 	return nil
 }
 
-// MaxConcurrency is how many requests the management client makes at the same time. More would wait in the
-// client, which counts against their timeout.
+// MaxConcurrency is how many requests the management client makes at the same time. Further
+// requests would queue in the client while their timeout runs.
 const MaxConcurrency = 8

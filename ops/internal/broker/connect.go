@@ -11,25 +11,25 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Connected calls f with a session, which is closed afterwards.
+// WithSession calls f with a session, which is closed afterwards.
 func (c *Client) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
 	s, err := session.Open(ctx, c.Session, c.Logger)
 	if err != nil {
 		return CutOff(ctx, err)
 	}
-	// Deferred, because f can call a user's function that panics. Closing the connection puts back
-	// the messages that were read.
+	// The close is deferred because f can call a user's function that panics. Closing the
+	// connection requeues the unacknowledged messages.
 	defer func() { err = errors.Join(err, s.Close(context.WithoutCancel(ctx))) }()
 	return CutOff(ctx, s.ExplainTimeout(f(s)))
 }
 
-// CanContinueWithoutAPI tells whether an operation can continue with AMQP alone after an error of
+// CanContinueWithoutAPI reports whether an operation can continue with AMQP alone after an error of
 // the management API.
 func CanContinueWithoutAPI(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !errors.Is(err, ladder.ErrInvalidConfig)
 }
 
-// CutOff adds the cause of ctx to an error if ctx has ended.
+// WithContextCause adds the cause of ctx to an error if ctx has ended.
 func CutOff(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
 		return err
@@ -37,16 +37,16 @@ func CutOff(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 }
 
-// Refusal returns the broker's reason if it refused a call, and false for any other error, such as
-// a lost connection.
+// AsRefusal returns the broker's reason if it refused a call, and false for any other error, such
+// as a lost connection.
 func Refusal(err error) (*amqp.Error, bool) {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	// amqp091-go sets Recover for errors that close only the channel.
 	return refused, ok && refused.Server && refused.Recover
 }
 
-// During adds what was being done to an error. Unless the broker refused the call, the error also
-// wraps [ladder.ErrNotConnected].
+// WrapError prefixes err with the action that failed. If ctx has ended, its cause replaces err. Any
+// other error that is not a refusal by the broker also wraps [ladder.ErrNotConnected].
 func During(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ladder: %s: %w", what, context.Cause(ctx))
@@ -57,7 +57,7 @@ func During(ctx context.Context, what string, err error) error {
 	return fmt.Errorf("ladder: %s: %w", what, err)
 }
 
-// IsNotFound tells whether the broker refused a call because an object does not exist.
+// IsNotFound reports whether the broker refused a call because an object does not exist.
 func IsNotFound(err error) bool {
 	refused, ok := Refusal(err)
 	return ok && refused.Code == amqp.NotFound && !session.NodeDown(refused)

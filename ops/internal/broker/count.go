@@ -13,18 +13,18 @@ import (
 // ErrUncounted means that a queue did not report its depth.
 var ErrUncounted = errors.New("the queue does not answer")
 
-// The patience with queues that do not answer.
+// Limits for counting queues that do not answer.
 const (
-	MaxCountAttempts  = 6 // how often a slow queue is asked
-	MaxTimedOutQueues = 3 // after so many silent queues, an inspection asks no others
+	MaxCountAttempts  = 6 // for each queue
+	MaxTimedOutQueues = 3 // after this many queues have timed out, an inspection skips the rest
 )
 
-// DeclarePassively returns the numbers of a queue. late is true if the broker may have stopped
-// waiting for them.
+// DeclarePassively returns a queue's message and consumer counts. late is true if the reply took so
+// long that the broker may have timed out waiting for the queue, in which case it reports zeros.
 func DeclarePassively(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
 	start := time.Now()
 	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {
-		roundTrip := time.Since(start) // of opening the channel
+		roundTrip := time.Since(start) // the time that opening the channel took
 		state, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		late = time.Since(start)-roundTrip >= max(session.CountTimeout, roundTrip+session.CountTimeout/2)
 		return err
@@ -32,7 +32,8 @@ func DeclarePassively(ctx context.Context, sess *session.Session, queue string) 
 	return state, late, err
 }
 
-// Count returns the numbers of a queue, or ErrUncounted. A busy quorum queue reports zeros.
+// Count returns a queue's message and consumer counts. It retries while the reply is late and all
+// zeros, as happens with a busy quorum queue, and finally returns ErrUncounted.
 func Count(ctx context.Context, sess *session.Session, queue string) (amqp.Queue, error) {
 	for range MaxCountAttempts {
 		if state, late, err := DeclarePassively(ctx, sess, queue); err != nil || !late || state.Messages+state.Consumers > 0 {

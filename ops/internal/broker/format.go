@@ -4,18 +4,19 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A Format holds the differences between the ladders of different programs. No other code in or
-// below package ops depends on Config.Format.
+// A Format describes how this library's ladders differ from those of NServiceBus and Celery. No
+// other code in or below package ops depends on Config.Format.
 type Format struct {
-	// Parks is true if the ladder parks messages by itself. Others need a parking policy.
+	// Parks is true if the ladder's own topology sends unroutable messages to a parking queue.
+	// Other formats need a policy for that.
 	Parks bool
 	// ViaExchanges is true if programs bind exchanges to the delivery exchange, with their queues
 	// behind them.
 	ViaExchanges bool
-	// Dated is true if messages reliably say when they are due.
+	// HasDueTimes is true if messages reliably say when they are due.
 	Dated bool
-	// Sized is true if programs choose the unit and the number of levels. Otherwise the horizon is
-	// years long, and few delays come near it.
+	// ConfigurableSize is true if programs choose the unit and the number of levels. Otherwise the
+	// maximum delay is fixed at several years, and few delays come near it.
 	Sized bool
 	// Prefixed is true if the names of all objects begin with the ladder's name and a dot.
 	Prefixed bool

@@ -20,7 +20,7 @@ import (
 // ErrNoStream means that the journal's stream does not exist.
 var ErrNoStream = errors.New("the stream does not exist")
 
-// JournalFlags returns the flags of the command that select a ladder with its journal.
+// JournalFlags returns the command-line flags that select l, always including --journal.
 func JournalFlags(l *ladder.Ladder) string {
 	if l.Config().Journal {
 		return Internals.CommandFlags(l)
@@ -33,8 +33,8 @@ func (c *Client) Journal() journal.Stream {
 	return journal.Stream{Name: c.Ladder.JournalStream(), Session: c.Session, Logger: c.Logger}
 }
 
-// HasJournal reports whether the journal's stream exists. The broker logs each look for a missing
-// queue, so it avoids one where the ladder is not known to have a journal.
+// HasJournal reports whether the journal's stream exists. It declares the stream passively only if
+// a journal is likely to exist, because the broker logs each such call for a missing queue.
 func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	name := c.Ladder.JournalStream()
 	if c.Management != nil {
@@ -48,7 +48,8 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	}
 	err = c.Connected(ctx, func(s *session.Session) error {
 		if !c.Ladder.Config().Journal {
-			// Like a mark, the journal's exchange is in use as long as it is bound.
+			// Peek tests whether the journal's exchange has a binding, and causes no log line if
+			// the exchange is missing.
 			var bound bool
 			err := s.Call(ctx, func() (err error) {
 				bound, err = entry.Mark(name).Peek(ctx, s, false)
@@ -74,7 +75,9 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 // it tries one URL after the other.
 func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
 	name := c.Ladder.JournalStream()
-	if c.Management != nil { // it keeps a missing stream out of the broker's log
+	// Ask the API first, because subscribing to a missing stream causes an error in the broker's
+	// log.
+	if c.Management != nil {
 		if exists, err := c.HasJournal(ctx); err == nil && !exists {
 			return ErrNoStream
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// MissingFrom returns the elements of all that are not in some.
+// MissingFrom returns the elements of all that are not in exclude.
 func MissingFrom(exclude, all []string) []string {
 	sorted := slices.Sorted(slices.Values(exclude))
 	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {
@@ -15,7 +15,7 @@ func MissingFrom(exclude, all []string) []string {
 	})
 }
 
-// Some lists the first three in sorted order, and how many more there are.
+// Abbreviate sorts names and formats them as "a, b, c and 2 more".
 func Some(all []string) string {
 	all = slices.Sorted(slices.Values(all))
 	const maxShown = 3

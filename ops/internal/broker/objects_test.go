@@ -10,8 +10,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// MergeTopologies repeats how a ladder joins the parts of its topology. A new kind of object must be in
-// both.
+// MergeTopologies repeats how a ladder joins the parts of its topology. A new kind of object must
+// be in both.
 func TestMergeTopologiesAgreesWithTopology(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})

@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// OneOf returns a short pattern, without anchors, that matches these names and no others. It writes
-// their common beginnings and endings once. It needs at least one name.
+// OneOf returns a short regular expression, without anchors, that matches exactly these names. It
+// factors out common prefixes and suffixes. It needs at least one name.
 func OneOf(names []string) string {
 	var all []sequence
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
@@ -73,7 +73,7 @@ func factorPrefixes(all []sequence) (shared []sequence) {
 	return shared
 }
 
-// factorSuffixes leaves sequences apart if their ending is too short to pay for the parentheses.
+// factorSuffixes merges sequences with a common suffix, unless that makes the pattern longer.
 func factorSuffixes(all []sequence) (shared []sequence) {
 	for _, group := range groupBy(all, func(s sequence) string { return s[len(s)-1] }) {
 		var rests []sequence

@@ -33,11 +33,11 @@ func RosterPattern(l *ladder.Ladder) string {
 	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
 }
 
-// SizePattern matches the part of an object's name that follows the ladder's name, such as
-// ".25x1s.".
+// SizePattern matches the number of levels and the unit in an object's name, such as ".25x1s.".
 const SizePattern = `\.\d+x\d+(ms|s|m|h)\.`
 
-// AnyOf matches names that begin with one of the patterns. Without patterns, it matches no name.
+// AnyPrefix matches names that begin with one of the patterns. Without patterns, it matches no
+// name.
 func AnyOf(patterns ...string) string {
 	switch len(patterns) {
 	case 0:
@@ -48,5 +48,5 @@ func AnyOf(patterns ...string) string {
 	return "^(" + strings.Join(patterns, "|") + ")"
 }
 
-// Nothing matches no name.
+// MatchNothing matches no name.
 const Nothing = "^$"

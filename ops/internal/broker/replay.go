@@ -13,17 +13,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// ReplayExchanges lead replayed messages into their queues with the routing key that they first
-// had. The default exchange would replace that key by the queue's name, and the queue's dead-letter
-// exchange might then route the message nowhere.
+// ReplayExchanges manages temporary exchanges that deliver replayed messages with their original
+// routing key. The default exchange would need the queue's name as the key, and the queue's
+// dead-letter exchange might then be unable to route the message.
 type ReplayExchanges struct {
 	Site    *Client
 	Refused func(queue string, err error) // is called if the user lacks a permission
-	byQueue map[string]string             // "" if the broker has refused the exchange
+	byQueue map[string]string             // exchange names; "" if the broker has refused the exchange
 }
 
-// For returns a fanout exchange that is bound to a queue alone, and declares it at the first call.
-// It returns "" if the queue is missing or the user lacks a permission.
+// For returns a fanout exchange that is bound only to queue, and declares it at the first call. It
+// returns "" if the queue is missing or the user lacks a permission.
 func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue string) (string, error) {
 	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, sess.VHost()) {
 		return name, nil
@@ -34,7 +34,7 @@ func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue 
 	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
 	err := session.Explain(sess.Do(ctx, func(ch *amqp.Channel) error {
-		// If the process is killed, the exchange ends with the queue.
+		// The exchange is auto-delete, so if this process is killed, it is deleted with the queue.
 		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
 			return err
 		}
@@ -63,6 +63,6 @@ func (e *ReplayExchanges) Close(ctx context.Context, sess *session.Session) {
 func deleteExchange(ctx context.Context, sess *session.Session, name string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	// Nothing is published to an exchange that stays behind.
+	// A failure is harmless, because nothing publishes to a leftover exchange.
 	_ = sess.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) })
 }

@@ -44,43 +44,45 @@ func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client)
 	return context.Cause(ctx)
 }
 
-// areDifferentClusters tells whether two names must be of different clusters. Unless a name is configured,
-// each node reports a different one, such as rabbit@host.
+// areDifferentClusters reports whether two cluster names prove that the clusters differ. Default
+// names, such as rabbit@host, prove nothing, because each node of a cluster reports its own.
 func areDifferentClusters(a, b string) bool {
 	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
 }
 
-// showsAddress tells whether the API lists a connection from the session's address and port. That
+// showsAddress reports whether the API lists a connection from the session's address and port. That
 // identifies the broker better than a name, which two clusters can share.
 func showsAddress(ctx context.Context, api *management.Client, s *session.Session) bool {
 	names, _ := api.Connections(ctx, s.VHost(), s.User)
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })
 }
 
-// isOtherBroker tells whether the API misses a new queue or, if we may declare none, new connections.
+// isOtherBroker reports whether the API fails to show a queue that we declare by AMQP. If the user
+// may not declare queues, it tests with new connections instead.
 func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user string) bool {
 	nodes, _ := api.Nodes(ctx)
 	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
-		return false // AMQP may lead to a node that is cut off
+		return false // our AMQP node may be partitioned from the API's node
 	}
 	limited, cancel := context.WithTimeout(ctx, 2*propagationDelay)
 	defer cancel()
 	shown, err := c.showsProbeQueue(limited, api, propagationDelay)
-	// Timing is weaker evidence: other clients connect too, and an overloaded broker lists us late.
+	// Connections are only the fallback, because they are weaker evidence: other clients connect
+	// too, and an overloaded broker lists connections late.
 	if _, refused := Refusal(err); refused && user != "" && !c.mayUseToken() {
 		shown, err = c.tracksOurConnections(ctx, api, user)
 	}
 	return err == nil && !shown
 }
 
-// mayUseToken tells whether the password can be a JSON web token. The broker then takes the user's
-// name from the token.
+// mayUseToken reports whether the password can be a JSON web token. The broker then takes the
+// user's name from the token.
 func (c *Client) mayUseToken() bool {
 	return c.Session.SASL != nil || slices.ContainsFunc(c.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
 }
 
-// tracksOurConnections tells whether the API shows our connections come and go. Behind a load
-// balancer only their timing identifies them, so it needs two in a row.
+// tracksOurConnections reports whether the API shows our connections opening and closing. A load
+// balancer hides our address, so only the timing identifies them, and it must match twice in a row.
 func (c *Client) tracksOurConnections(ctx context.Context, api *management.Client, user string) (tracks bool, err error) {
 	for lag := propagationDelay / 400; lag <= propagationDelay && !tracks && err == nil; lag *= 20 {
 		if tracks, err = c.tracksOneConnection(ctx, api, user, lag); tracks {
@@ -90,7 +92,7 @@ func (c *Client) tracksOurConnections(ctx context.Context, api *management.Clien
 	return tracks, err
 }
 
-// tracksOneConnection tells whether the API lists some connection only while ours is open.
+// tracksOneConnection reports whether the API lists some connection only while ours is open.
 func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
 	listAfter := func(lag time.Duration) ([]string, error) {
 		if err := await.Sleep(ctx, lag); err != nil {
@@ -123,7 +125,7 @@ func (c *Client) RequireSameBroker(ctx context.Context) error {
 	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, c.Management)
 }
 
-// showsProbeQueue tells whether a queue that is declared through AMQP appears in the API in time.
+// showsProbeQueue reports whether a queue that is declared through AMQP appears in the API in time.
 func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
 		for range within / Quiet {
@@ -140,9 +142,8 @@ func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, wi
 	return shown, err
 }
 
-// SharesVHost tells whether two sites use the same virtual host of the same broker. URLs can
-// differ for the same broker, so it declares a queue through one site and looks for it through the
-// other.
+// SharesVHost reports whether two clients use the same virtual host of the same broker. URLs can
+// differ for the same broker, so c declares a queue and other checks whether it exists.
 func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
 		return other.Connected(ctx, func(s *session.Session) error {

@@ -22,20 +22,23 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// A Cleanup deletes the leftovers of queues that are gone. RabbitMQ cannot delete a quorum queue
-// "if empty", and its statistics lag. So a Cleanup unbinds the entries, waits for the statistics,
-// and deletes only the objects that are leftovers before and after that.
+// A Cleanup deletes the objects that the library declared for consumers' queues that no longer
+// exist: the entry queue ("entry") in front of such a target queue, its exchanges, and the failed
+// queue.
+//
+// RabbitMQ cannot delete a quorum queue "if empty", and its statistics lag. So a Cleanup unbinds
+// the entries, waits for fresh statistics, and deletes only objects that were unused both times.
 type Cleanup struct {
 	*broker.Client
-	Queues, Exchanges []string // those that Run has deleted
+	Queues, Exchanges []string // the objects that Run has deleted
 
-	removedBindings map[string][]management.Binding // the bindings that it has removed, by entry queue
+	removedBindings map[string][]management.Binding // by entry queue
 
 	listed   map[entry.Names]bool // the queues that existed at listedAt
 	listedAt time.Time
 }
 
-// Run deletes the leftovers. It binds the entries again that stay, even if ctx ends.
+// Run deletes the leftovers. It restores the bindings of the entries that remain, even if ctx ends.
 func (c *Cleanup) Run(ctx context.Context) (err error) {
 	before, err := c.readSnapshot(ctx)
 	if err == nil {
@@ -59,8 +62,8 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	return c.Connected(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
 }
 
-// deleteReplayExchanges cannot tell whether a replay runs. One that does keeps the messages that it
-// cannot publish.
+// deleteReplayExchanges deletes the temporary exchanges of replays. It cannot tell whether a replay
+// is still running, but a replay leaves messages in their queue if it cannot publish them.
 func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	names, err := c.Management.Names(ctx, "exchanges", c.VHost, regexp.MustCompile("^"+regexp.QuoteMeta(c.Ladder.String()+wire.ReplayInfix)))
 	if err != nil || len(names) == 0 {
@@ -77,8 +80,8 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 	return s, s.Failure
 }
 
-// entryBindings returns the bindings of the delivery exchange to entries, by entry queue. The bypass of an
-// interrupted switch leads to its entry, too.
+// entryBindings returns the bindings of the delivery exchange by entry queue. They include bindings
+// to an entry's bypass exchange, which an interrupted [switchover] leaves behind.
 func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
 	inlets := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
@@ -91,7 +94,7 @@ func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Bi
 	return inlets
 }
 
-// unbindEntries unbinds the entries. The ladder then parks their retries, as the entries did.
+// unbindEntries unbinds the leftover entries. Their retries go to the parking queue either way.
 func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
 	inlets := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
@@ -111,7 +114,7 @@ func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before 
 	c.listedAt = time.Time{}
 	for _, e := range before.Leftovers.Entries {
 		exists, err := c.targetExists(ctx, s, e.Names)
-		if exists { // its consumer may just have made these bindings
+		if exists { // a new consumer may have just made the bindings that we removed
 			err = c.restoreBindings(ctx, s, e.Names.Queue())
 		}
 		if err != nil {
@@ -135,8 +138,9 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// targetExists reports whether an entry's queue exists, which the last snapshot lacked. AMQP cannot look
-// for a hash. One listing serves such entries for a second, because there can be many.
+// targetExists reports whether an entry's target queue has been declared since the snapshot. If
+// AMQP cannot check the name, for example because only its hash is known, targetExists lists all
+// queues. It caches the list for a second, because there can be many such entries.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
@@ -204,18 +208,18 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 	return nil
 }
 
-// deleteEntry deletes an entry, and its failed queue unless that is "". It begins with the only
-// step that the broker refuses for an entry in use. The entry queue goes last, so that the next run
-// finds what a failure has left.
+// deleteEntry deletes an entry, and the failed queue unless failed is "". The entry's exchange goes
+// first, because the broker refuses that step if the entry is in use. The entry queue goes last, so
+// that the next run finds the entry again after a failure.
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
 	if refused, ok := broker.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
-		return c.restoreBindings(ctx, s, name) // it leads to a queue again
+		return c.restoreBindings(ctx, s, name) // the exchange is bound to a target again
 	} else if err != nil {
 		return broker.During(ctx, "delete exchange "+name, session.Explain(err))
 	}
-	delete(c.removedBindings, name) // without its exchange, the entry would keep its messages
+	delete(c.removedBindings, name) // never rebind: without its exchange, the entry cannot deliver
 	if slices.Contains(e.Exchanges, name) {
 		c.Exchanges = append(c.Exchanges, name)
 	}

@@ -16,11 +16,10 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// maxUnconfirmedBatches is how many batches wait for their confirms together.
 const maxUnconfirmedBatches = 500
 
-// A JournalCopy appends batches to a journal, unless that has them already. Readers would skip such
-// a batch, but it would push other notes out of the stream.
+// A JournalCopy copies batches of notes from one journal stream to another. It skips batches that
+// the target already has: readers ignore duplicates, but they would use up the stream's retention.
 type JournalCopy struct {
 	// Copied is the number of batches that the journal has confirmed.
 	Copied int
@@ -35,7 +34,7 @@ type JournalCopy struct {
 	pending      []*amqp.DeferredConfirmation
 }
 
-// NewJournalCopy reads the batches that a journal has. The error can be [broker.ErrNoStream].
+// NewJournalCopy reads the target's existing batches. The error can be [broker.ErrNoStream].
 func NewJournalCopy(ctx context.Context, to *broker.Client) (*JournalCopy, error) {
 	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, writeTimeout: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
 	return c, eachBatch(ctx, to, func(body []byte) error {
@@ -54,7 +53,7 @@ func eachBatch(ctx context.Context, client *broker.Client, f func(body []byte) e
 	})
 }
 
-// addIfNew remembers a batch, and tells whether it is new.
+// addIfNew adds a batch to c.known, and reports whether it was new.
 func (c *JournalCopy) addIfNew(body []byte) bool {
 	before := len(c.known)
 	c.known[maphash.Bytes(c.seed, body)] = struct{}{}
@@ -63,7 +62,8 @@ func (c *JournalCopy) addIfNew(body []byte) bool {
 
 var errNotWritten = errors.New("the batch was not written")
 
-// From copies the batches of another journal, in their order. The error can be [broker.ErrNoStream].
+// From copies the batches of another journal, in their order. The error can be
+// [broker.ErrNoStream].
 func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	return c.to.Connected(ctx, func(sess *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { sess.Drop(ctx.Err()) }) // ends a write that is stuck
@@ -72,7 +72,8 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 		if err := c.withWriteTimeout(func() error { return sess.Channel.Confirm(false) }); err != nil {
 			return err
 		}
-		var writeErr error // kept apart, because the reader would take it for a fault of its own stream
+		// The callback hides writeErr, because ReadJournal would blame it on the source stream.
+		var writeErr error
 		err := eachBatch(ctx, from, func(body []byte) error {
 			if !c.addIfNew(body) {
 				return nil
@@ -89,7 +90,7 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	})
 }
 
-// withWriteTimeout calls f, and ends the connection if that takes too long.
+// withWriteTimeout calls f, and drops the connection if f takes longer than writeTimeout.
 func (c *JournalCopy) withWriteTimeout(f func() error) error {
 	limit := time.AfterFunc(c.writeTimeout, func() { c.sess.Drop(context.DeadlineExceeded) })
 	err := f()

@@ -15,10 +15,12 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A Pause sets the marks of a pause. Those of a pause for a time are auto-delete, so they last as
-// long as they have a binding: to themselves, or to a timer, which is a queue that expires. Each step
-// can be repeated, and an interruption leaves a pause without an end. Only setMarker has a moment in
-// which it leaves none.
+// A Pause pauses the consumers of a queue by declaring marker exchanges, which the consumers poll
+// for. The markers of a timed pause are auto-delete. They are first bound to themselves, and then
+// only to a timer queue, so the broker deletes them when that queue expires.
+//
+// Each step can be repeated, and an interruption leaves the queue paused indefinitely. Only an
+// interruption while setMarker replaces a marker can leave the queue unpaused.
 type Pause struct {
 	*broker.Client
 	Names    entry.Names
@@ -28,8 +30,9 @@ type Pause struct {
 
 // Set begins the pause, or changes its end.
 //
-// It starts over after a collision. A consumer's look deletes a mark that is not bound yet. If the
-// look meets the binding, RabbitMQ 4.3.6 can close our connection with an internal error.
+// Set retries after a race with another client. A consumer polls by deleting a marker "if unused",
+// which removes a marker that is not bound yet. If that delete coincides with our bind, RabbitMQ
+// 4.3.6 can close our connection with an internal error.
 func (p Pause) Set(ctx context.Context) error {
 	for end := time.Now().Add(10 * time.Second); ; {
 		err := p.Connected(ctx, func(s *session.Session) error { return p.set(ctx, s) })
@@ -43,7 +46,7 @@ func (p Pause) Set(ctx context.Context) error {
 
 func (p Pause) set(ctx context.Context, s *session.Session) error {
 	if p.For > 0 {
-		// Otherwise one operator could unbind the marks while another replaces the timer.
+		// Without the lock, one operator could unbind the markers while another replaces the timer.
 		if err := runStep(ctx, s, "declare queue "+p.Names.PauseLock(), p.lock); err != nil {
 			return err
 		}
@@ -54,7 +57,7 @@ func (p Pause) set(ctx context.Context, s *session.Session) error {
 		}
 	}
 	err := runStep(ctx, s, "declare exchange "+p.Names.PauseNote(), p.storeNote)
-	if p.For == 0 && errors.Is(err, session.ErrAccessRefused) { // permissions for the marks are enough for this pause
+	if p.For == 0 && errors.Is(err, session.ErrAccessRefused) { // an indefinite pause needs only the markers
 		p.Logger.WarnContext(ctx, "ladder: the queue is paused, but the operator's name and note were not stored", "error", err)
 		return nil
 	}
@@ -67,19 +70,19 @@ func (p Pause) set(ctx context.Context, s *session.Session) error {
 	return nil
 }
 
-// markers returns the marks in the order in which they are set.
+// markers returns the marker exchanges in the order in which they are set.
 func (p Pause) markers() []string {
 	return []string{string(p.Names.PauseHint()), string(p.Names.Paused())}
 }
 
-// lock declares a queue that only this connection can have, and that ends with it.
+// lock declares an exclusive queue. Closing the connection releases the lock.
 func (p Pause) lock(ch *amqp.Channel) error {
 	_, err := ch.QueueDeclare(p.Names.PauseLock(), false, false, true, false, amqp.Table{"x-queue-type": "classic"})
 	return err
 }
 
-// setMarker binds a mark to itself. The broker keeps the arguments of the first declaration, and does
-// not compare them, so the time stays that of the first pause.
+// setMarker declares a marker exchange and binds it to itself. The broker ignores the arguments of
+// a repeated declaration, so PausedSince remains the time of the first pause.
 func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string) error {
 	bind := func(ch *amqp.Channel) error { return ch.ExchangeBind(marker, "", marker, false, nil) }
 	since := timeArgument(entry.PausedSince, time.Now())
@@ -92,8 +95,9 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	if argument, _, _, _ := declare.Difference(err); argument != "auto_delete" {
 		return err
 	}
-	// The mark is of the other kind. A binding makes one that is auto-delete last, but a lasting one must
-	// be replaced. Those calls wait for no answer, so that it is missing as briefly as possible.
+	// The pause changes between timed and indefinite. The self-binding makes an auto-delete marker
+	// permanent, but a permanent marker must be replaced to become auto-delete. The replacement
+	// uses no-wait, so that the marker is missing as briefly as possible.
 	return runStep(ctx, s, "change the pause, which may have ended: declare exchange "+marker, func(ch *amqp.Channel) error {
 		if p.For > 0 {
 			if err := errors.Join(ch.ExchangeDelete(marker, false, true), ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)); err != nil {
@@ -104,8 +108,9 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	})
 }
 
-// storeNote declares the exchange that says who has paused, and why. Its only binding leads to the
-// mark, so the broker deletes it with that. Without a note, an existing exchange stays as it is.
+// storeNote stores By and Note in the arguments of an auto-delete exchange. Its only binding leads
+// to the marker, so it is deleted with the marker. If Note is "", an existing exchange is
+// unchanged.
 func (p Pause) storeNote(ch *amqp.Channel) error {
 	name := p.Names.PauseNote()
 	if p.Note != "" {
@@ -119,7 +124,7 @@ func (p Pause) storeNote(ch *amqp.Channel) error {
 	return ch.ExchangeBind(string(p.Names.Paused()), "", name, false, nil)
 }
 
-// startTimer replaces the timer, and then makes it the only binding of the marks.
+// startTimer replaces the timer queue, and then leaves the markers bound to that queue only.
 func (p Pause) startTimer(ch *amqp.Channel) error {
 	timer := p.Names.PauseTimer()
 	if _, err := ch.QueueDelete(timer, false, false, false); err != nil {
@@ -151,8 +156,8 @@ func Resume(ctx context.Context, client *broker.Client, names entry.Names) error
 				return err
 			}
 		}
-		// The pause has ended, even if this fails. The note is left only after an interrupted pause,
-		// and a timer that stays does no harm.
+		// Ignore errors, because the pause has ended already. The note's exchange still exists only
+		// if Set was interrupted, and a leftover timer queue is harmless.
 		_ = s.Do(ctx, func(ch *amqp.Channel) error {
 			_, err := ch.QueueDelete(names.PauseTimer(), false, false, false)
 			return errors.Join(err, ch.ExchangeDelete(names.PauseNote(), false, false))

@@ -10,8 +10,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// RemoveJournal deletes the journal of a ladder that was just removed, if it has one. The stream
-// goes first, because AMQP finds it by its exchange.
+// RemoveJournal deletes the journal of a ladder that was just removed, if it has one. It deletes
+// the exchange last, because a retry without the management API needs the exchange to find the
+// stream.
 func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	name, configured := []string{client.Ladder.JournalStream()}, client.Ladder.Config().Journal
 	switch exists, err := client.HasJournal(ctx); {
@@ -27,7 +28,7 @@ func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	return nil
 }
 
-// hasUnboundExchange tells whether the management API shows the exchange of a deleted stream.
+// hasUnboundExchange reports whether the management API shows the exchange of a deleted stream.
 func hasUnboundExchange(ctx context.Context, client *broker.Client) bool {
 	if client.Management == nil {
 		return false

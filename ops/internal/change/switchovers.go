@@ -19,46 +19,48 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Switchovers moves the destinations of many queues. A [switchover] waits for most of its time, so
-// many overlap, and they share their listings of the delivery exchange.
+// Switchovers runs a [switchover] for each of many queues, which moves the queue's bindings to or
+// from its entry queue. A switchover mostly sleeps, so many run concurrently, and they share
+// requests for the bindings of the delivery exchange.
 //
-// A consumer waits only ten seconds for a queue that is marked. Switchovers therefore take turns
-// for their calls, and only one new switchover stands in line with those that have begun. The slower
-// the broker is, the fewer queues are marked at a time.
+// A consumer waits only ten seconds for its queue's switchover, so each must finish quickly. A
+// semaphore therefore limits the calls to the broker, and only one new switchover at a time
+// competes for it with the running ones. The slower the broker is, the fewer switchovers run at
+// once.
 type Switchovers struct {
 	*broker.Client
 	On       *session.Session
-	Isolate  bool           // the direction
+	Isolate  bool           // true moves bindings to the entry queues, false moves them back
 	Progress func(done int) // is called after each queue
 
-	slots chan struct{} // has an element for each switchover that is not waiting
+	slots chan struct{} // semaphore; a switchover releases its slot while it sleeps or lists bindings
 
-	listMu          sync.Mutex   // is held during a listing, and guards its result
-	listingsStarted atomic.Int64 // how many have begun
+	listMu          sync.Mutex // is held during a request, and guards lastListing and listErr
+	listingsStarted atomic.Int64
 	lastListing     bindingsByTarget
 	listErr         error
 }
 
-// maxLoad limits the sum of the queues and their bindings in the switchovers that overlap.
+// maxLoad limits the total load of the running switchovers. The load of a switchover is 1 plus the
+// number of bindings that it moves.
 const maxLoad = 256
 
-// An switchResult is the end of a switchover.
 type switchResult struct {
 	queue           string
 	load            int
-	highConcurrency bool // more than broker.MaxConcurrency could overlap when it began
+	highConcurrency bool // more than broker.MaxConcurrency switchovers were allowed when this one began
 	err             error
 }
 
-// Run switches the queues, and returns how many it has begun. After an error or the end of ctx, it
-// begins no more. Those that have begun get ten more seconds when ctx ends.
+// Run switches the queues, and returns how many switchovers it has started. It starts no more after
+// an error or the end of ctx. Running switchovers get ten more seconds when ctx ends.
 func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, err error) {
 	all.slots = make(chan struct{}, broker.MaxConcurrency)
 	first, err := all.listBindings(ctx)
 	if err != nil {
 		return 0, err
 	}
-	// Consumers bind no destinations until a switchover has ended.
+	// Let running switchovers outlive ctx, because an unfinished one keeps consumers from binding.
 	finishing, cancel := context.WithCancel(deadline.Detach(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })
@@ -91,7 +93,7 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 			case o.err == nil:
 				done++
 				all.Progress(done)
-			case o.highConcurrency && isQueueLimitError(o.err): // each lock is a queue
+			case o.highConcurrency && isQueueLimitError(o.err): // each switchover declares a lock queue, so retry with fewer at once
 				waiting, highConcurrency = append(waiting, o.queue), false
 			default:
 				err, failed = cmp.Or(err, o.err), failed+1
@@ -104,13 +106,11 @@ func (all *Switchovers) Run(ctx context.Context, queues []string) (begun int, er
 	return len(queues) - len(waiting), err
 }
 
-// isQueueLimitError tells whether the broker has refused a queue because it allows no more.
 func isQueueLimitError(err error) bool {
 	refused, ok := broker.Refusal(err)
 	return ok && strings.Contains(refused.Reason, "queue limit")
 }
 
-// withSlotReleased calls f while another switchover has the caller's turn.
 func (all *Switchovers) withSlotReleased(f func()) {
 	<-all.slots
 	f()
@@ -122,7 +122,6 @@ func (all *Switchovers) sleep(ctx context.Context, d time.Duration) (err error) 
 	return err
 }
 
-// bindingsByTarget are the bindings of the delivery exchange, by the object that they lead to.
 type bindingsByTarget map[target][]management.Binding
 
 type target struct {
@@ -130,8 +129,9 @@ type target struct {
 	name string
 }
 
-// listBindings returns a listing that has begun after the call, so it shows the caller's changes. All
-// callers that wait for one listing share the next. They must not change it.
+// listBindings returns the bindings of the delivery exchange. The result is from a request that
+// started after the call, so it includes the caller's changes. Callers that arrive during one
+// request share the result of the next, and must not modify it.
 func (all *Switchovers) listBindings(ctx context.Context) (bindingsByTarget, error) {
 	before := all.listingsStarted.Load()
 	all.listMu.Lock()

@@ -17,8 +17,8 @@ type Exchange struct {
 	AutoDelete bool
 }
 
-// Lacking returns the objects that the file uses but does not define: the internal exchanges of
-// ladders, and the other objects that have bindings.
+// Missing returns the objects that the file refers to but does not define. internal has the
+// internal exchanges of ladders, and others has all other undefined objects that occur in bindings.
 func (f *File) Lacking() (internal []Exchange, others []Reference) {
 	seen := map[Reference]bool{}
 	for i, r := range slices.Concat(f.missingInBindings, f.missingInArguments) {
@@ -27,7 +27,8 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 		}
 		seen[r] = true
 		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
-			// The marks of a pause for a time are auto-delete.
+			// An exchange that marks a queue as paused is auto-delete if the pause has a timer
+			// queue.
 			timer, isMark := entry.TimerOfMark(r.Name)
 			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
 		} else if i < len(f.missingInBindings) {
@@ -38,11 +39,12 @@ func (f *File) Lacking() (internal []Exchange, others []Reference) {
 }
 
 var (
-	// ownObject matches the name of a ladder of this library's format, and a dot.
+	// ownObject matches the part such as ".25x1s." in the object names of this library's ladders.
 	ownObject = regexp.MustCompile(broker.SizePattern)
-	// foreignUnroutable matches the exchange of a parking policy.
+	// foreignUnroutable matches the alternate exchange that we add to NServiceBus and Celery
+	// ladders.
 	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
-	// foreignPause matches the marks of a pause in a ladder of another format.
+	// foreignPause matches the exchanges that mark a queue as paused in those ladders.
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 

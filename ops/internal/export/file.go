@@ -1,6 +1,6 @@
-// Package export reads the definitions that RabbitMQ exports, finds the exchanges of ladders that
-// they lack, and adds them. It drops the bindings of transient objects that they lack. It does no
-// I/O.
+// Package export repairs a definitions file that RabbitMQ exported. It adds the internal exchanges
+// of ladders, which RabbitMQ omits, and drops bindings to transient objects that are not in the
+// file. It does no I/O.
 package export
 
 import (
@@ -25,13 +25,13 @@ type File struct {
 
 	text               []byte
 	defined            map[Reference]bool
-	missingInBindings  []Reference // ends of bindings that are not defined
-	missingInArguments []Reference // exchanges in arguments
+	missingInBindings  []Reference // undefined sources and destinations of bindings
+	missingInArguments []Reference // alternate and dead-letter exchanges that were undefined when seen
 	exchangesEnd       int         // offset of the bracket that closes the exchanges
-	cuts               []span      // the bindings of Dropped, and transient parameters
+	cuts               []span      // text to remove: the bindings of Dropped, and transient parameters
 }
 
-// A span is a part of the text.
+// A span is a range of byte offsets in File.text.
 type span struct{ from, to int }
 
 // Parse reads an export in UTF-8 or UTF-16.
@@ -61,8 +61,9 @@ func Parse(file []byte) (*File, error) {
 	)
 }
 
-// objectVisitor returns a function that notes an object, and the exchange that its argument names. That
-// of an entry has no binding if the consumer's queue was deleted, but must still park its messages.
+// objectVisitor returns a function that records an object as defined, and records the exchange that
+// the given argument names. Bindings alone would miss some exchanges: an entry queue's dead-letter
+// exchange has none once the consumer's queue is deleted, but is still needed to park messages.
 func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(object, span) {
 	return func(o object, _ span) {
 		f.defined[Reference{kind, o.VHost, o.Name}] = true
@@ -72,7 +73,8 @@ func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(ob
 	}
 }
 
-// bindingVisitor returns a function that notes the ends of a binding that are not defined.
+// bindingVisitor returns a function that records a binding's undefined source and destination. If
+// one of these is transient, the function cuts the binding instead.
 func (f *File) bindingVisitor() func(binding, span) {
 	dropped, bound := map[Reference]bool{}, map[Reference]bool{}
 	return func(b binding, at span) {
@@ -93,8 +95,9 @@ func (f *File) bindingVisitor() func(binding, span) {
 	}
 }
 
-// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange, which each
-// check for a pause asks it to do. A broker that has it ignores declarations of that exchange.
+// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange. Exports can
+// contain it because consumers poll for a pause with exchange.delete. A broker that imports the
+// parameter ignores declarations of that exchange.
 func (f *File) dropTransient(p parameter, at span) {
 	if p.Component == "exchange-delete-in-progress" {
 		f.cuts = append(f.cuts, at)
@@ -103,8 +106,8 @@ func (f *File) dropTransient(p parameter, at span) {
 
 func (f *File) lacks(r Reference) bool { return !r.isBuiltIn() && !f.defined[r] }
 
-// With returns the indented text with more exchanges, which it encodes as JSON, and without the
-// bindings of Dropped and transient parameters.
+// WithExchanges returns the file as indented JSON with the exchanges added. It omits the bindings
+// of Dropped, and transient parameters.
 func (f *File) With(exchanges []any) ([]byte, error) {
 	var added []byte
 	for _, exchange := range exchanges {

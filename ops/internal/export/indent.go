@@ -1,7 +1,7 @@
 package export
 
-// indent joins pieces of JSON, and formats them as json.Indent does. It ignores commas that separate
-// nothing, so the pieces can leave out elements of a list. No piece may end within a string.
+// indent joins pieces of JSON, and formats them as json.Indent does. It drops stray commas, so the
+// caller can cut elements out of a list. No piece may end within a string.
 //
 // json.Indent would need the joined pieces, which are another copy of a large file.
 func indent(pieces [][]byte) []byte {
@@ -14,7 +14,7 @@ func indent(pieces [][]byte) []byte {
 
 func format(pieces [][]byte, write func([]byte)) {
 	line, comma, colon := []byte("\n"), []byte(","), []byte(": ")
-	var opened, separated bool // since the last token
+	var opened, separated bool // whether the previous token was an opening bracket, or a comma
 	for _, text := range pieces {
 		for len(text) > 0 {
 			token := text[:tokenSize(text)]

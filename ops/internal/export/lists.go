@@ -8,15 +8,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// valueSpans finds the values of a valid JSON object, by key. A json.Decoder would copy each of them.
+// valueSpans locates the values of a valid JSON object, by key. A json.Decoder would copy them.
 func valueSpans(text []byte) map[string]span {
 	values := map[string]span{}
-	member, colon, depth := 0, 0, 0 // the offsets are those of the current member
+	member, colon, depth := 0, 0, 0 // member and colon are the offsets of the current key and its colon
 	for at := 0; at < len(text); at += tokenSize(text[at:]) {
 		c := text[at]
 		if depth == 1 && (c == ',' || c == '}') && colon > member {
 			var key string
-			_ = json.Unmarshal(text[member:colon], &key) // it is valid
+			_ = json.Unmarshal(text[member:colon], &key) // the caller has validated the JSON
 			value := text[colon+1 : at]
 			from := at - len(bytes.TrimLeft(value, " \t\r\n"))
 			values[key] = span{from, from + len(bytes.TrimSpace(value))}
@@ -36,8 +36,8 @@ func valueSpans(text []byte) map[string]span {
 	return values
 }
 
-// decodeEach decodes the elements of a list one by one. It calls f with each, and with its place in the
-// text, which can include the comma before it. The list can be missing or null.
+// decodeEach calls f with each element of a JSON array and its span, which can include the
+// preceding comma. The array can be missing or null.
 func decodeEach[T object | binding | parameter](text []byte, list span, f func(T, span)) error {
 	d := json.NewDecoder(bytes.NewReader(text[list.from:list.to]))
 	if first, _ := d.Token(); first == nil {

@@ -13,16 +13,17 @@ import (
 const anyLadder = `(` + broker.SizePattern + `|^nsb\.v2\.|(^|_)celery_delayed\.)`
 
 var (
-	// An echo's queue is exclusive, so no export has it. RabbitMQ lists bindings last, so an export
-	// can also lack the others if they were declared meanwhile. Locks and probes have no bindings.
+	// These patterns match the library's short-lived objects that have bindings. "echo-" queues are
+	// exclusive, so they are never exported. The others are missing if they were declared during
+	// the export, because RabbitMQ lists the bindings last.
 	transientQueue    = regexp.MustCompile(anyLadder + `(echo-[A-Z2-7]+$|canary-)`)
 	transientExchange = regexp.MustCompile(anyLadder + `(` + regexp.QuoteMeta(wire.ReplayInfix[1:]) + `|pause-note[.-])`)
 
 	anyDelivery = regexp.MustCompile(`(` + broker.SizePattern + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
 )
 
-// isTransient tells whether a restored broker has no use for one end of a binding. That includes a
-// queue that the broker has named, because no program can declare it again.
+// isTransient reports whether end, the source or destination of b, is useless on a restored broker.
+// That includes a server-named queue, because no program can declare it again.
 func isTransient(end Reference, b binding) bool {
 	if end.kind == ladder.ToExchange {
 		return transientExchange.MatchString(end.Name)

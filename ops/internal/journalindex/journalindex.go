@@ -1,4 +1,5 @@
-// Package journalindex keeps the notes of a journal in little memory, and finds the retries that wait.
+// Package journalindex is a compact in-memory copy of a journal. A journal is a stream of notes,
+// written in batches, that record retries, failures and operators' actions.
 package journalindex
 
 import (
@@ -10,45 +11,44 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// A Index takes the batches of a stream in order. Its zero value is empty.
+// An Index stores the batches of a journal, which must be added in order. Its zero value is empty.
 type Index struct {
 	view    View
 	encoder encoder
 	writers map[string]lastBatch
 }
 
-// lastBatch is the last batch of a writer.
+// lastBatch has the sequence number and the stream offset of a writer's latest batch.
 type lastBatch struct{ number, offset int64 }
 
-// A View is what a notebook had at one time. Later batches do not change it.
+// A View is a snapshot of an Index. Later batches do not change it.
 type View struct {
-	// Events has the last note of each hold and action, by its Ref.
+	// Events has the latest note of each event, by its Ref.
 	Events map[string]Event
-	// Gaps say where notes are lacking.
-	Gaps []Gap
+	Gaps   []Gap
 
-	minOffset int64 // the first offset that counts
+	minOffset int64 // notes before this stream offset have been trimmed
 	pages     []page
 }
 
-// An Event is a note that is not about a message.
+// An Event is a note about an operator's action, or about a consumer that holds back.
 type Event struct {
 	journal.Note
 	Program string
-	// Offset is that of its batch.
+	// Offset is the stream offset of the note's batch.
 	Offset int64
 }
 
 // maxEvents limits the memory that forged notes can take.
 const maxEvents = 100_000
 
-// A Gap is notes that a writer has dropped, or that were not understood.
+// A Gap counts the notes that a writer has dropped, or that were skipped when a batch was read.
 type Gap struct {
 	Dropped, Skipped int
 	offset           int64
 }
 
-// Add adds a batch, unless it repeats one.
+// Add adds a batch, unless it is a duplicate.
 func (x *Index) Add(batch *journal.Batch) {
 	if h := batch.Header; h.Writer != "" {
 		if x.writers == nil {
@@ -79,7 +79,7 @@ func (x *Index) Add(batch *journal.Batch) {
 	}
 }
 
-// addEvent returns false if there are too many.
+// addEvent stores e. It returns false if that would exceed maxEvents.
 func (v *View) addEvent(e Event) bool {
 	if _, known := v.Events[e.Ref]; !known && len(v.Events) == maxEvents {
 		return false
@@ -91,7 +91,7 @@ func (v *View) addEvent(e Event) bool {
 	return true
 }
 
-// Forget drops the notes before an offset, as the stream has.
+// TrimBefore drops the notes before a stream offset, to follow the stream's retention.
 func (x *Index) Forget(offset int64) {
 	v := &x.view
 	if offset <= v.minOffset {
@@ -104,19 +104,19 @@ func (x *Index) Forget(offset int64) {
 	maps.DeleteFunc(x.writers, func(_ string, w lastBatch) bool { return w.offset < offset })
 }
 
-// without returns a copy, because views share the list.
+// without is like slices.DeleteFunc, but works on a copy because views share the list.
 func without[T any](list []T, old func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(list), old)
 }
 
-// View returns what the notebook has now.
+// View returns a snapshot of the index.
 func (x *Index) View() *View {
 	v := x.view
 	v.pages, v.Events = slices.Clone(v.pages), maps.Clone(v.Events)
 	return &v
 }
 
-// capacity returns at least the number of notes about messages.
+// capacity returns an upper bound of the number of notes about messages.
 func (v *View) capacity() int { return len(v.pages) * notesPerPage }
 
 // All yields the notes about messages in the order of the stream. It reuses the Entry.
@@ -136,7 +136,8 @@ func (v *View) All() iter.Seq[*Entry] {
 	}
 }
 
-// Sorted yields some of the notes by a time. Equal times keep their order. It reuses the Entry.
+// Sorted yields entries in the order of the given time, and in stream order for equal times. It
+// reuses the Entry.
 func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Seq[*Entry] {
 	type found struct {
 		time int64
@@ -145,7 +146,7 @@ func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Se
 	return func(yield func(*Entry) bool) {
 		var list []found
 		for e := range entries {
-			if len(list) == notesPerPage { // growing step by step would take several times the memory
+			if len(list) == notesPerPage { // allocate once: repeated growth would take several times the memory
 				list = slices.Grow(list, v.capacity()-len(list))
 			}
 			list = append(list, found{time(e), e.position})

@@ -9,21 +9,20 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/cause"
 )
 
-// notesPerPage is the number of notes on a full page.
 const notesPerPage = 1 << 13
 
-// A page has notes about messages, in about 60 bytes each. Its tables have the texts that many
-// notes share. It only grows, so a copy of it stays valid.
+// A page stores journal notes about messages, encoded in about 60 bytes each. Strings that many
+// notes share are stored once, in sources and groups. A page is append-only, so copies stay valid.
 type page struct {
-	firstOffset, lastOffset int64 // offsets
-	baseTime                int64 // the time that the others are relative to
-	notes, waitEnds         int   // all, and those that end a wait
+	firstOffset, lastOffset int64 // in the stream
+	baseTime                int64 // the times of the notes are stored relative to this
+	notes, waitEnds         int   // how many notes there are, and how many of them end the wait for a retry
 	data                    []byte
 	sources                 []Source
 	groups                  []reasonGroup
 }
 
-// A Source is what many notes have in common.
+// A Source has the fields of a [journal.Note] and its batch header that many notes have in common.
 type Source struct {
 	Kind                            journal.Kind
 	Again                           bool
@@ -31,10 +30,11 @@ type Source struct {
 	Slack                           float64
 }
 
-// A reasonGroup is the reasons with one cause. A note stores only how its own differs from the example.
+// A reasonGroup stands for error texts that differ only in details such as IDs. cause is the text
+// without these details. A note stores only how its text differs from example.
 type reasonGroup struct{ cause, example string }
 
-// A encoder writes the last page.
+// An encoder appends notes to the last page. Its maps have indexes into that page's slices.
 type encoder struct {
 	sources map[Source]int
 	groups  map[string]int // by cause
@@ -80,11 +80,11 @@ func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 	}
 	p.data = append(append(p.data, n.ID...), middle...)
 	if p.notes == notesPerPage {
-		p.data = slices.Clone(p.data) // without spare room
+		p.data = slices.Clone(p.data) // free the unused capacity
 	}
 }
 
-// commonAffixes returns how many bytes two texts share at their beginning, and then at their end.
+// commonAffixes returns the lengths of the common prefix and the common suffix, without overlap.
 func commonAffixes(a, b string) (head, tail int) {
 	limit := min(len(a), len(b))
 	for head < limit && a[head] == b[head] {
@@ -96,25 +96,26 @@ func commonAffixes(a, b string) (head, tail int) {
 	return head, tail
 }
 
-// An Entry is a note about a message. Instants are milliseconds since 1970, or 0.
+// An Entry is a decoded note about a message. Times are Unix milliseconds, or 0 if unset.
 type Entry struct {
 	*Source
 	Time, Due, Next int64
 	Attempt         int
 	ID              []byte // must not be changed
 
-	index                int // among all of a View, in All
-	position             position
-	offset               int64
-	group                *reasonGroup
+	index    int // sequence number in the View; set only by View.All
+	position position
+	offset   int64
+	group    *reasonGroup
+	// The reason consists of a prefix of group.example, middle, and a suffix of group.example.
 	prefixLen, suffixLen int
 	middle               []byte
 }
 
-// A position is where a note begins.
+// A position locates a note by the index of its page and its first byte in page.data.
 type position struct{ page, start int32 }
 
-// Reason returns the error of an attempt, or the note of an operator.
+// Reason returns the error of an attempt, or the comment of an operator.
 func (e *Entry) Reason() string {
 	example := e.group.example
 	if e.prefixLen == len(example) && len(e.middle) == 0 {
@@ -123,10 +124,10 @@ func (e *Entry) Reason() string {
 	return example[:e.prefixLen] + string(e.middle) + example[len(example)-e.suffixLen:]
 }
 
-// Cause returns the reason without what differs between messages.
+// Cause returns the reason without the details that differ between messages, such as IDs.
 func (e *Entry) Cause() string { return e.group.cause }
 
-// read fills in the note that begins at a byte, and returns where the next one does.
+// read decodes the note at p.data[at:] into e, and returns where the next note starts.
 func (p *page) read(e *Entry, at int) (next int) {
 	var v [11]int64
 	for i := range v {

@@ -7,14 +7,14 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// Waiting yields the notes of the retries that no other note has ended, in the order of the stream.
+// Waiting yields the journal notes of the retries that are still waiting, in stream order.
 //
-// Replicas send their notes in any order, and their clocks differ. So a note names the wait that it
-// ends by its due time, and Waiting only pairs beginnings and ends. That is also right for messages
-// with the same identifier.
+// A wait begins with a note that schedules a retry for the time Next. It ends with the note of that
+// retry, whose Due is the same time. Waiting pairs notes by this time, because consumers send their
+// notes in any order and their clocks differ. That also works for messages with the same ID.
 //
-// If a note is lost, one wait has no end, and the end of the next has no beginning. So an end without
-// a beginning also ends the earlier waits of its message, if those were due before now.
+// If a note is lost, one wait has no end and the next has no beginning. So an unpaired end also
+// ends the earlier waits of its message, if they were due before now.
 func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		h := hasher{maphash.MakeSeed()}
@@ -42,7 +42,7 @@ func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 	}
 }
 
-// countWaitEnds counts the notes that end each wait.
+// countWaitEnds counts the notes that end a wait, by waitKey.
 func (v *View) countWaitEnds(h hasher) map[uint64]int32 {
 	count := 0
 	for _, p := range v.pages {
@@ -57,7 +57,7 @@ func (v *View) countWaitEnds(h hasher) map[uint64]int32 {
 	return ends
 }
 
-// latestEndByMessage returns the time of each message's last note among those that end one of these waits.
+// latestEndByMessage returns, by messageKey, the time of the latest note that ends a wait in ends.
 func (v *View) latestEndByMessage(ends map[uint64]int32, h hasher) map[uint64]int64 {
 	latest := map[uint64]int64{}
 	if len(ends) == 0 {
@@ -71,7 +71,8 @@ func (v *View) latestEndByMessage(ends map[uint64]int32, h hasher) map[uint64]in
 	return latest
 }
 
-// hasher stand for messages and waits. Among a million, two are equal once in 30 million readings.
+// A hasher makes 64-bit map keys for messages and waits. With a million keys, about one call of
+// Waiting in 30 million has a collision.
 type hasher struct{ seed maphash.Seed }
 
 func (h hasher) messageKey(e *Entry) uint64 {

@@ -13,44 +13,46 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// This file tells the messages that were in a queue at the beginning from newcomers. Counting is not
-// enough, because a newcomer overtakes messages of a lower priority.
+// This file separates the messages that were in the queue when reading began from new arrivals.
+// Counting up to the initial length is not enough, because a new message with a higher priority
+// overtakes old ones.
 //
-// A message is set aside if its headers say that it arrived later, or if it looks like one that the
-// reader has sent away. Clocks differ and messages can have twins, so the count checks that in both
-// directions. If the queue ends too early, the reader recalls messages that it has set aside. If a
-// newcomer may have been counted, it reads on.
+// The reader skips a message if its headers show a later arrival, or if it looks like a message
+// that was just republished. Both tests can be wrong, because clocks differ and messages can be
+// identical, so the initial length serves as a check. If the queue runs out too early, the reader
+// requeues skipped messages and reads them after all. If it may have counted a new arrival, it
+// reads beyond the length.
 
-// arrivalFilter is a reader's state towards messages that arrive while it reads.
+// An arrivalFilter is the state with which a Reader recognizes new arrivals.
 type arrivalFilter struct {
-	Due bool // the queue gets only messages that are due, unlike a level
+	Due bool // messages enter the queue only once they are due, which is not true of a level
 
 	began         time.Time
-	republished   map[uint64]bool // by identity
+	republished   map[uint64]bool // by fingerprint
 	skipped       []skippedMessage
-	requeued      map[uint64]int // by identity; nil before the recall
-	lastRequeueAt time.Time      // when a recalled message was last put back or read
+	requeued      map[uint64]int // outstanding redeliveries, by fingerprint; nil before requeueSkipped
+	lastRequeueAt time.Time      // when a skipped message was last requeued or redelivered
 	sawPriority   bool           // a counted message had a priority
-	maxPriority   uint8          // the highest priority that was counted
+	maxPriority   uint8          // among the counted messages
 }
 
-// A skippedMessage is a message that was set aside.
+// A skippedMessage seems to be a new arrival.
 type skippedMessage struct {
 	tag, fingerprint uint64
 	arrived          time.Time
-	certain          bool // both signs agree
+	certain          bool // it both arrived late and looks like a republished message
 }
 
 const (
 	// defaultPriority is how quorum queues rank a message without a priority, from RabbitMQ 4.3.
 	defaultPriority = 4
-	// clockTolerance is how far in the future a time can be and still tell about an arrival.
+	// clockTolerance allows for clock skew. Arrival times further in the future are ignored.
 	clockTolerance = 2 * time.Second
-	// redeliveryTimeout is how long the reader waits for the next recalled message.
+	// redeliveryTimeout is how long the reader waits for the next message that it has requeued.
 	redeliveryTimeout = 2 * time.Second
 )
 
-// Sent notes that a message was republished, so that the reader does not take it again.
+// MarkRepublished records a republished message, so that the reader skips it if it comes back.
 func (r *Reader) Sent(raw amqp.Delivery) {
 	if r.republished == nil {
 		r.republished = map[uint64]bool{}
@@ -58,18 +60,19 @@ func (r *Reader) Sent(raw amqp.Delivery) {
 	r.republished[fingerprint(raw)] = true
 }
 
-// admit counts a message and returns true, or sets it aside.
+// admit counts a message and returns true, or skips it as a new arrival.
 func (r *Reader) admit(raw amqp.Delivery) bool {
 	s := skippedMessage{tag: raw.DeliveryTag, arrived: r.earliestArrival(raw)}
 	late := s.arrived.After(r.began) && time.Until(s.arrived) < clockTolerance
-	// Beyond the count, only a message that another has overtaken can be from the beginning.
+	// Beyond the initial length, a message can be old only if a higher priority has overtaken it.
 	surplus := r.remaining <= 0 && raw.Priority >= r.maxPriority
 	if late || surplus || r.republished != nil || r.requeued != nil {
 		s.fingerprint = fingerprint(raw)
 	}
-	// A message that looks like one already sent has either come back or is a second copy. One that
-	// came back is at the end of the queue, unless a priority has moved it ahead. Before RabbitMQ 4.3,
-	// a message without a priority is therefore taken as a copy, unless the count is in doubt.
+	// A message that looks like a republished one has either come back or is an old duplicate. A
+	// message that came back is at the end of the queue, unless a priority has moved it ahead. So
+	// before RabbitMQ 4.3, one without a priority counts as a duplicate, unless the count is in
+	// doubt.
 	back := r.republished[s.fingerprint] && (raw.Priority > 0 || r.countInDoubt() || !version.Before(r.Session.Version(), 4, 3, 0))
 	switch {
 	case r.requeued[s.fingerprint] > 0 && raw.Redelivered:
@@ -88,9 +91,9 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	return true
 }
 
-// earliestArrival returns the earliest time at which a message can have entered the queue. That is the
-// latest of the times in its headers: its last failure, its last hop and, if Due is set, its due
-// time.
+// earliestArrival returns the earliest time at which a message can have entered the queue. That is
+// the latest time in its headers: its last failure, its last dead-lettering and, with
+// OnlyDueMessages, its due time.
 func (r *Reader) earliestArrival(raw amqp.Delivery) time.Time {
 	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
 	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.Due {
@@ -104,7 +107,7 @@ func (r *Reader) earliestArrival(raw amqp.Delivery) time.Time {
 
 var seed = maphash.MakeSeed()
 
-// fingerprint returns a hash of the parts of a message that a round through its consumer leaves alone.
+// fingerprint hashes the parts of a message that stay the same when it is replayed and fails again.
 func fingerprint(raw amqp.Delivery) uint64 {
 	return maphash.Comparable(seed, struct {
 		id, correlation string
@@ -112,17 +115,17 @@ func fingerprint(raw amqp.Delivery) uint64 {
 	}{wire.PublishedID(&raw), raw.CorrelationId, maphash.Bytes(seed, raw.Body)})
 }
 
-// mayHaveMissed reports whether unrecognized newcomers can have used up the count. Each of them
-// stands for one missed message, which bounds the search.
+// mayHaveMissed reports whether new arrivals may have been counted in place of old messages. At
+// most Length messages can be missed that way, so the reader reads at most that many more.
 func (r *Reader) mayHaveMissed() bool {
 	return r.sawPriority && r.Most == 0 && -r.remaining < r.Length
 }
 
-// countInDoubt reports whether the count does not say how many messages must still be read.
+// countInDoubt reports whether r.remaining may differ from the number of messages left to fetch.
 func (r *Reader) countInDoubt() bool { return len(r.skipped) > 0 || r.remaining <= 0 }
 
-// requeueSkipped puts back as many suspects as are missing at the end of the queue, the oldest first. It
-// does so once.
+// requeueSkipped is called when the queue runs out too early. It requeues up to r.remaining skipped
+// messages, the oldest first, so that they are read again. It does so only once.
 func (r *Reader) requeueSkipped() error {
 	if r.requeued != nil || len(r.skipped) == 0 {
 		return nil
@@ -142,7 +145,7 @@ func (r *Reader) requeueSkipped() error {
 	return nil
 }
 
-// awaitsRedelivery reports whether recalled messages can still be on their way.
+// awaitsRedelivery reports whether messages from requeueSkipped can still arrive.
 func (r *Reader) awaitsRedelivery() bool {
 	for _, n := range r.requeued {
 		if n > 0 {

@@ -13,16 +13,17 @@ type Broker struct {
 	VHost   string
 	Version string
 	Cluster string
-	Flags   map[string]string // nil if unknown
+	Flags   map[string]string // state by name; nil if unknown
 	Alarms  []management.Alarm
-	Up      []string // nodes that run
-	Down    []string // nodes that do not run
+	Up      []string
+	Down    []string
 	// Started is when the node with the longest uptime started, or zero if unknown.
 	Started time.Time
-	// Waited is true if a message still waits that was published before Started. Only a caller that
-	// reads messages can set it.
+	// MessageSurvivedRestart is true if a waiting message was published before Started. This
+	// package reads no messages, so the caller sets the field.
 	Waited bool
-	// If statisticsOff is true, totals has the numbers that the queues themselves gave.
+	// statisticsOff is true if the broker collects no statistics. totals then has the message
+	// counts that the queues report directly, by queue name.
 	statisticsOff bool
 	totals        map[string]management.Queue
 }

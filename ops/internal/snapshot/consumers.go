@@ -14,12 +14,12 @@ import (
 
 // Consumers describes the users' queues.
 type Consumers struct {
-	Queues []management.Queue // those that are bound or paused; nil without the management API
+	Queues []management.Queue // bound to the ladder, or paused; nil without the management API
 	Paused map[entry.Names]Pause
 }
 
-// readConsumerQueues reads the users' queues that are bound or paused. It makes two listings at
-// most, however many there are.
+// readConsumerQueues reads the users' queues that are bound or paused. It makes at most two list
+// requests, however many queues there are.
 func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	paused, err := listPauses(ctx, client, s)
 	if err != nil {
@@ -54,8 +54,8 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 	return nil
 }
 
-// boundQueueNames returns the users' queues that the delivery exchange leads to. A name is "" if only
-// its hash is known.
+// boundQueueNames returns the users' queues that the delivery exchange routes to. A name is "" if
+// the binding leads to an entry queue whose name contains only a hash of the user's queue name.
 func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
 	for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {
@@ -70,8 +70,8 @@ func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string 
 	return bound
 }
 
-// findQueues returns the wanted queues that exist, and maybe others. It lists those that the
-// snapshot lacks.
+// findQueues returns the wanted queues that exist, and possibly others. It asks the management API
+// only for queues that are not in the snapshot yet.
 func findQueues(ctx context.Context, client *broker.Client, s *Snapshot, wanted map[entry.Names]string) (map[entry.Names]management.Queue, error) {
 	found := map[entry.Names]management.Queue{}
 	var unlisted []string
@@ -81,7 +81,8 @@ func findQueues(ctx context.Context, client *broker.Client, s *Snapshot, wanted 
 		} else if names.Target() != "" {
 			unlisted = append(unlisted, regexp.QuoteMeta(name)+"$")
 		} else {
-			unlisted = append(unlisted, ".") // the broker cannot match a hash, nor every unusual name
+			// Only a hash of the name is known, or the name has unusual characters, so list all.
+			unlisted = append(unlisted, ".")
 		}
 	}
 	if len(unlisted) == 0 {

@@ -9,27 +9,27 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// DeadLetterRoutes describes the consumers' queues that dead-letter a message with its own routing
-// keys.
+// DeadLetterRoutes describes the consumers' queues that dead-letter messages without changing their
+// routing keys, and the dead-letter exchanges of these queues.
 type DeadLetterRoutes struct {
 	Queues    map[string]KeyedQueue         // by name
 	Exchanges map[string]DeadLetterExchange // by name
 }
 
-// A KeyedQueue has a dead-letter exchange, but no dead-letter routing key.
+// A DeadLetteringQueue has a dead-letter exchange, but no dead-letter routing key.
 type KeyedQueue struct {
 	Exchange string
-	Sources  []management.Binding // those that lead to the queue
+	Sources  []management.Binding // the bindings that lead to the queue
 }
 
-// A DeadLetterExchange has no Type if it is missing.
+// A DeadLetterExchange is an exchange with its outgoing bindings. Type is "" if it does not exist.
 type DeadLetterExchange struct {
 	management.Exchange
 	Bindings []management.Binding
 }
 
-// readDeadLetterRoutes reads the bindings around the queues that get retries. It needs the
-// policies.
+// readDeadLetterRoutes fills s.DeadLetterRoutes for the queues that are bound for retries. The
+// policies must have been read before.
 func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	routes := DeadLetterRoutes{Queues: map[string]KeyedQueue{}, Exchanges: map[string]DeadLetterExchange{}}
 	var mu sync.Mutex

@@ -15,25 +15,25 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// DeadLetters is the evidence about due messages that do not leave their queue.
-// [Snapshot.JudgeDeadLetters] weighs it.
+// DeadLetters describes expired messages that are still in their quorum queue, because no target
+// has confirmed them yet. [Snapshot.StuckDeadLetters] decides which of them are stuck.
 type DeadLetters struct {
-	// History has the past of the levels with dead letters or unacknowledged messages.
+	// History has the recent counts of each level with dead letters or unacknowledged messages.
 	History map[string]history
-	Crashed []string // nodes whose dead-letter workers have ended
+	Crashed []string // nodes whose dead-letter workers have crashed
 
-	// Queues without a history are sampled instead. The results are by queue.
+	// sampleDeadLetters fills the following maps, by queue name, for queues without a history.
 
-	Stuck            map[string]int64 // dead letters that stayed the same
-	MaybeStuck       map[string]int64 // dead letters whose number did not fall while more became due
-	workerStayedFull map[string]bool  // the queue had at least Blocking dead letters, and no fewer in the last sample
+	Stuck            map[string]int64 // number of dead letters, if it was the same in all samples
+	MaybeStuck       map[string]int64 // number of dead letters, if it never fell but the queue may just be busy
+	workerStayedFull map[string]bool  // at least WorkerPrefetch dead letters in the first sample, and no fewer in the last
 }
 
-// Blocking is how many unconfirmed messages stop a dead-letter worker: RabbitMQ's
+// WorkerPrefetch is how many unconfirmed messages stop a dead-letter worker: RabbitMQ's
 // dead_letter_worker_consumer_prefetch.
 const Blocking = 32
 
-// queuesWithDeadLetters returns the levels, holding queues and entries that run and have dead letters.
+// queuesWithDeadLetters returns the available level, holding and entry queues with dead letters.
 func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	names := slices.Concat(broker.LevelsOf(l), s.Holding.Queues)
 	for _, e := range s.Occupied() {
@@ -42,7 +42,7 @@ func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return OrZero(s.Queue[name].DeadLettering) == 0 || s.IsStopped(name) })
 }
 
-// readLevelHistories reads the history of the levels that have other than ready messages.
+// readLevelHistories fills s.DeadLetters.History.
 func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	var mu sync.Mutex
 	var calls []func() error
@@ -66,13 +66,14 @@ func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot)
 	return broker.Concurrently(calls)
 }
 
-// findCrashedWorkers finds the nodes that have dead letters, but no workers for them. Without an
-// answer, the dead letters are reported later and without their cause.
+// findCrashedWorkers finds the nodes that have dead letters but no dead-letter workers. It ignores
+// a failed request: the stuck messages are then detected later, and reported without their cause.
 func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
-		// The question is expensive, so skip levels whose messages visibly leave.
+		// Asking a node for its workers is expensive, so skip levels whose dead letters are
+		// draining.
 		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.Down, node) && s.DeadLetters.History[name].Last(2*HistoryStep).peaks == 0 {
 			nodes[node] = true
 		}
@@ -87,8 +88,9 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	return context.Cause(ctx)
 }
 
-// needsSamples tells whether a queue's dead letters have no history, and are worth waiting for. A
-// busy queue always has a few.
+// needsSamples reports whether q has no usable history and looks suspicious enough to spend seconds
+// on sampling it. A few dead letters are normal in a busy queue. targetRefuses is true if a queue
+// that the levels deliver to is full or down.
 func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	names, isEntry := entry.Parse(q.Name)
 	switch many := q.Held() >= Blocking; {
@@ -97,7 +99,7 @@ func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	case isEntry:
 		return s.Broker.statisticsOff && many && !s.IsStuck(names)
 	case many && targetRefuses:
-		return false // that is evidence enough
+		return false // the dead letters count as stuck without sampling
 	case s.Broker.statisticsOff:
 		return many || targetRefuses
 	default:
@@ -114,7 +116,8 @@ const (
 	sampleCount    = 3
 )
 
-// sampleDeadLetters watches the queues that need it. The snapshot keeps the last sample.
+// sampleDeadLetters reads suspicious queues several times, to see whether their dead letters drain.
+// The snapshot keeps the last sample.
 func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	refusing, _ := s.Suspects(client.Ladder)
 	seen, before := map[string][]deadLetterSample{}, maps.Clone(s.Queue)
@@ -151,16 +154,17 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 	return nil
 }
 
-// A deadLetterSample is a sample of a queue: the number and size of its dead letters, its length, and when
-// its next delayed message is due.
+// A deadLetterSample has the number and size of a queue's dead letters, the queue's length, and the
+// due time of its next delayed message.
 type deadLetterSample struct{ count, bytes, queueLength, nextDue int64 }
 
 func sampleOf(q management.Queue) deadLetterSample {
 	return deadLetterSample{OrZero(q.DeadLettering), OrZero(q.DeadLetteringBytes), OrZero(q.Messages), OrZero(q.NextDelayed)}
 }
 
-// classifySamples notes dead letters that are stuck, or may be. A busy holding queue can show the same
-// number by chance, and long delays keep it from becoming shorter.
+// classifySamples records a queue as Stuck or MaybeStuck if its dead letters did not drain. A
+// holding queue whose next due time advances is at most MaybeStuck: it can show the same count by
+// chance, and messages with long delays keep it from becoming shorter.
 func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
 	first, last, busy := counts[0], counts[len(counts)-1], true
 	s.DeadLetters.workerStayedFull[queue] = Blocking <= first.count && first.count <= last.count

@@ -11,10 +11,11 @@ import (
 // DeadLetterTargets describes the queues that consumers' queues dead-letter into by name, through
 // the default exchange.
 type DeadLetterTargets struct {
-	Missing map[string]string // by consumer's queue
+	Missing map[string]string // maps a consumer's queue to its target, if the target does not exist
 }
 
-// readDeadLetterTargets needs the policies, the failed queues and the consumers' queues.
+// readDeadLetterTargets fills s.DeadLetterTargets. The policies, the failed queues and the
+// consumers' queues must have been read before.
 func readDeadLetterTargets(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	sources := map[string][]string{} // by target
 	for _, listed := range s.Consumers.Queues {

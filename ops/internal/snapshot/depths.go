@@ -15,15 +15,15 @@ import (
 // Depths are the numbers of ready messages that AMQP reports. Unlike statistics, they are current.
 type Depths struct {
 	Ready     map[string]int64 // by queue
-	Consumed  []string         // queues that have a consumer, which can be a reader
+	Consumed  []string         // queues with a consumer, which may be an operator reading messages
 	Unknown   []string         // queues that the broker refused to count, although they may exist
 	Uncounted []string         // queues that have no leader or do not answer
-	Silent    []string         // those of Uncounted that timed out
-	GaveUp    bool             // the remaining queues were not asked
+	Silent    []string         // the subset of Uncounted that timed out
+	GaveUp    bool             // counting stopped after timeouts, and skipped the remaining queues
 }
 
-// ReadDepths reads the number of ready messages of the ladder's queues, of failed queues and of
-// the siblings.
+// ReadDepths counts the ready messages in the ladder's queues, in the failed queues, and in sibling
+// ladders, which have the same name but another size.
 func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	unknown, fullest := s.failedToCount()
 	for _, name := range append(broker.QueueNames(broker.WithParking(client.Ladder)), unknown...) {
@@ -61,8 +61,8 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 	return err
 }
 
-// refreshDepths replaces the statistics of queues with current numbers. It stops if the user lacks a
-// permission, because the broker logs each refusal.
+// refreshDepths counts queues by AMQP, because their statistics may be stale. It stops if the user
+// lacks a permission, because the broker logs each refusal.
 func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
@@ -79,8 +79,8 @@ func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Ses
 	return nil
 }
 
-// countQueue returns the numbers of a queue, or ErrUncounted. RabbitMQ reports 0 for a quorum queue that
-// does not answer, so count accepts only a plausible 0.
+// countQueue returns a queue's message and consumer counts, or ErrUncounted. RabbitMQ reports 0
+// messages for a quorum queue that does not answer, so a doubtful 0 also gives ErrUncounted.
 func countQueue(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	state, err := countWithTimeout(ctx, client, sess, s, queue)
 	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
@@ -95,13 +95,15 @@ func countQueue(ctx context.Context, client *broker.Client, sess *session.Sessio
 	return state, err
 }
 
-// countWithTimeout returns the numbers of a queue if they arrive in time.
+// countWithTimeout declares a queue passively. It returns ErrUncounted if the queue has no leader
+// or does not answer in time.
 func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
 	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
-	// A call to a classic queue on a frozen node blocks until the cluster drops that node. The
-	// management API may have used up a whole DialTimeout for the same reason.
+	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Allow
+	// only half a DialTimeout, because that node may already have delayed the management API by a
+	// whole one.
 	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
 	for range broker.MaxCountAttempts {
@@ -118,8 +120,8 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 	return amqp.Queue{}, broker.ErrUncounted
 }
 
-// mayHideMessages tells whether a queue that looks empty may have messages. With a member down, our
-// node can be the one that is cut off from the leader, so the statistics must agree.
+// mayHideMessages reports whether a queue that AMQP shows as empty may have messages. If a member
+// is offline, our node may be cut off from the leader, so the statistics must show 0 too.
 func (s *Snapshot) mayHideMessages(queue string) bool {
 	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
 	q := s.Quorum[queue]

@@ -45,8 +45,7 @@ func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
 }
 
-// fetchExchange reads an exchange that is bound to the delivery exchange. It ignores an exchange
-// that was just deleted.
+// fetchExchange returns an exchange and its outgoing bindings. A missing exchange is not an error.
 func fetchExchange(ctx context.Context, client *broker.Client, name string) (e management.Exchange, onward []management.Binding, err error) {
 	if e, err = client.Management.Exchange(ctx, client.VHost, name); err == nil {
 		onward, err = client.Management.BindingsFrom(ctx, client.VHost, name)
@@ -57,7 +56,8 @@ func fetchExchange(ctx context.Context, client *broker.Client, name string) (e m
 	return e, onward, err
 }
 
-// isBoundFunc returns a test of whether a ladder's bindings lead to a queue or to its entry.
+// isBoundFunc returns a function that reports whether the bindings lead to a queue, directly or
+// through the entry queue in front of it.
 func isBoundFunc(ladderName string, bindings []management.Binding) func(queue string) bool {
 	bound := map[string]bool{}
 	for _, b := range bindings {
@@ -66,14 +66,15 @@ func isBoundFunc(ladderName string, bindings []management.Binding) func(queue st
 	return func(queue string) bool { return bound[queue] || bound[entry.Of(ladderName, queue).Queue()] }
 }
 
-// A Way is a binding of the delivery exchange, with the user's queue in place of its entry.
+// A DeliveryBinding is a binding of the delivery exchange. If it leads to an entry queue, which
+// buffers messages in front of a user's queue, Destination names the user's queue instead.
 type Way struct {
 	management.Binding
-	Isolated bool // it passes the entry
+	Isolated bool // messages pass through the entry queue
 }
 
-// Ways returns the bindings of the delivery exchange as users know them. It omits the retry
-// addresses of entries, and entries that lead to no queue.
+// DeliveryBindings returns the bindings of the delivery exchange as users know them. It omits each
+// entry queue's internal binding for retries, and entry queues that lead to no queue.
 func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
 		names, ok := entryOfBinding(l.String(), b)
@@ -90,8 +91,8 @@ func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
 	return all
 }
 
-// ExposedQueues returns the bound queues that are not isolated, sorted. A binding for the retries
-// of earlier versions does not count if the queue has an entry.
+// UnisolatedQueues returns the queues that get messages without an entry queue in between, sorted.
+// It ignores the direct retry binding, which earlier versions use, of a queue with an entry queue.
 func ExposedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
 	for _, w := range s.Ways(l) {
@@ -111,7 +112,7 @@ func ExposedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	return slices.Compact(queues)
 }
 
-// IsForRetries tells whether a binding key is that of a queue's retries.
+// IsRetryKey reports whether a binding key is that of a queue's retries.
 func IsForRetries(l *ladder.Ladder, key string) bool {
 	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
 	return ok && entry.IsRetry(strings.Join(words, "."))

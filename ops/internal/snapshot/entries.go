@@ -17,16 +17,19 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Entries describes the ladder's entry queues.
+// Entries describes the ladder's entry queues. An entry queue ("entry") buffers due messages in
+// front of one consumer's queue, its target, so that a full target does not block the levels.
 type Entries struct {
 	Queues     map[entry.Names]management.Queue
 	BacklogAge map[entry.Names]time.Duration // how long their messages have waited
-	// Switching has the entries with a switchover: true if it runs, false if it was interrupted.
+	// Switching has the entries whose bindings an operator is moving to or from the target. The
+	// value is true while that switchover runs, and false if it was interrupted.
 	Switching   map[entry.Names]bool
-	IsolatesNew bool // the ladder has the mark that isolates new queues
+	IsolatesNew bool // new queues get all their messages through an entry queue from the start
 }
 
-// entryOfBinding returns the ladder's entry that a binding leads to, or whose bypass it leads to.
+// entryOfBinding returns the entry that a binding leads to. The bypass exchange, which routes an
+// entry's messages during a switchover, counts as that entry.
 func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool) {
 	name := b.Destination
 	if b.DestinationType == "exchange" {
@@ -40,7 +43,7 @@ func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool)
 	return names, ok && names.Ladder == ladderName
 }
 
-// extractEntries takes the entry queues out of the listed queues.
+// extractEntries removes all entry queues from s.Ladders.listed, and puts l's into s.Entries.
 func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 	s.Ladders.listed = slices.DeleteFunc(s.Ladders.listed, func(q management.Queue) bool {
 		names, ok := entry.Parse(q.Name)
@@ -54,7 +57,7 @@ func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 	})
 }
 
-// readEntries reads all that concerns the listed entries.
+// readEntries reads the markers, targets and backlog ages of the entries in s.Entries.Queues.
 func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	if !broker.HasEntries(client.Ladder) && len(s.Entries.Queues) == 0 {
 		return nil
@@ -68,7 +71,7 @@ func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return readBacklogAges(ctx, client, s, s.Occupied())
 }
 
-// readFullestEntries examines only the fullest entries, because each takes three requests.
+// readFullestEntries reads only the fullest entries, because each entry takes three requests.
 func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	fullest := s.Occupied()
 	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
@@ -80,7 +83,8 @@ func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot)
 
 var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
 
-// readMarkers reads the marks. That of a running switchover has a queue of the same name.
+// readMarkers fills IsolatesNew and Switching from marker exchanges, whose existence is a flag. A
+// running switchover also holds a lock queue with the same name as its marker.
 func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	marks, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
 	if err != nil {
@@ -101,7 +105,7 @@ func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return nil
 }
 
-// readEntryTargets reads where entries and their bypasses lead, and the queues that they belong to.
+// readEntryTargets reads the entries' outgoing bindings and their target queues.
 func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var exchanges, queues []string
 	for _, names := range entries {
@@ -121,12 +125,13 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
-// Behind returns the queue that an entry leads to, or "".
+// BoundTarget returns the queue that an entry is bound to deliver to, or "" if there is none.
 func (s *Snapshot) Behind(names entry.Names) string {
 	return findTarget(s.Bindings[names.Queue()], names)
 }
 
-// OwnerOf returns the queue that an entry should lead to, or "" if only its hash is known.
+// ExpectedTarget returns the queue that an entry should deliver to, even if the binding is missing.
+// It returns "" if only a hash of the queue's name is known.
 func (s *Snapshot) OwnerOf(names entry.Names) string {
 	if queue := cmp.Or(names.Target(), s.Behind(names)); queue != "" {
 		return queue

@@ -14,7 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Occupied returns the entries that have messages, the fullest first.
+// NonEmptyEntries returns the entries that have messages, the fullest first.
 func (s *Snapshot) Occupied() []entry.Names {
 	held := func(names entry.Names) int64 { return s.Entries.Queues[names].Held() }
 	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries.Queues)), func(names entry.Names) bool { return held(names) == 0 })
@@ -24,8 +24,8 @@ func (s *Snapshot) Occupied() []entry.Names {
 	return all
 }
 
-// readBacklogAges finds out for how long entries have had their messages. It reads the broker's
-// history, so it need not wait for samples.
+// readBacklogAges fills s.Entries.BacklogAge. It uses the broker's history of queue lengths, so it
+// need not wait for samples.
 func readBacklogAges(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var mu sync.Mutex
 	var calls []func() error
@@ -49,11 +49,12 @@ func backlogAge(ctx context.Context, client *broker.Client, queue string) (time.
 	_, lengths, err := fetchHistory(ctx, client, queue, func(past []management.Sample) bool {
 		return stallDuration(past).Milliseconds() == past[0].At-past[len(past)-1].At
 	})
-	return max(0, stallDuration(lengths)-2*HistoryStep), err // both ends are rounded
+	return max(0, stallDuration(lengths)-2*HistoryStep), err // the first and last sample times are rounded
 }
 
-// stallDuration returns for how long an entry was neither empty nor became shorter. It ignores the
-// rare falls of a full worker, whose retries pass on only as many messages as the queue takes.
+// stallDuration returns how long an entry has been non-empty without becoming shorter. It ignores
+// about one decrease per workerRetryInterval: a blocked dead-letter worker retries that often, and
+// then delivers only as many messages as fit into the target.
 func stallDuration(lengths []management.Sample) (age time.Duration) {
 	var nextFall time.Duration
 	for i, l := range lengths {
@@ -73,16 +74,16 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 // workerRetryInterval is the default of RabbitMQ's dead_letter_worker_publisher_confirm_timeout.
 const workerRetryInterval = 3 * time.Minute
 
-// IsStuck tells whether the messages of an occupied entry do not leave. A busy entry always has a
-// few, so without a visible cause only time tells.
+// IsEntryStuck reports whether the messages of a non-empty entry are stuck. A busy entry always has
+// a few messages, so the age of the backlog decides unless a cause is visible.
 func (s *Snapshot) IsStuck(names entry.Names) bool {
 	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.Behind(names)]
 	return s.WhyRefusing(target) != "" || slices.Contains(s.DeadLetters.Crashed, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
 		age > workerRetryInterval || age >= time.Minute && q.Held() >= Blocking || age >= MediumStay && s.CanBeFull(target)
 }
 
-// MayBeStuck tells whether an entry's messages are too old or too many to be merely passing. A
-// retry that passes on only a part starts the age anew.
+// EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
+// transit. The number matters because a partly successful retry of the worker resets the age.
 func (s *Snapshot) MayBeStuck(names entry.Names) bool {
 	const tolerated = 8
 	return s.Entries.BacklogAge[names] >= ShortStay || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.Behind(names)])

@@ -15,23 +15,24 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Failed describes the failed queues.
+// Failed describes the failed queues. A failed queue, such as "orders.failed", stores the messages
+// that the consumers of its source queue, "orders", have given up on.
 type Failed struct {
 	Queues    []FailedQueue   // sorted by name; nil without the management API
-	Abandoned map[string]bool // those whose consumer's queue does not exist
-	missing   []string        // those of Config.FailedQueues that do not exist
+	Abandoned map[string]bool // failed queues whose source queue does not exist
+	missing   []string        // names in Config.FailedQueues that do not exist
 
-	listed []management.Queue // all with the default kind of name, except the configured ones
+	listed []management.Queue // all queues named "*.failed" that are not in Config.FailedQueues
 }
 
 // A FailedQueue has the numbers of a failed queue. Package ops converts it to its own type.
 type FailedQueue struct {
 	Queue                 string
 	Ready, Unacknowledged int64
-	Limited               bool
+	// Limited is true if reading and requeueing messages can drop or delay them.
+	Limited bool
 }
 
-// readFailedQueues reads the failed queues.
 func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	queues, err := listFailedQueues(ctx, client, s)
 	if err != nil {
@@ -60,8 +61,8 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
-// MissingFailedQueues returns the failed queues that should exist, but do not. A queue should have
-// one if it is bound for retries, directly or through its entry.
+// MissingFailedQueues returns the failed queues that should exist but do not. Each queue that is
+// bound for retries, directly or through an entry queue, should have a failed queue.
 func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 	named := map[entry.Names]string{}
 	for _, q := range s.Consumers.Queues {
@@ -84,8 +85,8 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 	return slices.Compact(missing)
 }
 
-// listFailedQueues returns the failed queues of the queues that are bound to the ladder, and those
-// that are abandoned. Nothing tells the ladder of an abandoned one, so each ladder reports it.
+// listFailedQueues returns the failed queues whose source queue is bound to the ladder or no longer
+// exists. An abandoned failed queue cannot be traced to a ladder, so every ladder reports it.
 func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) ([]management.Queue, error) {
 	queues, err := listQueues(ctx, client, s, `\.failed$`)
 	if err != nil {
@@ -105,8 +106,8 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
 }
 
-// ConsumedQueues returns a function that maps a failed queue to its consumer's queue. If the name
-// has a hash, the function finds that queue only if it is bound.
+// SourceQueueFunc returns a function that maps a failed queue to its source queue. If the failed
+// queue's name was shortened with a hash, that works only for a source that is bound to the ladder.
 func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
 	bound := map[string]string{}
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
@@ -119,8 +120,8 @@ func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
 	}
 }
 
-// findAbandoned returns the failed queues that may have messages, and whose consumer's queue does
-// not exist. It lists the broker's queues only if the bindings leave that open.
+// findAbandoned returns the failed queues that may have messages and whose source queue does not
+// exist. It lists all queues only if the bindings do not already prove that each source exists.
 func findAbandoned(
 	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {
@@ -129,13 +130,14 @@ func findAbandoned(
 		if bound(q.Name) || OrZero(q.Consumers) > 0 {
 			continue // it is in use
 		}
-		// Other programs have such names, too, but not the delivery limit that consumers declare.
+		// Other programs also name queues "*.failed". The delivery limit identifies ours.
 		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && (q.Messages == nil || *q.Messages > 0) {
 			abandoned[q.Name] = true
 		}
 	}
 	for _, q := range queues {
-		delete(abandoned, sourceOf(q.Name)) // a consumer's queue, such as "payment.failed"
+		// A queue such as "payment.failed" is an ordinary queue if it has its own failed queue.
+		delete(abandoned, sourceOf(q.Name))
 	}
 	for _, b := range bindings {
 		if b.DestinationType == "queue" {
@@ -154,10 +156,11 @@ func findAbandoned(
 
 var anyQueueName = regexp.MustCompile(".")
 
-// maxRecountedQueues limits the failed queues that AMQP counts although the management API has a number.
+// maxRecountedQueues limits how many failed queues with statistics are also counted by AMQP.
 const maxRecountedQueues = 50
 
-// failedToCount returns the failed queues without a valid number, and the fullest of the others.
+// failedToCount selects the failed queues to count by AMQP: all that lack valid statistics, and the
+// fullest of the rest.
 func (s *Snapshot) failedToCount() (unknown, fullest []string) {
 	for _, q := range s.Failed.Queues {
 		if s.Queue[q.Queue].Ready == nil || s.IsStopped(q.Queue) {
@@ -170,7 +173,6 @@ func (s *Snapshot) failedToCount() (unknown, fullest []string) {
 	return unknown, fullest[:min(len(fullest), maxRecountedQueues)]
 }
 
-// updateFailedCounts gives the failed queues their latest numbers.
 func (s *Snapshot) updateFailedCounts() {
 	for i, q := range s.Failed.Queues {
 		ready, _ := s.Depth(q.Queue)

@@ -9,22 +9,24 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A history has the broker's measurements of a level, newest first. RabbitMQ does not count the
-// dead letters that leave, so only the course of these numbers shows a standstill. Each measurement
-// counts as a HistoryStep: a broker that measures less often needs longer to prove one.
+// A history has the broker's measurements of a level queue, newest first. RabbitMQ has no counter
+// of delivered dead letters, so only the trend of these numbers shows whether they are stuck.
+// Measurements are assumed to be HistoryInterval apart. If the broker measures less often,
+// detection takes longer.
 type history []measurement
 
 type measurement struct{ total, deadLetters, Unacknowledged int64 }
 
-// HistoryStep is the time between two measurements.
+// HistoryInterval is the time between two measurements.
 const HistoryStep = 5 * time.Second
 
-// The weaker the evidence, the longer dead letters must stay to count as stuck.
+// Dead letters count as stuck after one of these times. Weaker evidence needs a longer window.
 const (
 	ShortStay  = 15 * time.Second
 	MediumStay = 30 * time.Second
 	longWindow = 2 * time.Minute
-	// maxStuckGrowth is in messages per step. The backlog of an overloaded broker changes faster.
+	// maxStuckGrowth is in dead letters per HistoryInterval. Faster growth suggests an overloaded
+	// broker rather than stuck messages.
 	maxStuckGrowth = 100
 )
 
@@ -35,20 +37,20 @@ func newHistory(past []management.Sample) (h history) {
 	return h
 }
 
-// needsOlderSamples tells whether older measurements could change a verdict.
+// needsOlderSamples reports whether older measurements could change the result of isStuck.
 func (h history) needsOlderSamples() bool {
 	return len(h) <= int(longWindow/HistoryStep) && !slices.ContainsFunc(h, func(m measurement) bool { return m.deadLetters+m.Unacknowledged == 0 })
 }
 
-// A windowStats sums up the last part of a history.
+// windowStats summarizes the most recent measurements of a history.
 type windowStats struct {
 	Least   measurement
-	peaks   int   // moments with more dead letters than a later one
-	growth  int64 // of the dead letters, per step
-	changed bool  // any number
+	peaks   int   // how many measurements have more dead letters than some later measurement
+	growth  int64 // average increase of the dead letters per HistoryInterval
+	changed bool  // the measurements are not all equal
 }
 
-// Last returns the zero stretch if the history is shorter than d.
+// Last summarizes the last d of the history. It returns the zero value if the history is shorter.
 func (h history) Last(d time.Duration) windowStats {
 	steps := int(d / HistoryStep)
 	if len(h) <= steps {
@@ -65,34 +67,35 @@ func (h history) Last(d time.Duration) windowStats {
 	return s
 }
 
-// neverDrained tells whether there were dead letters all the time, and their number never fell.
+// neverDrained reports whether there were dead letters all the time, and their number never fell.
 func (s windowStats) neverDrained() bool { return s.Least.deadLetters > 0 && s.peaks == 0 }
 
-// isStuck tells whether the level's dead letters do not leave.
+// isStuck reports whether the level's dead letters are stuck. c says whether a cause is known.
 func (h history) isStuck(c Cause) bool {
 	short, long := h.Last(ShortStay), h.Last(longWindow)
-	// Both causes need the same time, so the finding stays when a consumer makes room in a full queue.
+	// Certain and possible causes use the same window. The result therefore stays the same when a
+	// consumer makes room in a full queue, which turns a certain cause into a possible one.
 	blocked := short.Least.deadLetters >= Blocking || short.neverDrained() && (!short.changed || h[0].deadLetters >= Blocking)
 	if c == CertainCause && short.Least.deadLetters > 0 || c == PossibleCause && blocked {
 		return true
 	}
-	// A standstill that was once evident lasts until the number falls.
+	// Dead letters that were stuck in an earlier window count as stuck until their number falls.
 	for i := 0; h[i:].Last(MediumStay).neverDrained(); i++ {
 		if then := h[i:].Last(MediumStay); !then.changed || h[i].deadLetters >= Blocking && then.growth < maxStuckGrowth {
 			return true
 		}
 	}
-	const tolerated = 3 // moments at which other messages pass a few stuck ones
+	const tolerated = 3 // peaks caused by healthy messages that overtake a few stuck ones
 	return long.Least.deadLetters > 0 && long.peaks <= tolerated
 }
 
-// mayBeStuck tells whether a standstill may have begun.
+// mayBeStuck reports whether the dead letters have stopped draining, but too recently to be sure.
 func (h history) mayBeStuck() bool {
 	return h[0].deadLetters >= Blocking && h.Last(ShortStay).peaks == 0 || h.Last(MediumStay).neverDrained()
 }
 
-// historyRanges are the requests for a queue's past. RabbitMQ's example configuration keeps details for
-// less than a minute, and its default for ten.
+// historyRanges are the time ranges that fetchHistory requests, in order. RabbitMQ keeps detailed
+// samples for ten minutes by default, but for less than one with its example configuration.
 var historyRanges = []struct{ age, step time.Duration }{{50 * time.Second, HistoryStep}, {9 * time.Minute, HistoryStep}, {time.Hour, time.Minute}}
 
 // fetchHistory returns a queue and its samples, newest first. It reads further back while needsMore

@@ -19,15 +19,16 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Holding describes the ladder's holding queues.
+// Holding describes the ladder's holding queues. From RabbitMQ 4.4, these queues delay messages
+// natively, and publishers use them instead of the levels.
 type Holding struct {
-	Queues   []string        // those that exist
-	Blocked  []string        // those whose ready messages did not leave
-	Consumed map[string]bool // by queue: a consumer takes its messages
+	Queues   []string        // the holding queues that exist
+	Blocked  []string        // the holding queues whose ready messages did not drain
+	Consumed map[string]bool // by queue
 }
 
-// holdingTopology returns the holding queues with their exchanges and bindings. It omits the objects
-// for test messages: a fault in those only makes publishers use the levels.
+// holdingTopology returns the holding queues with their exchanges and bindings. It omits the
+// objects with which publishers test the feature: if these are broken, publishers use the levels.
 func holdingTopology(l *ladder.Ladder) ladder.Topology {
 	t, names := l.Holding(), l.HoldingQueues()
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return !slices.Contains(names, e.Name) })
@@ -36,8 +37,7 @@ func holdingTopology(l *ladder.Ladder) ladder.Topology {
 	return t
 }
 
-// HeldBy returns the number of messages that the management API listed for a ladder's holding
-// queues.
+// HeldMessages returns the number of messages in l's holding queues, according to the statistics.
 func (s *Snapshot) HeldBy(l *ladder.Ladder) (n int64) {
 	names := l.HoldingQueues()
 	for _, q := range s.Ladders.listed {
@@ -69,7 +69,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 	return err
 }
 
-// countHoldingQueues reads the current numbers of holding queues, and returns the queues that answered.
+// countHoldingQueues counts messages and consumers by AMQP, and returns the queues that answered.
 func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
 	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
 	used := version.Holds(sess.Version()) || version.Holds(s.Broker.Version)
@@ -90,17 +90,18 @@ func countHoldingQueues(ctx context.Context, client *broker.Client, sess *sessio
 }
 
 const (
-	// These make about five seconds.
+	// findBlockedHolding samples the ready messages for about five seconds in total.
 	readySamples  = 50
 	readyInterval = 100 * time.Millisecond
 )
 
-// findBlockedHolding finds holding queues whose ready messages do not leave. A busy queue always has
-// some, but their number soon falls.
+// findBlockedHolding finds holding queues whose ready messages do not leave. A busy queue always
+// has some, but their number soon falls.
 func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsStopped(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
-		// With equal intervals, a publisher with the same rhythm would always show the same number.
+		// Randomize the interval, or a periodic publisher could cause the same count in each
+		// sample.
 		if err := await.Sleep(ctx, rand.N(2*readyInterval)); err != nil {
 			return err
 		}
@@ -114,8 +115,8 @@ func findBlockedHolding(ctx context.Context, client *broker.Client, sess *sessio
 	return nil
 }
 
-// PresentHolding returns the holding objects that the management API showed. Missing ones are no
-// fault, because publishers then use the levels.
+// ExistingHoldingTopology returns the part of holdingTopology that the management API showed.
+// Missing objects are not a fault, because publishers then use the levels.
 func (s *Snapshot) PresentHolding(l *ladder.Ladder) ladder.Topology {
 	t := holdingTopology(l)
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return s.Exchange[e.Name].Name == "" })

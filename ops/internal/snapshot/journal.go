@@ -16,24 +16,25 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Journal has the objects with the journal's name. They are not in the snapshot's maps, because the
-// checks of those are about messages.
+// Journal describes the stream and the exchange of the journal, which logs retries and failures.
+// They are not in Snapshot.Queue and Snapshot.Exchange, because the checks of those maps assume
+// objects that carry users' messages.
 type Journal struct {
-	// Seen is true if the other fields are known.
+	// Known is true if the other fields could be read.
 	Seen bool
-	// Queue and Exchange have no Name if they are missing. AMQP shows no Type.
+	// Queue and Exchange have no Name if they are missing, and no Type without the management API.
 	Queue    management.Queue
 	Exchange management.Exchange
 	// Unbound is true if the exchange is known not to lead to the queue.
 	Unbound bool
 }
 
-// Exists tells whether the journal's stream exists.
+// Exists reports whether the journal's stream exists.
 func (j Journal) Exists() bool {
 	return j.Queue.Name != "" && (j.Queue.Type == "stream" || j.Queue.Type == "")
 }
 
-// readJournal reads the journal. That takes one request for a ladder without one.
+// readJournal fills s.Journal. It makes only one request if the ladder has no journal.
 func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	name := client.Ladder.JournalStream()
 	q, err := client.Management.Queue(ctx, client.VHost, name)
@@ -41,7 +42,7 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		return err
 	}
 	j := Journal{Seen: true, Queue: s.withTotals(q)}
-	j.Queue.Online = broker.MissingFrom(s.Broker.Down, q.Online) // the statistics are older
+	j.Queue.Online = broker.MissingFrom(s.Broker.Down, q.Online) // the list of nodes is more recent than the statistics
 	if j.Exists() {
 		if j.Exchange, err = client.Management.Exchange(ctx, client.VHost, name); err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
@@ -56,8 +57,8 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return nil
 }
 
-// readJournalByAMQP is readJournal without the management API. It only looks for a journal that is
-// configured, because the broker logs each look for a missing object. It can end the session.
+// readJournalByAMQP fills s.Journal without the management API. It requires Config.Journal, because
+// the broker logs each passive declaration of a missing object. A timeout closes the session.
 func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	if !client.Ladder.Config().Journal || s.Journal.Seen {
 		return nil
@@ -108,7 +109,7 @@ const day = 24 * time.Hour
 // ageUnits are the units of a stream's max-age.
 var ageUnits = map[string]time.Duration{"Y": 365 * day, "M": 30 * day, "D": day, "h": time.Hour, "m": time.Minute, "s": time.Second}
 
-// parseAge parses a max-age, such as "7D". It returns 0 for other texts, and for centuries.
+// parseAge parses a max-age, such as "7D". It returns 0 if the text is invalid or overflows.
 func parseAge(text string) time.Duration {
 	last := max(len(text)-1, 0)
 	n, err := strconv.ParseInt(text[:last], 10, 64)

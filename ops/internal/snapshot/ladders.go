@@ -18,12 +18,12 @@ import (
 
 // Ladders describes the ladders in the virtual host.
 type Ladders struct {
-	Others   []string // the names of all but ours, such as "ladder.25x1s"
+	Others   []string // the names of the other ladders, such as "ladder.25x1s"
 	Siblings []Sibling
 	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
 	Shared    map[string][]string
-	InEntries map[string]int64 // the messages in all entries, by ladder
-	// listed are the levels, parking and holding queues of all ladders, if hasListing is true.
+	InEntries map[string]int64 // number of messages in entry queues, by ladder
+	// listed has the level, parking and holding queues of all ladders, if hasListing is true.
 	listed     []management.Queue
 	hasListing bool
 }
@@ -43,8 +43,8 @@ func (s *Snapshot) isListed(queue string) bool {
 	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
-// readOtherLadders finds other ladders by their parking queues, and queues that are bound in
-// both.
+// readOtherLadders finds other ladders by their parking queues, and fills Others, Siblings and
+// Shared.
 func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.Ladders.Siblings = findSiblings(client, s)
 	ours := s.Ways(client.Ladder)
@@ -73,7 +73,7 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 type Sibling struct {
 	Ladder          *ladder.Ladder
 	Orphan          bool   // it has no parking queue, but messages in holding queues
-	Limited         bool   // reading its parking queue can harm the messages
+	Limited         bool   // reading its parking queue can drop or delay messages
 	Parked, Waiting *int64 // nil if unknown
 }
 
@@ -93,7 +93,7 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	return siblings
 }
 
-// siblingOfQueue returns the sibling that has a parking or holding queue.
+// siblingOfQueue returns the sibling ladder that a parking or holding queue belongs to.
 func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
 	if !client.Format.Sized || name == client.Ladder.String() {
@@ -131,11 +131,11 @@ func countSibling(ctx context.Context, client *broker.Client, sess *session.Sess
 	sibling.Waiting = &waiting
 }
 
-// legacyDefaultLevels is the default number of levels in early versions.
+// legacyDefaultLevels is the default number of levels in early versions of this library.
 const legacyDefaultLevels = 20
 
-// findLegacySibling looks for the only sibling that can be guessed without the management API:
-// the ladder that the same configuration had in early versions.
+// findLegacySibling checks for a ladder with our configuration but legacyDefaultLevels levels. AMQP
+// cannot list queues, so no other sibling can be found without the management API.
 func findLegacySibling(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) {
 	config := client.Ladder.Config()
 	if config.Levels != ladder.DefaultLevels {

@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// electionTimeout is how long a queue may be without a leader, after its declaration or a node's failure.
+// electionTimeout is how long a queue may lack a leader after its declaration or a node's failure.
 const electionTimeout = 2 * time.Second
 
 // readLeaders reads the leaders and members of the quorum queues. It waits for elections.
@@ -68,7 +68,8 @@ const maxPatternBytes = 1024
 
 var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 
-// PatternWith matches at least the given queues, those of ladders and the failed queues.
+// QueuePattern returns a name filter for the management API. It matches at least the given queues,
+// the queues of all ladders, and the failed queues.
 func PatternWith(client *broker.Client, queues []string) string {
 	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), broker.RosterPattern(client.Ladder)}
 	for _, name := range slices.Concat(queues, client.FailedQueues) {
@@ -82,8 +83,9 @@ func PatternWith(client *broker.Client, queues []string) string {
 	return "."
 }
 
-// clearUnresponsiveLeaders applies RabbitMQ's health check. That also names healthy queues, if they have
-// no member on the node that answers. Behind a load balancer, that can be any node that runs.
+// clearUnresponsiveLeaders clears Leader in the queues that RabbitMQ's health check reports as
+// leaderless. The check also reports healthy queues without a member on the answering node, which
+// can be any node behind a load balancer. So only queues with a member on each running node count.
 func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues map[string]management.Queue) error {
 	names, err := client.Management.WithoutLeader(ctx, client.VHost)
 	if errors.Is(err, management.ErrNotFound) {
@@ -128,35 +130,35 @@ func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 	return q
 }
 
-// IsStopped tells whether a quorum queue lacks a leader or a majority. Reading it blocks for up to
-// a minute.
+// IsUnavailable reports whether a quorum queue lacks a leader or a majority. Reading from such a
+// queue blocks for up to a minute.
 func (s *Snapshot) IsStopped(queue string) bool {
 	q := s.Quorum[queue]
 	return len(q.Members) > 0 && q.Leader == "" || LacksMajority(q)
 }
 
-// ReadingCanBlock tells whether queues may not answer. A node that the API shows as down can be cut
-// off from the others, and still accept our connection.
+// ReadingCanBlock reports whether reading from a queue may hang. That includes any cluster with a
+// node down, because the node may only be partitioned and still accept our connection.
 func (s *Snapshot) ReadingCanBlock() bool {
 	return len(s.Broker.Down) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsStopped)
 }
 
-// LacksMajority tells whether half or more of a queue's members are down.
+// LacksMajority reports whether half or more of a queue's members are down.
 func LacksMajority(q management.Queue) bool {
 	return len(q.Members) > 0 && 2*len(q.Online) <= len(q.Members)
 }
 
-// IsLeaderless tells whether a quorum queue has no leader although most of its nodes run.
+// IsLeaderless reports whether a quorum queue has no leader although most of its nodes run.
 func (s *Snapshot) IsLeaderless(q management.Queue) bool {
 	running := q.Online
 	if s.Broker.Nodes() > 0 {
 		running = broker.MissingFrom(broker.MissingFrom(s.Broker.Up, q.Members), q.Members)
 	}
-	// RabbitMQ 3 names no leader of a stream.
+	// RabbitMQ 3 never reports the leader of a stream.
 	return q.Leader == "" && q.Type != "stream" && 2*len(running) > len(q.Members)
 }
 
-// IsDown tells whether a classic queue's node does not run.
+// IsDown reports whether a classic queue's node does not run.
 func (s *Snapshot) IsDown(q management.Queue) bool {
 	if len(q.Members) > 0 {
 		return false

@@ -15,26 +15,29 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Leftovers are the objects of consumers' queues that do not exist. Queues with messages are not
-// among them, nor are the marks of a pause.
+// Leftovers are the objects that the library declared for consumers' queues that no longer exist.
+// They never include queues with messages, or the exchanges that record a pause.
 type Leftovers struct {
 	Entries []LeftoverEntry // sorted by name
-	// Failed has the failed queues of those entries. A name alone proves nothing: "payments.failed"
-	// can serve a queue "payments-v2".
+	// Failed has the failed queues that belong to Entries. A failed queue without such an entry is
+	// not a leftover, because "payments.failed" may be in use by a queue "payments-v2".
 	Failed map[entry.Names]management.Queue
 }
 
-// A LeftoverEntry has the parts of an entry that exist.
+// A LeftoverEntry has the remaining objects of an entry queue, which buffers due messages in front
+// of a consumer's queue.
 type LeftoverEntry struct {
 	Names     entry.Names
 	Queue     management.Queue // without a Name if it does not exist
-	Exchanges []string         // its own, the bypass and the marks
+	Exchanges []string         // the entry's own exchange, its bypass and its marker exchanges
 }
 
-// Counted tells whether the entry is known to be empty. A new queue has no statistics yet.
+// KnownEmpty reports whether the queue is missing or has statistics, which a new queue lacks. The
+// statistics of a leftover always show an empty queue.
 func (e LeftoverEntry) Counted() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
-// findLeftovers finds the leftovers. It lists all queues only if an owner is not in the snapshot.
+// findLeftovers fills s.Leftovers. It lists all queues of the virtual host only if the snapshot
+// lacks the consumer's queue of some entry.
 func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	entries, err := listEntryObjects(ctx, client, s)
 	if err != nil {
@@ -42,7 +45,7 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 	}
 	failed := map[string]management.Queue{}
 	for _, q := range s.Failed.listed {
-		// Other programs have such names, too, but not the delivery limit that consumers declare.
+		// Other programs also name queues "*.failed". The delivery limit identifies ours.
 		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && isIdle(q) {
 			failed[q.Name] = q
 		}
@@ -81,8 +84,9 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 
 func sourceQueueOf(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
 
-// leftoverFailedQueues returns the failed queues whose entries are leftovers. It omits those that a
-// successor may have kept: a lasting queue with a longer name and no failed queue of that name.
+// leftoverFailedQueues returns the failed queues of the leftover entries, unless a renamed queue
+// may still use them. For example, it omits "payments.failed" if there is a permanent queue
+// "payments-v2" but no "payments-v2.failed".
 func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
 	gone := map[entry.Names]bool{}
 	for _, e := range s.Leftovers.Entries {
@@ -101,12 +105,12 @@ func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]mana
 	return left
 }
 
-// isIdle tells whether the statistics show neither messages nor consumers, nor that a queue is down.
+// isIdle reports whether a queue is up and has no messages or consumers in its statistics.
 func isIdle(q management.Queue) bool {
 	return OrZero(q.Messages)+q.Held()+OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
 
-// listEntryObjects returns all entries of which a part exists.
+// listEntryObjects returns every entry that still has its queue or one of its exchanges.
 func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
 	entries := map[entry.Names]LeftoverEntry{}
 	if !broker.HasEntries(client.Ladder) {
@@ -131,7 +135,8 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return entries, err
 }
 
-// withoutBound drops the queues that an exchange leads to, such as a consumer's "payment.failed".
+// withoutBound drops the queues that are bound to an exchange. A bound queue with a name such as
+// "payment.failed" is an ordinary queue, not a failed queue.
 func withoutBound(ctx context.Context, client *broker.Client, queues []management.Queue) ([]management.Queue, error) {
 	calls := make([]func() error, len(queues))
 	for i, q := range queues {

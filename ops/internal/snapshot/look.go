@@ -59,7 +59,8 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return err
 }
 
-// readFromAMQP reads the depths of the queues. Without the management API, it also checks all objects.
+// readFromAMQP reads the depths of the queues. Without the management API, it also checks all
+// objects.
 func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	if err := ReadDepths(ctx, client, sess, s); err != nil {
 		return err
@@ -74,8 +75,8 @@ func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Sess
 	return readJournalByAMQP(ctx, client, sess, s)
 }
 
-// GlanceManaged reads the part of the management API that a glance needs. It returns the
-// dead letters that are stuck without a known cause, by queue.
+// ReadSummary reads only what Operator.Glance needs from the management API. It returns the number
+// of stuck dead letters by queue, without searching for their causes.
 func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
 	if err := ReadOverview(ctx, client, s); err != nil {
 		return nil, err
@@ -88,7 +89,8 @@ func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stu
 		return nil, err
 	}
 	s.Queue[parking] = s.withTotals(s.Queue[parking])
-	if err := ReadPolicies(ctx, client, s); err != nil && !errors.Is(err, management.ErrRefused) { // the queues name their policies, too
+	// A refusal is acceptable, because each queue also reports its effective policy.
+	if err := ReadPolicies(ctx, client, s); err != nil && !errors.Is(err, management.ErrRefused) {
 		return nil, err
 	}
 	if err := listLadders(ctx, client, s); err != nil {
@@ -110,10 +112,10 @@ func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stu
 	return stuck, err
 }
 
-// A Step reads a part of a snapshot. It can use the parts before it.
+// A Step fills a part of a snapshot. It can use the results of earlier steps.
 type Step = func(context.Context, *broker.Client, *Snapshot) error
 
-// Take runs steps that fill the snapshot, up to the first error.
+// RunSteps runs steps in order, and stops at the first error.
 func (s *Snapshot) Take(ctx context.Context, client *broker.Client, steps ...Step) error {
 	for _, step := range steps {
 		if err := step(ctx, client, s); err != nil {
@@ -123,8 +125,8 @@ func (s *Snapshot) Take(ctx context.Context, client *broker.Client, steps ...Ste
 	return nil
 }
 
-// Optional returns a step whose subject stays unseen if the API refuses it or takes long. Health
-// checks wait for frozen nodes.
+// Optional wraps a step so that a refusal or a timeout adds subject to Snapshot.Unchecked instead
+// of failing. The timeout is needed because RabbitMQ's health checks hang while a node is frozen.
 func Optional(subject string, step Step) Step {
 	return func(ctx context.Context, client *broker.Client, s *Snapshot) error {
 		limited, cancel := deadline.Within(ctx, client.Session.DialTimeout/2)

@@ -12,13 +12,13 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// EnoughMembers is the smallest size of a quorum queue that survives the loss of a node.
+// FaultTolerantMembers is the smallest size of a quorum queue that survives the loss of a node.
 const EnoughMembers = 3
 
 // WantedMembers returns how many members a quorum queue should have in this cluster.
 func (s *Snapshot) WantedMembers() int { return min(s.Broker.Nodes(), EnoughMembers) }
 
-// WithFewMembers returns those of the queues that should have more members, sorted.
+// UnderReplicated returns the given queues that have fewer than WantedMembers members, sorted.
 func (s *Snapshot) WithFewMembers(queues []string) []string {
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), func(name string) bool {
 		members := len(s.Quorum[name].Members)
@@ -26,13 +26,13 @@ func (s *Snapshot) WithFewMembers(queues []string) []string {
 	})
 }
 
-// Rosters returns the queues in which the consumers with a RateLimit count each other.
+// RosterQueues returns the queues in which the consumers with a RateLimit count each other.
 func (s *Snapshot) Rosters(l *ladder.Ladder) []string {
 	roster := regexp.MustCompile(broker.RosterPattern(l))
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
 }
 
-// HowToGrow returns the commands that give queues enough members, and no more.
+// GrowAdvice returns instructions for an operator that bring the queues up to WantedMembers.
 func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
 	var commands []string
 	added, verb := map[string]int{}, "Run "
@@ -56,8 +56,8 @@ func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
 	return verb + strings.Join(commands, ", then ") + ". Repeat a command that fails while new members catch up."
 }
 
-// growPattern matches sorted queues. It uses the ladder's prefix, unless that would add the node to
-// other queues.
+// growPattern returns a --queue-pattern for queues, which must be sorted. It abbreviates names to
+// the ladder's prefix, unless the command would then add the node to other queues too.
 func (s *Snapshot) growPattern(l *ladder.Ladder, node string, queues []string) string {
 	prefix, whole := l.String()+".", true
 	for name, q := range s.Quorum {

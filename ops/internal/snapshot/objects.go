@@ -39,7 +39,7 @@ func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error
 	return broker.Concurrently(append(calls, ReadQueueFuncs(ctx, client, s, &mu, broker.QueueNames(t))...))
 }
 
-// ReadQueueFuncs returns calls that read queues into the snapshot. They skip queues that do not exist.
+// ReadQueueFuncs returns a function for each queue that reads it into s.Queue, if it exists.
 func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
 	calls := make([]func() error, len(names))
 	for i, name := range names {
@@ -60,7 +60,7 @@ func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu 
 	return calls
 }
 
-// readBindings reads where exchanges lead. It skips those that are missing.
+// readBindings reads the outgoing bindings of exchanges. It skips missing exchanges.
 func readBindings(ctx context.Context, client *broker.Client, s *Snapshot, exchanges []string) error {
 	var mu sync.Mutex
 	var calls []func() error
@@ -84,8 +84,8 @@ func BindingOf(b management.Binding) ladder.Binding {
 	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
 }
 
-// legacyQueues returns the queues of a ladder that have the arguments of early versions, and not
-// today's.
+// legacyQueues returns the ladder's queues whose arguments match early versions of this library but
+// not the current version.
 func legacyQueues(l *ladder.Ladder, s *Snapshot) (names []string) {
 	matches := func(want ladder.Queue) bool {
 		return len(broker.CompareArguments(broker.WithoutType(want.Arguments), broker.WithoutType(s.Queue[want.Name].Arguments))) == 0

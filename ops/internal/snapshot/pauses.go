@@ -11,15 +11,16 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A Pause describes the pause of a queue. Earlier versions store no times and no texts.
+// A Pause describes a queue whose consumers an operator has paused. If an earlier version of this
+// library set the pause, only Queue is filled.
 type Pause struct {
 	Queue        management.Queue // without a Name if it does not exist
 	Since, Until time.Time        // Until is zero if the pause has no end
 	By, Note     string
 }
 
-// listPauses returns the pauses without their queues. It makes one listing, and one request for
-// each pause.
+// listPauses returns the pauses, with Pause.Queue unset. Each pause is stored as a marker exchange.
+// listPauses lists these exchanges, and then makes one request for each.
 func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
 	all := entry.Names{Ladder: client.Ladder.String()}
 	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
@@ -46,7 +47,8 @@ func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[en
 	return pauses, nil
 }
 
-// endOfPause reads the bindings of a mark. Any but that of the timer keep it for good.
+// endOfPause returns when a pause ends, or zero if it never does. The broker deletes the marker
+// exchange with its last binding, so a pause ends only if the expiring timer queue alone is bound.
 func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
 		return time.Time{}
@@ -54,7 +56,6 @@ func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 	return timeArgument(bindings[0].Arguments, entry.PausedUntil)
 }
 
-// timeArgument returns the time in an argument, or zero.
 func timeArgument(arguments management.Definition, name string) time.Time {
 	text, _ := arguments[name].(string)
 	t, _ := time.Parse(time.RFC3339Nano, text)

@@ -14,8 +14,8 @@ type Policies struct {
 	Regular, operator *policy.List
 }
 
-// Seen tells whether the policies could be read. Otherwise the queues tell which policy applies,
-// some seconds late.
+// Known reports whether the policies could be read. If not, the snapshot relies on the policy that
+// each queue reports, which can be some seconds old.
 func (p Policies) Seen() bool { return p.Regular != nil }
 
 // ReadPolicies reads the policies and the operator policies.
@@ -38,7 +38,7 @@ func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error
 	return nil
 }
 
-// ReadSettings returns a snapshot with the policies and with those of the queues that exist.
+// ReadSettings returns a snapshot with the policies and the given queues. It skips missing queues.
 func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (*Snapshot, error) {
 	s := New()
 	if err := s.Take(ctx, client, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
@@ -47,7 +47,8 @@ func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (
 	return s, broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
-// queuesReportPolicies tells whether queues report their policies. Some versions need statistics for that.
+// queuesReportPolicies reports whether the management API shows the policy of each queue. Some
+// RabbitMQ versions show it only with statistics.
 func (s *Snapshot) queuesReportPolicies() bool {
 	for _, q := range s.Queue {
 		if q.Messages != nil && !s.Broker.statisticsOff || q.Policy != "" || q.OperatorPolicy != "" {

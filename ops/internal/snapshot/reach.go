@@ -13,16 +13,19 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// A Reach tells which destinations of a ladder lead to a queue.
+// A Resolver maps the destinations of a ladder to the queues that are bound for them.
+//
+// A retry's destination can be an entry address. It leads to the entry queue in front of a
+// consumer's queue, and contains that queue's name or a hash of the name.
 type Reach struct {
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
-	// queueByAddress has the names of bound queues by the address of their entry, which may be a hash.
+	// queueByAddress maps entry addresses to the names of bound queues.
 	queueByAddress map[string]string
 	entryTargets   map[string]string // the consumer's queue of each entry queue
 }
 
-// ReachOf reads the ladder's reach. Without the management API, all destinations count as bound.
+// NewResolver reads the bindings. Without the management API, all destinations count as bound.
 func ReachOf(ctx context.Context, client *broker.Client) (*Reach, error) {
 	r := &Reach{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}}
 	if client.Management == nil {
@@ -42,8 +45,8 @@ func ReachOf(ctx context.Context, client *broker.Client) (*Reach, error) {
 	return r, nil
 }
 
-// liveBindings returns the bindings of the delivery exchange, except those of entries that lead to
-// no queue.
+// liveBindings returns the bindings of the delivery exchange, except bindings to entry queues that
+// lead to no queue. It fills r.entryTargets.
 func (r *Reach) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
@@ -72,8 +75,8 @@ func (r *Reach) liveBindings(ctx context.Context, client *broker.Client) ([]mana
 	}), nil
 }
 
-// Queues returns the queues that messages for a destination reach. sure is false if there may be
-// others.
+// Queues returns the queues that messages for a destination reach. complete is false if there may
+// be others.
 func (r *Reach) Queues(destination string) (queues []string, complete bool) {
 	if r.routes == nil {
 		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
@@ -98,7 +101,7 @@ func (r *Reach) Queues(destination string) (queues []string, complete bool) {
 	return slices.Compact(queues), complete
 }
 
-// LearnQueues takes the names of queues from another ladder, if this one's are unknown.
+// CopyQueueNames fills r.queueByAddress from another ladder, if r could not read its own bindings.
 func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
 	if r.routes != nil {
 		return nil
@@ -110,9 +113,9 @@ func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
 	return err
 }
 
-// Resolve returns the destination to publish a message to, and false if no queue is bound to that.
-// The address of an entry becomes its queue's RetryDestination, unless the ladder is known to have
-// that entry.
+// Resolve returns the destination to publish a message to, and whether a queue may be bound for it.
+// It replaces an entry address by the queue's RetryDestination, unless the address is known to be
+// bound.
 func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true
@@ -128,14 +131,14 @@ func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	return destination, true
 }
 
-// WithoutEntry replaces the address of an entry by its queue's RetryDestination, as far as that is
+// ReplaceEntryAddress replaces an entry address by the queue's RetryDestination, as far as that is
 // possible without reading bindings.
 func WithoutEntry(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
 	return (&Reach{ladder: l}).replaceEntryAddress(destination, d)
 }
 
-// replaceEntryAddress replaces the address of an entry by its queue's RetryDestination. An address with a
-// hash stays if neither a binding nor the message names the queue.
+// replaceEntryAddress replaces an entry address by the queue's RetryDestination. It returns a
+// hashed address unchanged if neither a binding nor the message reveals the queue's name.
 func (r *Reach) replaceEntryAddress(destination string, d *ladder.Delivery) string {
 	names, ok := entry.ParseAddress(r.ladder.String(), destination)
 	if !ok {

@@ -13,12 +13,12 @@ import (
 
 // A PolicyValue is the value that a policy gives a key.
 type PolicyValue struct {
-	Source string // the policy's title
+	Source string // such as "operator policy limits"
 	Value  any
 }
 
-// PolicyValues returns what the policies of a queue say about a key. Numbers are limits, so both
-// count. Any other value of the operator policy replaces that of the policy.
+// PolicyValues returns the values that a queue's operator policy and regular policy give a key. For
+// a numeric limit it returns both, because the lower applies. Otherwise the operator policy wins.
 func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []PolicyValue) {
 	if !s.Policies.Seen() && q.Effective[key] != nil {
 		return []PolicyValue{{reportedPolicies(q), q.Effective[key]}}
@@ -50,8 +50,9 @@ func reportedPolicies(q management.Queue) string {
 	return cmp.Or(strings.Join(titles, " or "), "policy of queue "+q.Name)
 }
 
-// Setting returns the value in force for a queue, or nil. Of several limits the lowest counts, and
-// a negative number is no limit. For other keys the queue's argument wins, with two exceptions.
+// Setting returns a queue's effective value for a policy key, or nil. Of several limits the lowest
+// applies, and a negative number means no limit. For other keys the queue's argument wins over a
+// policy, except for a quorum queue's overflow and delayed-retry-type.
 func (s *Snapshot) Setting(q management.Queue, key string) any {
 	value := q.Arguments["x-"+key]
 	policyWins := q.Type == string(ladder.Quorum) && (key == "overflow" || key == DelayedRetryType)
@@ -71,19 +72,20 @@ func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
 	return time.Duration(ms) * time.Millisecond, known
 }
 
-// ReadingHarms tells whether a queue can drop or hide messages that are read and put back.
+// UnsafeToRead reports whether a queue can drop or delay messages that are read and requeued.
 func (s *Snapshot) ReadingHarms(q management.Queue) bool {
 	return s.limitsDeliveries(q) || s.DelaysReturns(q)
 }
 
-// limitsDeliveries tells whether a queue drops messages that were put back too often. RabbitMQ 4
+// limitsDeliveries reports whether a queue drops messages that were requeued too often. RabbitMQ 4
 // gives quorum queues a default limit of 20.
 func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
 	limit := s.Setting(q, "delivery-limit")
 	return q.Type == string(ladder.Quorum) && (limit == nil || LimitsReturns(limit))
 }
 
-// LimitsReturns tells whether a delivery-limit has an effect. A negative number means no limit.
+// IsEffectiveDeliveryLimit reports whether a delivery-limit can be reached. A negative number means
+// no limit.
 func LimitsReturns(deliveryLimit any) bool {
 	limit, ok := Integer(deliveryLimit)
 	return ok && 0 <= limit && limit < declare.NoDeliveryLimit
@@ -95,29 +97,29 @@ func Integer(value any) (int64, bool) {
 	return int64(number), ok
 }
 
-// DelayedRetryType is the key of a policy that hides messages which a reader has put back.
+// DelayedRetryType is the policy key that makes a quorum queue delay requeued messages.
 const DelayedRetryType = "delayed-retry-type"
 
-// DelaysReturns tells whether a queue hides messages that are put back. The type "failed" spares
-// those of a nack, but not those of a reader that is interrupted.
+// DelaysRequeues reports whether a queue delays the redelivery of requeued messages. The type
+// "failed" counts too: it does not apply after a nack, but does after a lost connection.
 func (s *Snapshot) DelaysReturns(q management.Queue) bool {
 	kind := s.Setting(q, DelayedRetryType)
 	least, _ := Integer(s.Setting(q, "delayed-retry-min"))
 	return q.Type == string(ladder.Quorum) && kind != nil && kind != "disabled" && least > 0
 }
 
-// Rejects tells whether a queue rejects messages when it has reached a limit.
+// RejectsOnOverflow reports whether a queue rejects messages when it has reached a limit.
 func (s *Snapshot) Rejects(q management.Queue) bool {
 	overflow, _ := s.Setting(q, "overflow").(string)
 	return strings.HasPrefix(overflow, "reject-publish")
 }
 
-// IsTemporary tells whether the broker deletes a queue by itself.
+// IsTemporary reports whether the broker deletes a queue by itself.
 func (s *Snapshot) IsTemporary(q management.Queue) bool {
 	return q.Exclusive || q.AutoDelete || !q.Durable || s.Setting(q, "expires") != nil
 }
 
-// CanBeFull tells whether a queue has a limit at which it rejects messages.
+// CanBeFull reports whether a queue has a limit at which it rejects messages.
 func (s *Snapshot) CanBeFull(q management.Queue) bool {
 	return s.Rejects(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)
 }

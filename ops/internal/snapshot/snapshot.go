@@ -1,7 +1,7 @@
 // Package snapshot reads the state of a ladder into a Snapshot, and answers questions about it.
 //
-// Look fills a whole snapshot, step by step. Functions whose names begin with "look" do I/O and
-// fill a part. The exported methods of Snapshot, except Take, only read it.
+// [Read] fills a whole snapshot, step by step. Functions that take a context do I/O. The exported
+// methods of Snapshot, except RunSteps, do no I/O and do not change the snapshot.
 package snapshot
 
 import (
@@ -15,20 +15,18 @@ import (
 type Snapshot struct {
 	At    time.Time
 	VHost string
-	// Managed is true if the management API was used. If it could not be used, Failure says why.
+	// UsedAPI is true if the management API was read. If reading it failed, APIError says why.
 	Managed bool
 	Failure error
 	Unseen  []string // what could not be read, and why
 
-	// The ladder's objects and those that are bound to it, as the management API shows them.
+	// The ladder's objects and the users' objects bound to it, as the management API shows them.
 
 	Exchange map[string]management.Exchange  // by name
 	Queue    map[string]management.Queue     // by name
 	Quorum   map[string]management.Queue     // by name: only the current leaders and members
 	Bindings map[string][]management.Binding // by source exchange
-	Legacy   []string                        // queues with the arguments of early versions
-
-	// Each of these is defined in the file of its name, beside the code that fills it.
+	Legacy   []string                        // queues with the arguments of early versions of this library
 
 	Broker       Broker
 	Policies     Policies

@@ -9,7 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// readTotals reads the numbers that replace the statistics. It can fail while a queue hangs.
+// readTotals reads message counts directly from the queues, for a broker that collects no
+// statistics. The request can fail while a queue hangs.
 func readTotals(ctx context.Context, client *broker.Client, s *Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
@@ -19,14 +20,15 @@ func readTotals(ctx context.Context, client *broker.Client, s *Snapshot) {
 	}
 }
 
-// withTotals adds the totals to a queue without statistics.
+// withTotals returns q with the counts from readTotals, if there are any.
 func (s *Snapshot) withTotals(q management.Queue) management.Queue {
 	t := s.Broker.totals[q.Name]
 	if t.Messages == nil || t.Ready == nil || t.Unacknowledged == nil {
 		return q
 	}
 	q.Messages, q.Ready, q.Unacknowledged = t.Messages, t.Ready, t.Unacknowledged
-	// The rest are dead letters in levels and entries. A holding queue also has delayed messages.
+	// In level and entry queues, which have a TTL, a message that is neither ready nor
+	// unacknowledged is a dead letter. In a holding queue it could also be a delayed message.
 	if q.Type == string(ladder.Quorum) && q.Arguments["x-message-ttl"] != nil {
 		q.DeadLettering = new(max(0, *t.Messages-*t.Ready-*t.Unacknowledged))
 	}
@@ -42,7 +44,7 @@ func listQueues(ctx context.Context, client *broker.Client, s *Snapshot, pattern
 	return queues, err
 }
 
-// reportMissingStatistics lists the facts that nothing but statistics shows.
+// reportMissingStatistics adds to s.Unchecked what cannot be checked if statistics are disabled.
 func (s *Snapshot) reportMissingStatistics() {
 	if !s.Broker.statisticsOff {
 		return
@@ -54,8 +56,8 @@ func (s *Snapshot) reportMissingStatistics() {
 	}
 }
 
-// Unacknowledged returns how many of a queue's messages a reader holds or a delayed retry hides.
-// The statistics are older than AMQP's count, so it subtracts those that may be ready again.
+// Unacknowledged returns how many of a queue's messages are unacknowledged or in a delayed retry.
+// If AMQP counts more ready messages than the older statistics, the difference counts as requeued.
 func (s *Snapshot) Unacknowledged(queue string) int64 {
 	q := s.Queue[queue]
 	ready, _ := s.Depth(queue)
@@ -63,8 +65,9 @@ func (s *Snapshot) Unacknowledged(queue string) int64 {
 	return max(0, OrZero(q.Unacknowledged)+OrZero(q.Delayed)-back)
 }
 
-// Taken is [Snapshot.Unacknowledged] for a failed or parking queue. A reader holds all that it has read,
-// and is often done before the statistics show that. The queue would look empty meanwhile.
+// BeingRead is like [Snapshot.Unacknowledged] for a failed or parking queue. An operator who lists
+// such a queue leaves all messages unacknowledged, often too briefly for the statistics to show it.
+// So while the queue has a consumer, all messages that are not ready count, or it would look empty.
 func (s *Snapshot) Taken(queue string) int64 {
 	if !slices.Contains(s.Depths.Consumed, queue) {
 		return s.Unacknowledged(queue)
@@ -72,8 +75,8 @@ func (s *Snapshot) Taken(queue string) int64 {
 	return max(s.Unacknowledged(queue), OrZero(s.Queue[queue].Messages)-s.Depths.Ready[queue])
 }
 
-// CountUnreadable returns the number of a queue's messages that are held, or hidden by a delayed
-// retry.
+// CountUnreadable returns how many of a queue's messages are unacknowledged, being dead-lettered,
+// or in a delayed retry.
 func (s *Snapshot) CountUnreadable(q management.Queue) (int64, error) {
 	q = s.withTotals(q)
 	return q.Held() + OrZero(q.Delayed), nil

@@ -20,16 +20,16 @@ const (
 	CertainCause        // such as a queue that is full
 )
 
-// JudgeDeadLetters returns, by queue, the number of dead letters that do not leave. A queue is
-// stuck if the samples showed that, or if its history or the cause c does. unseen describes the
-// queues that cannot be judged yet.
+// StuckDeadLetters returns the number of stuck dead letters by queue. It decides from the queue's
+// samples or history, and needs less evidence the more certain c is. unchecked describes the queues
+// for which it is too early to tell.
 func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unchecked []string) {
 	stuck = map[string]int64{}
 	maps.Copy(stuck, s.DeadLetters.Stuck)
 	for _, name := range slices.Concat(broker.LevelsOf(l), s.Holding.Queues) {
 		q, h := s.Queue[name], s.DeadLetters.History[name]
 		switch n := OrZero(q.DeadLettering); {
-		case n == 0 || s.IsStopped(name): // the numbers of a stopped queue are old
+		case n == 0 || s.IsStopped(name): // the statistics of an unavailable queue are stale
 		case slices.Contains(s.DeadLetters.Crashed, q.Leader):
 			stuck[name] = n
 		case len(h) == 0:
@@ -45,13 +45,13 @@ func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string
 	return stuck, unchecked
 }
 
-// The results of WhyRefusing.
+// The results of RefusalReason.
 const (
 	QueueFull = "full"
 	QueueDown = "down"
 )
 
-// WhyRefusing returns the visible reason why a queue takes no messages, or "".
+// RefusalReason returns the visible reason why a queue takes no messages, or "".
 func (s *Snapshot) WhyRefusing(q management.Queue) string {
 	if s.IsDown(q) || s.IsLeaderless(q) || LacksMajority(q) {
 		return QueueDown
@@ -69,12 +69,13 @@ func (s *Snapshot) WhyRefusing(q management.Queue) string {
 	return ""
 }
 
-// ReadAgain describes due messages that cannot be judged yet.
+// DescribeUndecided returns a line for Snapshot.Unchecked about n messages that may be stuck.
 func ReadAgain(queue string, n int64) string {
 	return fmt.Sprintf("whether the due messages in %s (%d) are stuck: the broker may only be busy, so look again in a minute", queue, n)
 }
 
-// Suspects describes the queues that refuse the messages of levels, and names the full ones.
+// RefusingQueues returns the queues that can block the levels because they are full or down. all
+// has texts such as "orders (full)", and full has the names of the users' queues that are full.
 func (s *Snapshot) Suspects(l *ladder.Ladder) (all, full []string) {
 	for _, name := range ExposedQueues(l, s) {
 		why := s.WhyRefusing(s.Queue[name])

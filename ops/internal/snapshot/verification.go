@@ -14,10 +14,10 @@ import (
 // A Verification is what AMQP alone shows about the ladder's objects. It is empty if the management
 // API was used.
 type Verification struct {
-	Mismatches []*ladder.TopologyMismatchError // objects with other properties
+	Mismatches []*ladder.TopologyMismatchError // objects whose properties differ from the expected ones
 	Missing    []string                        // objects that do not exist, such as "queue x"
 	Refused    []string                        // objects that the user has no permission for
-	Reason     string                          // the error of the last of these
+	Reason     string                          // the error for the last object in Refused
 }
 
 // verifyObjects checks each object of the ladder by AMQP.
