@@ -1,10 +1,16 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
 )
@@ -61,4 +67,117 @@ func (s *Snapshot) queuesReportPolicies() bool {
 // ExchangePolicy returns the policy of an exchange, or nil. Operator policies apply only to queues.
 func (s *Snapshot) ExchangePolicy(name string) *policy.Policy {
 	return s.Policies.Regular.Of(policy.Target{Name: name, Kind: "exchange", Says: s.Exchange[name].Policy})
+}
+
+// A PolicyValue is the value that a policy gives a key.
+type PolicyValue struct {
+	Source string // such as "operator policy limits"
+	Value  any
+}
+
+// PolicyValues returns the values that a queue's operator policy and regular policy give a key. For
+// a numeric limit it returns both, because the lower applies. Otherwise the operator policy wins.
+func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []PolicyValue) {
+	if !s.Policies.Seen() && q.Effective[key] != nil {
+		return []PolicyValue{{reportedPolicies(q), q.Effective[key]}}
+	}
+	for _, p := range []*policy.Policy{
+		s.Policies.operator.Of(policy.Target{Name: q.Name, Kind: q.Type, Says: q.OperatorPolicy}),
+		s.Policies.Regular.Of(policy.Target{Name: q.Name, Kind: q.Type, Says: q.Policy}),
+	} {
+		if p == nil || p.Definition[key] == nil {
+			continue
+		}
+		values = append(values, PolicyValue{p.Title, p.Definition[key]})
+		if _, isLimit := Integer(p.Definition[key]); !isLimit {
+			break
+		}
+	}
+	return values
+}
+
+// reportedPolicies names the policies that a queue's effective definition comes from.
+func reportedPolicies(q management.Queue) string {
+	var titles []string
+	if q.Policy != "" {
+		titles = append(titles, "policy "+q.Policy)
+	}
+	if q.OperatorPolicy != "" {
+		titles = append(titles, "operator policy "+q.OperatorPolicy)
+	}
+	return cmp.Or(strings.Join(titles, " or "), "policy of queue "+q.Name)
+}
+
+// Setting returns a queue's effective value for a policy key, or nil. Of several limits the lowest
+// applies, and a negative number means no limit. For other keys the queue's argument wins over a
+// policy, except for a quorum queue's overflow and delayed-retry-type.
+func (s *Snapshot) Setting(q management.Queue, key string) any {
+	value := q.Arguments["x-"+key]
+	policyWins := q.Type == string(ladder.Quorum) && (key == "overflow" || key == DelayedRetryType)
+	for _, p := range s.PolicyValues(q, key) {
+		least, _ := Integer(value)
+		limit, isLimit := Integer(p.Value)
+		if value == nil || policyWins || isLimit && limit >= 0 && (least < 0 || limit < least) {
+			value = p.Value
+		}
+	}
+	return value
+}
+
+// TTL returns how long messages wait in a queue.
+func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
+	ms, known := Integer(s.Setting(q, "message-ttl"))
+	return time.Duration(ms) * time.Millisecond, known
+}
+
+// UnsafeToRead reports whether a queue can drop or delay messages that are read and requeued.
+func (s *Snapshot) ReadingHarms(q management.Queue) bool {
+	return s.limitsDeliveries(q) || s.DelaysReturns(q)
+}
+
+// limitsDeliveries reports whether a queue drops messages that were requeued too often. RabbitMQ 4
+// gives quorum queues a default limit of 20.
+func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
+	limit := s.Setting(q, "delivery-limit")
+	return q.Type == string(ladder.Quorum) && (limit == nil || LimitsReturns(limit))
+}
+
+// IsEffectiveDeliveryLimit reports whether a delivery-limit can be reached. A negative number means
+// no limit.
+func LimitsReturns(deliveryLimit any) bool {
+	limit, ok := Integer(deliveryLimit)
+	return ok && 0 <= limit && limit < declare.NoDeliveryLimit
+}
+
+// Integer converts a number from JSON.
+func Integer(value any) (int64, bool) {
+	number, ok := value.(float64)
+	return int64(number), ok
+}
+
+// DelayedRetryType is the policy key that makes a quorum queue delay requeued messages.
+const DelayedRetryType = "delayed-retry-type"
+
+// DelaysRequeues reports whether a queue delays the redelivery of requeued messages. The type
+// "failed" counts too: it does not apply after a nack, but does after a lost connection.
+func (s *Snapshot) DelaysReturns(q management.Queue) bool {
+	kind := s.Setting(q, DelayedRetryType)
+	least, _ := Integer(s.Setting(q, "delayed-retry-min"))
+	return q.Type == string(ladder.Quorum) && kind != nil && kind != "disabled" && least > 0
+}
+
+// RejectsOnOverflow reports whether a queue rejects messages when it has reached a limit.
+func (s *Snapshot) Rejects(q management.Queue) bool {
+	overflow, _ := s.Setting(q, "overflow").(string)
+	return strings.HasPrefix(overflow, "reject-publish")
+}
+
+// IsTemporary reports whether the broker deletes a queue by itself.
+func (s *Snapshot) IsTemporary(q management.Queue) bool {
+	return q.Exclusive || q.AutoDelete || !q.Durable || s.Setting(q, "expires") != nil
+}
+
+// CanBeFull reports whether a queue has a limit at which it rejects messages.
+func (s *Snapshot) CanBeFull(q management.Queue) bool {
+	return s.Rejects(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)
 }
