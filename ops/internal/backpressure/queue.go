@@ -216,7 +216,7 @@ func (q *queue) reserve(load Load) {
 	q.reserved, q.stalledSince = q.reserved.plus(q.limits.size(load)), time.Time{}
 }
 
-// commitReserved turns the reserved room into a portion, and returns its number of messages.
+// commitReserved records the reserved messages as sent, and returns their number.
 func (q *queue) commitReserved() int {
 	n := q.reserved.messages
 	if n == 0 {
