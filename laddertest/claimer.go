@@ -26,8 +26,8 @@ type Claimer struct {
 }
 
 type claim struct {
-	holder string
-	until  time.Time // zero without a lease
+	holder  string
+	expires time.Time // zero without a lease
 }
 
 // Claim takes the key for the holder and returns true if no one else holds it. It returns false if
@@ -42,7 +42,7 @@ func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, er
 	if c.completed[key] {
 		return false, nil
 	}
-	if held, ok := c.held[key]; ok && (held.until.IsZero() || time.Now().Before(held.until)) {
+	if held, ok := c.held[key]; ok && (held.expires.IsZero() || time.Now().Before(held.expires)) {
 		return false, middleware.ErrClaimHeld
 	}
 	if c.held == nil {

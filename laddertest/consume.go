@@ -11,9 +11,9 @@ import (
 )
 
 type consumer struct {
-	config ladder.ConsumerConfig
-	worker consume.Worker
-	tags   uint64
+	config          ladder.ConsumerConfig
+	worker          consume.Worker
+	lastDeliveryTag uint64
 }
 
 // Consume declares a queue and its failed queue, binds it to config.Destinations, and calls the
@@ -32,18 +32,18 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.arrive()
-	q := b.queue(config.Queue)
+	b.routeDue()
+	q := b.declareQueue(config.Queue)
 	if q.consumer != nil {
 		b.t.Fatalf("laddertest: Consume(%q): the queue has a consumer already", config.Queue)
 	}
-	publisher := b.publisher(ladder.PublisherConfig{MaxMessageBytes: math.MaxInt}, q)
-	worker, config, err := inside.Of(b.ladder).NewWorker(b.ladder, config, b.undoing(handler), publisher)
+	publisher := b.newPublisher(ladder.PublisherConfig{MaxMessageBytes: math.MaxInt}, q)
+	worker, config, err := inside.Of(b.ladder).NewWorker(b.ladder, config, b.withRollback(handler), publisher)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	q.consumer = &consumer{config: config, worker: worker}
-	b.queue(config.FailedQueue)
+	b.declareQueue(config.FailedQueue)
 	b.bind(q, b.ladder.RetryDestination(config.Queue))
 	for _, destination := range config.Destinations {
 		b.bind(q, destination)
@@ -55,19 +55,19 @@ func (b *Broker) deliver(q *queue, e *entry) {
 	c := q.consumer
 	b.mu.Lock()
 	q.entries = q.entries[1:]
-	c.tags++
+	c.lastDeliveryTag++
 	raw := e.raw
 	b.mu.Unlock()
 	raw.ConsumerTag = "ladder-1-1"
-	raw.DeliveryTag = c.tags
-	raw.Acknowledger = &delivered{b, q, e}
-	raw.Redelivered = e.delivered > 0
-	raw.Headers, raw.Body = arrived(raw.Headers), append([]byte{}, raw.Body...)
-	if e.delivered > 0 && c.config.QueueArguments["x-queue-type"] == string(ladder.Quorum) {
-		raw.Headers["x-delivery-count"] = int64(e.delivered)
+	raw.DeliveryTag = c.lastDeliveryTag
+	raw.Acknowledger = &acknowledger{b, q, e}
+	raw.Redelivered = e.deliveryCount > 0
+	raw.Headers, raw.Body = decodedHeaders(raw.Headers), append([]byte{}, raw.Body...)
+	if e.deliveryCount > 0 && c.config.QueueArguments["x-queue-type"] == string(ladder.Quorum) {
+		raw.Headers["x-delivery-count"] = int64(e.deliveryCount)
 	}
-	e.delivered++
-	end := b.begin(e)
+	e.deliveryCount++
+	end := b.beginHandlerCall(e)
 	defer end()
 	c.worker.Handle(b.t.Context(), raw)
 }
@@ -79,39 +79,39 @@ func (b *Broker) deliver(q *queue, e *entry) {
 func (b *Broker) LoseAcks(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.loseAcks = n
+	b.acksToLose = n
 }
 
 var errAckLost = errors.New("laddertest: acknowledgement lost by Broker.LoseAcks")
 
-// delivered is the Acknowledger of a message: the consumer settles it.
-type delivered struct {
+// acknowledger is the Acknowledger of a message: the consumer settles it.
+type acknowledger struct {
 	broker *Broker
 	queue  *queue
 	*entry
 }
 
 // Ack drops the message. If Broker.LoseAcks applies, it puts the message back and returns an error.
-func (d *delivered) Ack(uint64, bool) error {
+func (d *acknowledger) Ack(uint64, bool) error {
 	d.broker.mu.Lock()
 	defer d.broker.mu.Unlock()
-	if d.broker.loseAcks == 0 {
+	if d.broker.acksToLose == 0 {
 		return nil
 	}
-	d.broker.loseAcks--
-	d.putBack()
+	d.broker.acksToLose--
+	d.requeue()
 	return errAckLost
 }
 
 // Nack puts the message back.
-func (d *delivered) Nack(uint64, bool, bool) error {
+func (d *acknowledger) Nack(uint64, bool, bool) error {
 	d.broker.mu.Lock()
 	defer d.broker.mu.Unlock()
-	d.putBack()
+	d.requeue()
 	return nil
 }
 
 // Reject is Nack.
-func (d *delivered) Reject(tag uint64, requeue bool) error { return d.Nack(tag, false, requeue) }
+func (d *acknowledger) Reject(tag uint64, requeue bool) error { return d.Nack(tag, false, requeue) }
 
-func (d *delivered) putBack() { d.queue.entries = slices.Insert(d.queue.entries, 0, d.entry) }
+func (d *acknowledger) requeue() { d.queue.entries = slices.Insert(d.queue.entries, 0, d.entry) }

@@ -14,8 +14,8 @@ import (
 // every second for a day stays below it. A test lowers it.
 var maxDeliveries = 100_000
 
-// runsPerDelivery makes the limit for runs of schedules higher: a year has 527,040 minutes.
-const runsPerDelivery = 10
+// runLimitFactor makes the limit for runs of schedules higher: a year has 527,040 minutes.
+const runLimitFactor = 10
 
 // Drain delivers messages until none is waiting, and moves the virtual clock to the end of the last
 // delivery. Messages in a queue without a consumer stay there. Before each delivery, Drain lets the
@@ -31,7 +31,7 @@ const runsPerDelivery = 10
 // Drain.
 func (b *Broker) Drain() {
 	b.t.Helper()
-	b.drive("Drain", time.Time{})
+	b.deliverUntil("Drain", time.Time{})
 }
 
 // Advance moves the virtual clock forward by d and delivers all messages that fall due until then.
@@ -39,27 +39,27 @@ func (b *Broker) Drain() {
 // deliveries is that of [Broker.Drain], but runs of schedules have no limit.
 func (b *Broker) Advance(d time.Duration) {
 	b.t.Helper()
-	b.drive("Advance", time.Now().Add(max(d, 0)))
+	b.deliverUntil("Advance", time.Now().Add(max(d, 0)))
 }
 
-// drive delivers messages until the given time, or until none is waiting if that is zero.
-func (b *Broker) drive(name string, until time.Time) {
+// deliverUntil delivers messages until the given time, or until none is waiting if that is zero.
+func (b *Broker) deliverUntil(name string, until time.Time) {
 	b.t.Helper()
-	drain, ok := b.enter(until.IsZero())
+	drain, ok := b.startDelivering(until.IsZero())
 	if !ok {
 		b.t.Fatalf("laddertest: %s: already delivering messages; a handler cannot call it", name)
 	}
-	defer b.leave()
+	defer b.stopDelivering()
 	if drain != 0 {
 		until = time.Now() // moves on while there is something to wait for
 	}
-	count := counter{t: b.t, ladder: b.ladder, name: name, draining: drain != 0}
+	count := deliveryLimiter{t: b.t, ladder: b.ladder, method: name, draining: drain != 0}
 	b.sendTimers(0)   // Drain waits for the runs that are due already
 	var queued *entry // a message that Drain waits for, possibly behind a long backlog of runs
 	for {
 		synctest.Wait()
 		b.sendTimers(drain)
-		q, e, due := b.next(until)
+		q, e, due := b.nextDelivery(until)
 		switch {
 		case e != nil:
 			count.add(q, e)
@@ -70,7 +70,7 @@ func (b *Broker) drive(name string, until time.Time) {
 			if drain != 0 && e.origin.Drain != drain {
 				until = time.Now()
 			}
-		case drain != 0 && b.awaits(drain, &queued):
+		case drain != 0 && b.drainMustWait(drain, &queued):
 			b.sleep(earlier(due, b.nextTimer()))
 			until = time.Now()
 		case time.Now().Before(until):
@@ -81,28 +81,28 @@ func (b *Broker) drive(name string, until time.Time) {
 	}
 }
 
-// A counter fails the test if one call of Drain or Advance delivers too many messages.
-type counter struct {
+// A deliveryLimiter fails the test if one call of Drain or Advance delivers too many messages.
+type deliveryLimiter struct {
 	t        *testing.T
 	ladder   *ladder.Ladder
-	name     string
+	method   string
 	draining bool
 
 	deliveries, runs int
 	last             *entry // without runs
 }
 
-func (c *counter) add(q *queue, e *entry) {
+func (c *deliveryLimiter) add(q *queue, e *entry) {
 	c.t.Helper()
 	switch {
-	case e.origin.Run && c.draining && c.runs == runsPerDelivery*maxDeliveries:
-		c.t.Fatalf("laddertest: %s: stopped after %d runs of schedules: does a handler retry, publish or schedule without end?", c.name, c.runs)
+	case e.origin.Run && c.draining && c.runs == runLimitFactor*maxDeliveries:
+		c.t.Fatalf("laddertest: %s: stopped after %d runs of schedules: does a handler retry, publish or schedule without end?", c.method, c.runs)
 	case e.origin.Run:
 		c.runs++
 	case c.deliveries == maxDeliveries:
 		last := c.ladder.ParseDelivery(c.last.raw)
 		c.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?",
-			c.name, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt)
+			c.method, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt)
 	default:
 		c.deliveries++
 		c.last = e
@@ -117,28 +117,28 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// enter begins a call of Drain or Advance, unless one is running. It returns 0 for Advance.
-func (b *Broker) enter(draining bool) (drain relay.Drain, ok bool) {
+// startDelivering begins a call of Drain or Advance, unless one is running. It returns 0 for Advance.
+func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.driving {
+	if b.delivering {
 		return 0, false
 	}
-	b.driving = true
+	b.delivering = true
 	if draining {
-		b.drains++
-		b.drain = b.drains
+		b.lastDrain++
+		b.drain = b.lastDrain
 		if len(b.waiting) > 0 {
-			b.awaited = b.waiting[len(b.waiting)-1].due
+			b.drainUntil = b.waiting[len(b.waiting)-1].due
 		}
 	}
 	return b.drain, true
 }
 
-func (b *Broker) leave() {
+func (b *Broker) stopDelivering() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.driving, b.drain = false, 0
+	b.delivering, b.drain = false, 0
 }
 
 // sleep moves the clock to the given time, or until a message is published or a timer changes.
@@ -146,20 +146,20 @@ func (b *Broker) sleep(until time.Time) {
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	select {
-	case <-b.more:
+	case <-b.wakeup:
 	case <-timer.C:
 	}
 }
 
-// next returns the message to deliver now, of those that were due at until. Otherwise it returns
+// nextDelivery returns the message to deliver now, of those that were due at until. Otherwise it returns
 // when the next message is due or gets its turn, or the zero time.
-func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
+func (b *Broker) nextDelivery(until time.Time) (*queue, *entry, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.arrive()
+	b.routeDue()
 	var from *queue
 	var wake time.Time
-	for _, q := range b.order {
+	for _, q := range b.queueList {
 		if q.consumer == nil || len(q.entries) == 0 {
 			continue
 		}
@@ -180,19 +180,19 @@ func (b *Broker) next(until time.Time) (*queue, *entry, time.Time) {
 	return nil, nil, wake
 }
 
-// awaits reports whether a call of Drain has a message or a timer to wait for. It keeps a message
+// drainMustWait reports whether a call of Drain has a message or a timer to wait for. It keeps a message
 // that it has found in queued, and does not search the queues again while that is set.
-func (b *Broker) awaits(drain relay.Drain, queued **entry) bool {
-	if *queued != nil || slices.ContainsFunc(b.attached(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
+func (b *Broker) drainMustWait(drain relay.Drain, queued **entry) bool {
+	if *queued != nil || slices.ContainsFunc(b.attachedRelays(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
 		return true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.awaited.After(time.Now()) {
+	if b.drainUntil.After(time.Now()) {
 		return true
 	}
-	b.arrive()
-	for _, q := range b.order {
+	b.routeDue()
+	for _, q := range b.queueList {
 		if q.consumer == nil {
 			continue
 		}

@@ -28,13 +28,13 @@ func (b *Broker) Publisher() *ladder.Publisher {
 // [ladder.NewPublisher] would refuse fails the test.
 func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher {
 	b.t.Helper()
-	return b.publisher(config, nil)
+	return b.newPublisher(config, nil)
 }
 
-// publisher returns a new publisher. from is the queue of the consumer that uses it, or nil.
-func (b *Broker) publisher(config ladder.PublisherConfig, from *queue) *ladder.Publisher {
+// newPublisher returns a new publisher. from is the queue of the consumer that uses it, or nil.
+func (b *Broker) newPublisher(config ladder.PublisherConfig, consumerQueue *queue) *ladder.Publisher {
 	b.t.Helper()
-	p, err := inside.Of(b.ladder).NewPublisher(b.ladder, config, sender{b, from})
+	p, err := inside.Of(b.ladder).NewPublisher(b.ladder, config, sender{b, consumerQueue})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -43,18 +43,18 @@ func (b *Broker) publisher(config ladder.PublisherConfig, from *queue) *ladder.P
 
 // A sender sends messages to a Broker. from is as in Broker.publisher.
 type sender struct {
-	broker *Broker
-	from   *queue
+	broker        *Broker
+	consumerQueue *queue
 }
 
-// usualFrame is RabbitMQ's default frame_max in bytes.
-const usualFrame = 128 << 10
+// defaultFrameMax is RabbitMQ's default frame_max in bytes.
+const defaultFrameMax = 128 << 10
 
 func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := m.Path.Fit(confirm.Peer{FrameSize: usualFrame}); err != nil {
+	if err := m.Path.Fit(confirm.Peer{FrameSize: defaultFrameMax}); err != nil {
 		return err
 	}
 	var err error
@@ -62,7 +62,7 @@ func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 		return err
 	}
 	m.Attempts, m.Publishing.Body = 1, slices.Clone(m.Publishing.Body)
-	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.from, s.broker.originOf(ctx))
+	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.consumerQueue, s.broker.originOf(ctx))
 }
 
 func (sender) Ready(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
@@ -106,7 +106,7 @@ func (b *Broker) Published() []Published {
 }
 
 // accept adds a message to the ladder or to a queue. from is as in publisher.
-func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, origin relay.Origin) error {
+func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue *queue, origin relay.Origin) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -127,8 +127,8 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, 
 		m.units, m.target = units, destination
 		m.due = now.Add(time.Duration(units) * b.ladder.Config().Unit)
 		record.Destination = destination
-		if from != nil {
-			record.Queue, record.Retry = from.name, true
+		if consumerQueue != nil {
+			record.Queue, record.Retry = consumerQueue.name, true
 		}
 	}
 	if ms, ok := msg.Headers[ladder.HeaderNotBefore].(int64); ok {
@@ -137,12 +137,12 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, from *queue, 
 	if exchange != "" {
 		record.Delay = max(record.NotBefore.Sub(now.Truncate(time.Millisecond)), 0)
 	}
-	if from != nil {
+	if consumerQueue != nil {
 		if destination, ok := msg.Headers[ladder.HeaderDestination].(string); ok {
 			record.Destination = destination
 		}
 	}
 	b.published = append(b.published, record)
-	b.add(m)
+	b.addWaiting(m)
 	return nil
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// received returns a message as a consumer gets it after its way through the ladder.
-func received(l *ladder.Ladder, m *message) amqp.Delivery {
-	headers := arrived(m.publishing.Headers)
+// newDelivery returns a message as a consumer gets it after its way through the ladder.
+func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
+	headers := decodedHeaders(m.publishing.Headers)
 	exchange := m.exchange
 	if m.units > 0 {
 		exchange = addDeaths(l, m, headers)
@@ -68,8 +68,8 @@ func addDeaths(l *ladder.Ladder, m *message, headers amqp.Table) string {
 	return exchange
 }
 
-// arrived returns a copy of a message's headers, as amqp091-go decodes them.
-func arrived(headers amqp.Table) amqp.Table {
+// decodedHeaders returns a copy of a message's headers, as amqp091-go decodes them.
+func decodedHeaders(headers amqp.Table) amqp.Table {
 	copies := make(amqp.Table, len(headers))
 	copier := table.Copier{Received: true}
 	for name, value := range headers {

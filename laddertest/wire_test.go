@@ -18,7 +18,7 @@ func TestDeaths(t *testing.T) {
 	require.NoError(t, err)
 	start := time.Date(2030, 1, 1, 0, 0, 0, 999, time.UTC)
 	const key = "0.1.0.1.0.0.mail.due"
-	raw := received(l, &message{
+	raw := newDelivery(l, &message{
 		due: start.Add(20 * time.Second), units: 20, exchange: l.Level(4), key: key,
 		publishing: amqp.Publishing{Headers: amqp.Table{"own": "header"}},
 	})
@@ -45,7 +45,7 @@ func TestNoDelayLeavesNoTrace(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})
 	require.NoError(t, err)
-	raw := received(l, &message{exchange: l.DeliveryExchange(), key: "0.0.0.work"})
+	raw := newDelivery(l, &message{exchange: l.DeliveryExchange(), key: "0.0.0.work"})
 	assert.Empty(t, raw.Headers)
 	assert.Equal(t, l.DeliveryExchange(), raw.Exchange)
 }

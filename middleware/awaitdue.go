@@ -7,8 +7,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// longestWait is the longest time that AwaitDue blocks.
-const longestWait = time.Second
+// maxWait is the longest time that AwaitDue blocks.
+const maxWait = time.Second
 
 // AwaitDue is a middleware that calls the handler only when the message is due by this machine's
 // clock. Messages can be early because Celery rounds delays down to whole seconds
@@ -24,7 +24,7 @@ func AwaitDue(handler ladder.Handler) ladder.Handler {
 		switch {
 		case d.NotBefore.IsZero() || rest <= 0:
 			return handler(ctx, d)
-		case rest > longestWait:
+		case rest > maxWait:
 			return ladder.RetryAfter(rest)
 		}
 		select {

@@ -42,10 +42,10 @@ type Claimer interface {
 var ErrClaimHeld = errors.New("ladder: another handler is processing the message")
 
 const (
-	// claimDelay is the delay before a message that could not be claimed is tried again.
-	claimDelay = 10 * time.Second
-	// claimTimeout limits Complete and Release, which outlive the handler's context.
-	claimTimeout = 10 * time.Second
+	// claimRetryDelay is the delay before a message that could not be claimed is tried again.
+	claimRetryDelay = 10 * time.Second
+	// cleanupTimeout limits Complete and Release, which outlive the handler's context.
+	cleanupTimeout = 10 * time.Second
 )
 
 // Deduplicate returns a middleware that skips messages which the handler has already handled,
@@ -90,7 +90,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 					logger.ErrorContext(ctx, "ladder: claiming a message failed", "key", key, "error", err)
 				}
 				// Acknowledging a duplicate now would lose the message if the other handler fails.
-				return fmt.Errorf("ladder: claim %s: %w: %w", key, err, ladder.RetryAfter(claimDelay))
+				return fmt.Errorf("ladder: claim %s: %w: %w", key, err, ladder.RetryAfter(claimRetryDelay))
 			case !first:
 				logger.InfoContext(ctx, "ladder: duplicate acknowledged", "key", key, "attempt", d.Attempt)
 				return nil
@@ -98,15 +98,15 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 			handled := false
 			// Deferred, because a handler can panic.
 			defer func() {
-				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
+				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 				defer cancel()
 				if handled {
-					if failed := recovered(ctx, func() error { return claimer.Complete(ctx, key, holder) }); failed != nil {
+					if failed := callWithRecover(ctx, func() error { return claimer.Complete(ctx, key, holder) }); failed != nil {
 						logger.ErrorContext(ctx, "ladder: completing a claim failed", "key", key, "error", failed)
 					}
 					return
 				}
-				if failed := recovered(ctx, func() error { return claimer.Release(ctx, key, holder) }); failed != nil {
+				if failed := callWithRecover(ctx, func() error { return claimer.Release(ctx, key, holder) }); failed != nil {
 					err = errors.Join(err, fmt.Errorf("ladder: release %s: %w", key, failed))
 				}
 			}()
@@ -117,7 +117,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 	}
 }
 
-// recovered turns a panic of the Claimer into an error.
-func recovered(ctx context.Context, call func() error) error {
+// callWithRecover turns a panic of the Claimer into an error.
+func callWithRecover(ctx context.Context, call func() error) error {
 	return ladder.Recover(func(context.Context, *ladder.Delivery) error { return call() })(ctx, nil)
 }

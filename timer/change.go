@@ -26,17 +26,17 @@ const (
 const (
 	cancelSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
-dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isRestingSQL + ` RETURNING attempts)` + cancelledSQL
+dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isDeletableSQL + ` RETURNING attempts)` + countCancelledSQL
 
-	// cancelledSQL returns the Changes of a statement that deletes waiting timers (gone) and
+	// countCancelledSQL returns the Changes of a statement that deletes waiting timers (gone) and
 	// unsendable ones (dropped). It reads gone first, and so locks the rows of timers first.
-	cancelledSQL = `
+	countCancelledSQL = `
 SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts <= 1), (SELECT count(*) FROM dropped WHERE attempts > 1)`
 
 	moveSQL = `
 WITH moved AS (UPDATE ladder.timers SET due = $3::timestamptz WHERE destination = $1 AND key = $2 RETURNING true)
 SELECT count(*), 0 FROM moved`
-	leavingSQL = `SELECT count(*) FROM ladder.outbox WHERE destination = $1 AND key = $2`
+	countOutboxSQL = `SELECT count(*) FROM ladder.outbox WHERE destination = $1 AND key = $2`
 )
 
 // Cancel deletes a timer. In a transaction, it takes effect when the transaction commits. The
@@ -76,7 +76,7 @@ func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at ti
 	if err := checkSelection(destination, key); err != nil {
 		return "", err
 	}
-	changes, err := t.store.SetDue(ctx, db, destination, key, ceil(at))
+	changes, err := t.store.SetDue(ctx, db, destination, key, ceilTime(at))
 	switch {
 	case err != nil:
 		return "", err
@@ -100,28 +100,28 @@ func checkSelection(destination, key string) error {
 }
 
 func (p postgres) Delete(ctx context.Context, db DB, destination, key string) (Changes, error) {
-	return p.change(ctx, db, cancelSQL, leavingSQL, destination, key)
+	return p.execChange(ctx, db, cancelSQL, countOutboxSQL, destination, key)
 }
 
 func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error) {
-	return p.change(ctx, db, moveSQL, leavingSQL, destination, key, due)
+	return p.execChange(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
 }
 
-// change runs a statement that returns Changes. It then adds the timers that are being sent, which
-// the statement leaving counts.
-func (p postgres) change(ctx context.Context, db DB, statement, leaving, destination, key string, more ...any) (Changes, error) {
+// execChange runs a statement that returns Changes. It then adds the timers that are being sent, which
+// the statement inOutbox counts.
+func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (Changes, error) {
 	var c Changes
 	if err := p.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
 		return Changes{}, err
 	}
-	return p.addLeaving(ctx, db, c, leaving, destination, key)
+	return p.addTooLate(ctx, db, c, countOutbox, destination, key)
 }
 
-// addLeaving adds the timers that are being sent to c. That takes a second statement: only a new
+// addTooLate adds the timers that are being sent to c. That takes a second statement: only a new
 // snapshot shows a timer that a relay has just claimed.
-func (p postgres) addLeaving(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
-	var leaving int
-	err := p.queryRow(ctx, db, statement, destination, key).Scan(&leaving)
-	c.TooLate += leaving
+func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
+	var inOutbox int
+	err := p.queryRow(ctx, db, statement, destination, key).Scan(&inOutbox)
+	c.TooLate += inOutbox
 	return c, err
 }

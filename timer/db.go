@@ -26,7 +26,7 @@ func SQL(db interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 },
 ) DB {
-	return sqlDB{standard(db).QueryRowContext}
+	return sqlDB{unwrapORM(db).QueryRowContext}
 }
 
 type sqlDB struct {
@@ -41,10 +41,10 @@ type rowQuerier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// standard returns the handle of database/sql that a handle of bun or GORM embeds. Their own
+// unwrapORM returns the handle of database/sql that a handle of bun or GORM embeds. Their own
 // methods do not work here: bun's ignore the arguments for $1, and GORM's lose the errors of
 // prepared statements.
-func standard(db rowQuerier) rowQuerier {
+func unwrapORM(db rowQuerier) rowQuerier {
 	handle := reflect.Indirect(reflect.ValueOf(db))
 	if handle.Kind() != reflect.Struct {
 		return db
@@ -59,7 +59,7 @@ func standard(db rowQuerier) rowQuerier {
 			continue
 		}
 		if embedded, ok := reflect.TypeAssert[rowQuerier](handle.FieldByIndex(field.Index)); ok {
-			return standard(embedded)
+			return unwrapORM(embedded)
 		}
 	}
 	return db
@@ -67,25 +67,25 @@ func standard(db rowQuerier) rowQuerier {
 
 // queryRow runs a statement in the schema of t. The statement itself names the schema "ladder".
 func (t *Timers) queryRow(ctx context.Context, db DB, statement string, args ...any) pgx.Row {
-	return row{db.QueryRow(ctx, t.sql(statement), args...), t, db}
+	return hintedRow{db.QueryRow(ctx, t.inSchema(statement), args...), t, db}
 }
 
-// A row is the answer to a statement of [Timers].
-type row struct {
+// A hintedRow is the answer to a statement of [Timers].
+type hintedRow struct {
 	pgx.Row
 	timers *Timers
 	db     DB
 }
 
-func (r row) Scan(results ...any) error {
+func (r hintedRow) Scan(results ...any) error {
 	err := r.Row.Scan(results...)
-	dropStale(r.db, err)
-	return r.timers.explained(err)
+	resetPoolIfReadOnly(r.db, err)
+	return r.timers.withHint(err)
 }
 
-// dropStale makes a pool replace all its connections if err says that one is read-only. After a
+// resetPoolIfReadOnly makes a pool replace all its connections if err says that one is read-only. After a
 // switchover, the old connections still lead to the server that was the primary.
-func dropStale(db DB, err error) {
+func resetPoolIfReadOnly(db DB, err error) {
 	const readOnlyTransaction = "25006"
 	if pool, ok := db.(interface{ Reset() }); ok && sqlState(err) == readOnlyTransaction { // a *pgxpool.Pool or *relayPool
 		pool.Reset()
@@ -99,8 +99,8 @@ func ignoreNoRows(err error) error {
 	return err
 }
 
-// explained adds a hint to the error for a missing table, column or permission, or a mangled URL.
-func (t *Timers) explained(err error) error {
+// withHint adds a hint to the error for a missing table, column or permission, or a mangled URL.
+func (t *Timers) withHint(err error) error {
 	const undefinedTable, undefinedColumn, insufficientPrivilege = "42P01", "42703", "42501"
 	switch sqlState(err) {
 	case insufficientPrivilege:

@@ -28,10 +28,10 @@ func (t *Timers) Destinations(ctx context.Context, db DB) ([]string, error) {
 func (p postgres) UsedDestinations(ctx context.Context, db DB) ([]string, error) {
 	access, err := p.scheduleAccess(ctx, db)
 	if err != nil {
-		return nil, p.explained(err)
+		return nil, p.withHint(err)
 	}
 	next := []string{fmt.Sprintf(nextDestinationFormat, "timers"), fmt.Sprintf(nextDestinationFormat, "outbox")}
-	if access.readable {
+	if access.canRead {
 		next = append(next, fmt.Sprintf(nextDestinationFormat, "recurring"))
 	}
 	var page string

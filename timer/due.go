@@ -69,20 +69,20 @@ func (f Filter) check(splits ...time.Time) error {
 	return nil
 }
 
-// arguments are those of a statement whose conditions vary. It has only the conditions that it
+// queryArgs are those of a statement whose conditions vary. It has only the conditions that it
 // needs, so that PostgreSQL can choose the best index.
-type arguments []any
+type queryArgs []any
 
 // add adds an argument of an SQL type, and returns its placeholder.
-func (a *arguments) add(value any, sqlType string) string {
+func (a *queryArgs) add(value any, sqlType string) string {
 	*a = append(*a, value)
 	return "$" + strconv.Itoa(len(*a)) + "::" + sqlType
 }
 
-func (a *arguments) addTime(at time.Time) string { return a.add(ceil(at).UTC(), "timestamptz") }
+func (a *queryArgs) addTime(at time.Time) string { return a.add(ceilTime(at).UTC(), "timestamptz") }
 
-// names returns the condition for destinations and keys, which also applies to schedules.
-func (f Filter) names(args *arguments) string {
+// nameCondition returns the condition for destinations and keys, which also applies to schedules.
+func (f Filter) nameCondition(args *queryArgs) string {
 	condition := "true"
 	if f.Destination != "" {
 		condition += " AND destination = " + args.add(f.Destination, "text")
@@ -98,8 +98,8 @@ func (f Filter) names(args *arguments) string {
 }
 
 // conditions returns the conditions for the table of timers and for the outbox.
-func (f Filter) conditions(args *arguments) (timers, outbox string) {
-	both := f.names(args)
+func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
+	both := f.nameCondition(args)
 	if !f.Since.IsZero() {
 		both += " AND due >= " + args.addTime(f.Since)
 	}
@@ -112,16 +112,16 @@ func (f Filter) conditions(args *arguments) (timers, outbox string) {
 	return both, both
 }
 
-// dueFormat has the conditions for the two tables, the limit, and the columns of the content. Go
+// listDueFormat has the conditions for the two tables, the limit, and the columns of the content. Go
 // cannot read all times that SQL can write.
-const dueFormat = `
+const listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
     SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
         attempts, error, unsendable, octet_length(body) AS size%[4]s FROM (
-        (SELECT ` + movedSQL + `, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
+        (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
         WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
         UNION ALL
-        (SELECT ` + movedSQL + `, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
+        (SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
         WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
     ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
 ) AS page`
@@ -147,7 +147,7 @@ func (t *Timers) ListDue(ctx context.Context, db DB, filter Filter, options DueO
 }
 
 func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options DueOptions) (entries []DueEntry, err error) {
-	var args arguments
+	var args queryArgs
 	var later, content, page string
 	timers, outbox := filter.conditions(&args)
 	if e := options.After; !e.Due.IsZero() {
@@ -157,7 +157,7 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 	if options.BodyBytes > 0 {
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
-	statement := fmt.Sprintf(dueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
+	statement := fmt.Sprintf(listDueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
 	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
 		return nil, err
 	}
@@ -185,13 +185,13 @@ func (t *Timers) CountDue(ctx context.Context, db DB, filter Filter, splits ...t
 }
 
 func (p postgres) DueCounts(ctx context.Context, db DB, filter Filter, splits []time.Time) ([]int, error) {
-	var args arguments
+	var args queryArgs
 	timers, outbox := filter.conditions(&args)
 	period, answer := "0", ""
 	if len(splits) > 0 {
 		texts := make([]string, len(splits)) // not all drivers take arrays
 		for i, at := range splits {
-			texts[i] = ceil(at).UTC().Format(time.RFC3339Nano)
+			texts[i] = ceilTime(at).UTC().Format(time.RFC3339Nano)
 		}
 		// As a subquery, the text is parsed once, not for each row.
 		period = `width_bucket(due, (SELECT ` + args.add("{"+strings.Join(texts, ",")+"}", "text") + `::timestamptz[]))`

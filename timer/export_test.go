@@ -26,4 +26,4 @@ func (r Release) Migrate(ctx context.Context, t *Timers, db DB) error { return t
 func (r Release) Migration(t *Timers) string { return t.migration(r) }
 
 // LastAttempt returns after which attempt a relay gives up.
-func LastAttempt(err error) int32 { return lastAttempt(err) }
+func LastAttempt(err error) int32 { return maxAttemptsFor(err) }

@@ -12,9 +12,9 @@ import (
 var ErrNoTransaction = errors.New("ladder: FirstTime needs a transaction: begin one, pass it to FirstTime, and commit the effect with it")
 
 const (
-	transactionSQL = `SELECT pg_current_xact_id()::text`
+	transactionIDSQL = `SELECT pg_current_xact_id()::text`
 
-	// firstTimeSQL records the message only in the transaction that transactionSQL ran in. Outside
+	// firstTimeSQL records the message only in the transaction that transactionIDSQL ran in. Outside
 	// a transaction, each statement runs in its own.
 	firstTimeSQL = `
 WITH first AS (
@@ -38,14 +38,14 @@ func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, 
 		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, such as an order's number", ladder.ErrInvalidMessage, queue)
 	}
 	if !isText(id) || !isText(queue) {
-		return false, fmt.Errorf("%w: MessageId %q in queue %q: both must be %s", ladder.ErrInvalidMessage, id, queue, text)
+		return false, fmt.Errorf("%w: MessageId %q in queue %q: both must be %s", ladder.ErrInvalidMessage, id, queue, textRule)
 	}
 	return t.store.MarkHandled(ctx, tx, queue, id)
 }
 
 func (p postgres) MarkHandled(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	var transaction string
-	if err := p.queryRow(ctx, tx, transactionSQL).Scan(&transaction); err != nil {
+	if err := p.queryRow(ctx, tx, transactionIDSQL).Scan(&transaction); err != nil {
 		return false, err
 	}
 	var first, same bool

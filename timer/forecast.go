@@ -16,8 +16,8 @@ import (
 
 // These limit the work of a forecast. A step finds one run of all schedules with the same times.
 const (
-	forecastSchedules = 50_000
-	forecastSteps     = 1_000_000
+	maxForecastSchedules = 50_000
+	maxForecastSteps     = 1_000_000
 )
 
 // A Forecast says when schedules will run. Paused schedules have no runs.
@@ -54,70 +54,70 @@ func (t *Timers) Forecast(ctx context.Context, db DB, filter Filter, splits ...t
 	if filter.Unsendable {
 		return Forecast{}, fmt.Errorf("%w: Unsendable: selects timers, not schedules", ladder.ErrInvalidConfig)
 	}
-	stored, err := t.store.Upcoming(ctx, db, filter, forecastSchedules)
+	stored, err := t.store.Upcoming(ctx, db, filter, maxForecastSchedules)
 	if err != nil {
 		return Forecast{}, err
 	}
-	f := Forecast{Schedules: stored.Total, Incomplete: stored.Unseen || len(stored.Active) == forecastSchedules}
-	rhythms := f.findFirst(stored, filter)
+	f := Forecast{Schedules: stored.Total, Incomplete: stored.AccessDenied || len(stored.Active) == maxForecastSchedules}
+	groups := f.findFirstRuns(stored, filter)
 	if !filter.Until.IsZero() {
-		f.countRuns(rhythms, stored.Now, filter.Until, splits)
+		f.countRuns(groups, stored.Now, filter.Until, splits)
 	}
 	return f, nil
 }
 
-// A rhythm stands for the schedules with the same times and the same next run.
-type rhythm struct {
-	times     cron.Schedule // zero if it is unreadable
-	next      time.Time     // zero if it is unknown
-	schedules int
+// A scheduleGroup stands for the schedules with the same times and the same next run.
+type scheduleGroup struct {
+	times cron.Schedule // zero if it is unreadable
+	next  time.Time     // zero if it is unknown
+	size  int
 }
 
 // advance moves to the first run after a time.
-func (r *rhythm) advance(after, now time.Time) {
+func (g *scheduleGroup) advance(after, now time.Time) {
 	if after.Before(now) {
 		after = now
 	}
-	r.next = r.times.Next(after)
+	g.next = g.times.Next(after)
 }
 
-func (r *rhythm) runsBefore(end time.Time) bool { return !r.next.IsZero() && r.next.Before(end) }
+func (g *scheduleGroup) runsBefore(end time.Time) bool { return !g.next.IsZero() && g.next.Before(end) }
 
-// findFirst sets f.First, and returns the rhythms at their first runs in the period.
-func (f *Forecast) findFirst(stored storage.Upcoming, filter Filter) (rhythms []*rhythm) {
+// findFirstRuns sets f.First, and returns the rhythms at their first runs in the period.
+func (f *Forecast) findFirstRuns(stored storage.Upcoming, filter Filter) (groups []*scheduleGroup) {
 	type identity struct {
 		cron, zone string
 		next       int64
 	}
-	known := map[identity]*rhythm{}
+	known := map[identity]*scheduleGroup{}
 	for _, s := range stored.Active {
 		id := identity{s.Cron, s.Zone, s.Next.UnixMicro()}
-		r := known[id]
-		if r == nil {
-			r = &rhythm{next: s.Next}
+		g := known[id]
+		if g == nil {
+			g = &scheduleGroup{next: s.Next}
 			if times, err := cron.Parse(s.Cron, s.Zone); err == nil {
-				r.times = times
+				g.times = times
 			} else {
 				f.Incomplete = true
 			}
-			if r.next.Before(filter.Since) {
-				r.advance(filter.Since.Add(-1), stored.Now)
+			if g.next.Before(filter.Since) {
+				g.advance(filter.Since.Add(-1), stored.Now)
 			}
-			known[id], rhythms = r, append(rhythms, r)
+			known[id], groups = g, append(groups, g)
 		}
-		r.schedules++
-		if r.runsBefore(filter.Until) || filter.Until.IsZero() && !r.next.IsZero() {
-			f.First = append(f.First, Run{s.Destination, s.Key, s.Cron, s.Zone, r.next.UTC()})
+		g.size++
+		if g.runsBefore(filter.Until) || filter.Until.IsZero() && !g.next.IsZero() {
+			f.First = append(f.First, Run{s.Destination, s.Key, s.Cron, s.Zone, g.next.UTC()})
 		}
 	}
 	slices.SortFunc(f.First, func(a, b Run) int {
 		return cmp.Or(a.Due.Compare(b.Due), strings.Compare(a.Destination, b.Destination), strings.Compare(a.Key, b.Key))
 	})
-	return rhythms
+	return groups
 }
 
 // countRuns sets f.Runs.
-func (f *Forecast) countRuns(rhythms []*rhythm, now, until time.Time, splits []time.Time) {
+func (f *Forecast) countRuns(groups []*scheduleGroup, now, until time.Time, splits []time.Time) {
 	f.Runs = make([]int, len(splits)+1)
 	steps := 0
 	for i := range f.Runs {
@@ -125,14 +125,14 @@ func (f *Forecast) countRuns(rhythms []*rhythm, now, until time.Time, splits []t
 		if i < len(splits) && splits[i].Before(until) {
 			end = splits[i]
 		}
-		for _, r := range rhythms {
-			for ; r.runsBefore(end); r.advance(r.next, now) {
+		for _, g := range groups {
+			for ; g.runsBefore(end); g.advance(g.next, now) {
 				steps++
-				if steps > forecastSteps {
+				if steps > maxForecastSteps {
 					f.Incomplete = true
 					return
 				}
-				f.Runs[i] += r.schedules
+				f.Runs[i] += g.size
 			}
 		}
 	}
@@ -148,15 +148,15 @@ SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(ac
 
 func (p postgres) Upcoming(ctx context.Context, db DB, filter Filter, limit int) (u storage.Upcoming, err error) {
 	access, err := p.scheduleAccess(ctx, db)
-	if err != nil || !access.readable {
-		return storage.Upcoming{Unseen: access.used}, p.explained(err)
+	if err != nil || !access.canRead {
+		return storage.Upcoming{AccessDenied: access.hasData}, p.withHint(err)
 	}
-	var args arguments
+	var args queryArgs
 	var soon, active string
 	if !filter.Until.IsZero() {
 		soon = " AND next < " + args.addTime(filter.Until)
 	}
-	statement := fmt.Sprintf(upcomingFormat, filter.names(&args), soon, args.add(limit, "bigint"))
+	statement := fmt.Sprintf(upcomingFormat, filter.nameCondition(&args), soon, args.add(limit, "bigint"))
 	if err := p.queryRow(ctx, db, statement, args...).Scan(&u.Total, &active, &u.Now); err != nil {
 		return u, err
 	}

@@ -63,7 +63,7 @@ func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
 	s.expect(inbox, map[string]fate{ids["raised"]: delivered, ids["cancelled"]: undelivered, ids["corrected"]: undelivered}, nil)
 }
 
-func TestOnlyLastingErrorsEndTheAttempts(t *testing.T) {
+func TestOnlyPermanentErrorsEndTheAttempts(t *testing.T) {
 	t.Parallel()
 	const never = 1<<31 - 1
 	for want, errs := range map[int32][]*ladder.PublishError{
@@ -95,7 +95,8 @@ func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
 	require.Greater(t, s.measured().lastOverdue(), time.Hour)
 }
 
-// Each refused run takes ten seconds. Without a limit for each destination, they would fill the lane.
+// Each refused run takes ten seconds. Without a limit for each destination, they would take all
+// slots of the dispatcher.
 func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
 	t.Parallel()
 	s, url := newClockSite(t, "2021-06-01T07:00Z"), brokertest.VHost(t)

@@ -69,8 +69,8 @@ SELECT coalesce(json_agg(page), '[]')::text FROM (
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
 
-// checked validates the options, and fills in their defaults.
-func (o ListOptions) checked(destination string) (ListOptions, error) {
+// normalize validates the options, and fills in their defaults.
+func (o ListOptions) normalize(destination string) (ListOptions, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(o.Prefix), checkKey(o.Contains), checkKey(o.After)); err != nil {
 		return o, err
 	}
@@ -83,8 +83,8 @@ func (o ListOptions) checked(destination string) (ListOptions, error) {
 	return o, nil
 }
 
-// search returns the condition for Contains, and the arguments of a statement that lists a page.
-func (o ListOptions) search(destination string) (search string, args []any) {
+// containsCondition returns the condition for Contains, and the arguments of a statement that lists a page.
+func (o ListOptions) containsCondition(destination string) (search string, args []any) {
 	args = []any{destination, o.After, o.Prefix, o.Limit}
 	if o.Contains == "" {
 		return "", args
@@ -99,22 +99,22 @@ func containsSQL(text string) (format, argument string) {
 	if utf8.RuneCountInString(text) == len(text) {
 		return `strpos(lower(key), %s) > 0`, strings.ToLower(text)
 	}
-	return `encode(convert_to(key, 'UTF8'), 'hex') ~ %s`, inAnyCase(text)
+	return `encode(convert_to(key, 'UTF8'), 'hex') ~ %s`, caseFoldPattern(text)
 }
 
 // query returns the statement that lists a page of timers, and its arguments.
 func (o ListOptions) query(destination string) (statement string, args []any) {
-	search, args := o.search(destination)
+	search, args := o.containsCondition(destination)
 	if o.Unsendable {
 		return fmt.Sprintf(listFormat, ` AND false`, search+` AND retry_at = '-infinity'`), args
 	}
 	return fmt.Sprintf(listFormat, search, search), args
 }
 
-// inAnyCase returns a regular expression that finds a text in hexadecimal UTF-8. In the collation
+// caseFoldPattern returns a regular expression that finds a text in hexadecimal UTF-8. In the collation
 // of keys, PostgreSQL knows the cases of ASCII letters only. Hexadecimal digits work in a database
 // whose encoding lacks one case of a letter.
-func inAnyCase(text string) string {
+func caseFoldPattern(text string) string {
 	var b strings.Builder
 	b.WriteString("^(?:..)*")
 	for _, r := range text {
@@ -130,17 +130,17 @@ func inAnyCase(text string) string {
 // List returns a page of the timers of a destination, sorted by key, including those that are being
 // sent or are unsendable. An empty page is the end of the list. [Timers.ListDue] sorts by time.
 func (t *Timers) List(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
-	options, err := options.checked(destination)
+	options, err := options.normalize(destination)
 	if err != nil {
 		return nil, err
 	}
 	if options.Stopped {
 		return nil, fmt.Errorf("%w: Stopped: selects schedules, not timers", ladder.ErrInvalidConfig)
 	}
-	return t.store.Page(ctx, db, destination, options)
+	return t.store.TimerPage(ctx, db, destination, options)
 }
 
-func (p postgres) Page(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
+func (p postgres) TimerPage(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
 	var page string
 	statement, args := options.query(destination)
 	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {

@@ -45,7 +45,7 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 	indexes := make(map[[2]string]int, len(timers))
 	var size int
 	for i, timer := range timers {
-		headers, err := t.check(timer)
+		headers, err := t.checkTimer(timer)
 		if err != nil {
 			return nil, fmt.Errorf("%w (timer %d, key %.300q)", err, i, timer.Key)
 		}
@@ -65,7 +65,7 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 
 // scheduleManySQL takes records as JSON. Its parts:
 //
-//   - grouped and placed give the timers without a delay their places; see groupSQL.
+//   - grouped and placed give the timers without a delay their places; see reservePlacesSQL.
 //   - given finds the unsendable timers that IfAbsent keeps.
 //   - stored writes the old values of a waiting timer that IfAbsent keeps. DO NOTHING would neither
 //     return them, nor keep relays from sending the timer before the caller commits.
@@ -78,7 +78,7 @@ WITH parsed AS MATERIALIZED (
     SELECT * FROM ROWS FROM (json_to_recordset($1::text::json) AS (
         destination text, key text, at timestamptz, micros bigint, content_type text, headers text, body text, if_absent boolean, undelayed int
     )) WITH ORDINALITY
-), grouped AS MATERIALIZED (` + groupSQL(`count(undelayed) FROM parsed`) + `
+), grouped AS MATERIALIZED (` + reservePlacesSQL(`count(undelayed) FROM parsed`) + `
 ), placed AS (
     SELECT *, ` + newIDSQL + ` AS id
     FROM (SELECT *, (SELECT group_due FROM grouped), (SELECT first_place FROM grouped) + undelayed - 1 AS place FROM parsed) AS p
@@ -86,7 +86,7 @@ WITH parsed AS MATERIALIZED (
     SELECT ordinality, destination COLLATE "C", coalesce(nullif(key, ''), id::text) COLLATE "C" AS key, id, if_absent,
         ` + newDueSQL + ` AS due, content_type, headers, body, kept_id, kept_due
     FROM placed AS p LEFT JOIN LATERAL (
-        SELECT message_id, due FROM ladder.outbox WHERE p.if_absent AND destination = p.destination AND key = p.key AND ` + isRestingSQL + `
+        SELECT message_id, due FROM ladder.outbox WHERE p.if_absent AND destination = p.destination AND key = p.key AND ` + isDeletableSQL + `
         ORDER BY due DESC LIMIT 1
     ) AS kept (kept_id, kept_due) ON true
 ), stored AS (
@@ -107,7 +107,7 @@ WITH parsed AS MATERIALIZED (
     SELECT r.*, o.message_id FROM (
         SELECT ordinality, destination, key FROM results
         WHERE NOT if_absent AND (SELECT min(retry_at) FROM ladder.outbox) <= clock_timestamp() ORDER BY destination, key
-    ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isRestingSQL + `
+    ) AS r, LATERAL (SELECT message_id FROM ladder.outbox WHERE destination = r.destination AND key = r.key AND ` + isDeletableSQL + `
         ORDER BY message_id FOR UPDATE) AS o
 ), dropped AS (
     DELETE FROM ladder.outbox AS o USING locked AS l
@@ -127,13 +127,13 @@ func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) 
 	given, undelayed := make([]numbered, len(records)), 0
 	for i, r := range records {
 		given[i].Record = &records[i]
-		if r.At == nil && r.Micros == 0 {
+		if r.At == nil && r.DelayMicros == 0 {
 			undelayed++
 			given[i].Undelayed = undelayed
 		}
 	}
 	all := make([]Scheduled, 0, len(records))
-	if err := p.queryJSON(ctx, db, sized(scheduleManySQL, len(records)), given, &all); err != nil {
+	if err := p.queryJSON(ctx, db, withSizeComment(scheduleManySQL, len(records)), given, &all); err != nil {
 		return nil, err
 	}
 	for i := range all {
@@ -142,15 +142,15 @@ func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) 
 	return all, nil
 }
 
-// sized makes a statement differ by the magnitude of n, so that each has its own cached plan. A plan
+// withSizeComment makes a statement differ by the magnitude of n, so that each has its own cached plan. A plan
 // from a few calls on a tiny table would read the whole table for each timer of a large import.
-func sized(statement string, n int) string {
+func withSizeComment(statement string, n int) string {
 	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
 }
 
-// unescape reverts the only escapes beyond ASCII that json.Marshal writes. A database with the
+// jsonUnescaper reverts the only escapes beyond ASCII that json.Marshal writes. A database with the
 // encoding SQL_ASCII rejects them.
-var unescape = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
+var jsonUnescaper = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
 
 // queryJSON runs a statement whose parameter and result are JSON.
 func (t *Timers) queryJSON(ctx context.Context, db DB, statement string, parameter, result any) error {
@@ -159,7 +159,7 @@ func (t *Timers) queryJSON(ctx context.Context, db DB, statement string, paramet
 		return err
 	}
 	var answer []byte
-	if err := t.queryRow(ctx, db, statement, unescape.Replace(string(encoded))).Scan(&answer); err != nil {
+	if err := t.queryRow(ctx, db, statement, jsonUnescaper.Replace(string(encoded))).Scan(&answer); err != nil {
 		return err
 	}
 	return json.Unmarshal(answer, result)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// migrateWait is the time between two attempts to lock the tables. Other programs work meanwhile.
-const migrateWait = time.Second
+// migrateRetryDelay is the time between two attempts to lock the tables. Other programs work meanwhile.
+const migrateRetryDelay = time.Second
 
 // Migration returns SQL statements for a migration tool. They create the tables, or upgrade them
 // from any version. Running them again changes nothing. Unlike [Timers.Migrate], they always lock
@@ -21,9 +21,9 @@ func (t *Timers) migration(steps []schemaStep) string {
 		script.WriteString("DO $$ BEGIN " + lock + " END $$;\n")
 	}
 	for i, s := range steps {
-		script.WriteString(s.sql + markSQL(i+1))
+		script.WriteString(s.sql + recordVersionSQL(i+1))
 	}
-	return t.sql(script.String())
+	return t.inSchema(script.String())
 }
 
 // Migrate creates the tables, or upgrades them to the version of this release. If they are up to
@@ -46,10 +46,10 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 		return err
 	}
 	// DB has only QueryRow, which runs one statement, in one transaction.
-	attempt := t.sql("DO $migration$ " + attemptSQL(steps) + " $migration$")
+	attempt := t.inSchema("DO $migration$ " + attemptSQL(steps) + " $migration$")
 	for {
 		if err := ignoreNoRows(db.QueryRow(ctx, attempt).Scan()); err != nil {
-			dropStale(db, err)
+			resetPoolIfReadOnly(db, err)
 			return fmt.Errorf("ladder: migrating schema %q to version %d: %w", t.config.Schema, len(steps), err)
 		}
 		if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {
@@ -58,7 +58,7 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("ladder: open transactions block the migration of schema %q: %w", t.config.Schema, ctx.Err())
-		case <-time.After(migrateWait):
+		case <-time.After(migrateRetryDelay):
 		}
 	}
 }
@@ -71,7 +71,7 @@ AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (to_regclass('ladder.timers'),
 // needsMigration reports whether the tables are missing, or db can upgrade them to version.
 func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, error) {
 	var needed bool
-	err := t.queryRow(ctx, db, fmt.Sprintf("SELECT %s OR (%s AND %s)", belowSQL(1), belowSQL(version), mayUpgradeSQL)).Scan(&needed)
+	err := t.queryRow(ctx, db, fmt.Sprintf("SELECT %s OR (%s AND %s)", isBelowVersionSQL(1), isBelowVersionSQL(version), mayUpgradeSQL)).Scan(&needed)
 	return needed && err == nil, err
 }
 
@@ -100,7 +100,7 @@ func locksSQL(steps []schemaStep) (locks []string) {
 	for _, table := range lockOrder {
 		for i, s := range steps {
 			if s.alters == table {
-				locks = append(locks, fmt.Sprintf("IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;", belowSQL(i+1), table))
+				locks = append(locks, fmt.Sprintf("IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;", isBelowVersionSQL(i+1), table))
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func attemptSQL(steps []schemaStep) string {
 		body.WriteString(lock + "\n")
 	}
 	for i, s := range steps {
-		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", belowSQL(i+1), s.sql, markSQL(i+1))
+		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", isBelowVersionSQL(i+1), s.sql, recordVersionSQL(i+1))
 	}
 	return beginAttemptSQL + body.String() + endAttemptSQL
 }

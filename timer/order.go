@@ -16,19 +16,19 @@ import (
 // The id ends with the six digits of the due time's microseconds. A moved message no longer matches
 // them, and so leaves its group. Otherwise moves to one instant could build a group of any size.
 const (
-	versionIndex = 14
-	groupVersion = '8'
+	uuidVersionIndex = 14
+	groupUUIDVersion = '8'
 
-	inGroupSQL = `(substr(message_id::text, 15, 1) = '8' AND substr(message_id::text, 31) = to_char(due, 'US'))`
-	rankSQL    = `substr(message_id::text, 16, 3) COLLATE "C", message_id`
+	inGroupSQL    = `(substr(message_id::text, 15, 1) = '8' AND substr(message_id::text, 31) = to_char(due, 'US'))`
+	groupOrderSQL = `substr(message_id::text, 16, 3) COLLATE "C", message_id`
 )
 
-// groupSQL returns a query that reserves n places in the transaction's group. Its row has the
+// reservePlacesSQL returns a query that reserves n places in the transaction's group. Its row has the
 // group's due time and the first of these places. There is no row if n is 0.
 //
 // The settings last until the transaction ends. JSON writes a time in the same way for each
 // DateStyle.
-func groupSQL(n string) string {
+func reservePlacesSQL(n string) string {
 	return `
     SELECT coalesce(nullif(current_setting('ladder_outbox.due', true), ''),
             set_config('ladder_outbox.due', to_json(clock_timestamp()) #>> '{}', true))::timestamptz AS group_due,
@@ -45,7 +45,7 @@ const (
 	newDueSQL = `CASE WHEN place < 500 THEN group_due ELSE coalesce(at, clock_timestamp() + micros * interval '1 microsecond') END`
 )
 
-// pickSQL returns a query for the ctid of up to 500 timers for which isDue holds. It locks them.
+// lockDueTimersSQL returns a query for the ctid of up to 500 timers for which isDue holds. It locks them.
 // Its parts:
 //
 //   - candidates are the due timers in order. Of a group, only the first one that is found counts,
@@ -56,7 +56,7 @@ const (
 //   - picked adds the other messages of these groups, and reads one row more than fits.
 //   - cut is the head of that row. Its group is left for the next claim, unless the group alone is
 //     larger than a batch. Only transactions with the same due time can cause that.
-func pickSQL(isDue string) string {
+func lockDueTimersSQL(isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
     SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS n, head, member FROM (
@@ -65,7 +65,7 @@ WITH picked AS MATERIALIZED (
         FROM ladder.timers WHERE ` + isDue + `
     ) AS candidates, LATERAL (
         SELECT ctid AS head FROM ladder.timers WHERE ctid = CASE WHEN grouped
-            THEN (SELECT ctid FROM ladder.timers WHERE due = head_due AND ` + inGroupSQL + ` ORDER BY ` + rankSQL + ` LIMIT 1) ELSE found END
+            THEN (SELECT ctid FROM ladder.timers WHERE due = head_due AND ` + inGroupSQL + ` ORDER BY ` + groupOrderSQL + ` LIMIT 1) ELSE found END
         AND due IS NOT DISTINCT FROM head_due FOR UPDATE SKIP LOCKED
     ) AS heads, LATERAL (
         SELECT head AS member WHERE NOT grouped UNION ALL
@@ -75,22 +75,22 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// indexOnlySQL precedes a claim in its transaction. With a plan that was made for a small table,
-// pickSQL would read the whole table for each message of a backlog.
-const indexOnlySQL = `
+// forceIndexScanSQL precedes a claim in its transaction. With a plan that was made for a small table,
+// lockDueTimersSQL would read the whole table for each message of a backlog.
+const forceIndexScanSQL = `
 SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
-// inOrder divides a batch into the sequences that can be sent at the same time: the messages of a
+// splitIntoSequences divides a batch into the sequences that can be sent at the same time: the messages of a
 // group for one destination, and each other message alone.
-func inOrder(batch []claimedTimer) (sequences [][]claimedTimer) {
+func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 	type name struct {
 		destination string
 		due         int64
 	}
 	indexes := map[name]int{}
 	for i, c := range batch {
-		if c.Publishing.MessageId[versionIndex] == groupVersion && c.invalid == nil {
-			group := name{c.Destination, c.due}
+		if c.Publishing.MessageId[uuidVersionIndex] == groupUUIDVersion && c.headersErr == nil {
+			group := name{c.Destination, c.dueMicros}
 			if index, ok := indexes[group]; ok {
 				sequences[index] = append(sequences[index], c)
 				continue
@@ -101,7 +101,7 @@ func inOrder(batch []claimedTimer) (sequences [][]claimedTimer) {
 	}
 	for _, index := range indexes {
 		slices.SortFunc(sequences[index], func(a, b claimedTimer) int {
-			return cmp.Compare(a.Publishing.MessageId[versionIndex:], b.Publishing.MessageId[versionIndex:])
+			return cmp.Compare(a.Publishing.MessageId[uuidVersionIndex:], b.Publishing.MessageId[uuidVersionIndex:])
 		})
 	}
 	return sequences

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// poolWait is how long a relay waits for a full pool before it opens its reserve connection.
-	poolWait = 100 * time.Millisecond
-	// reserveIdle is how long an unused reserve connection stays open.
-	reserveIdle = time.Minute
+	// reserveDelay is how long a relay waits for a full pool before it opens its reserve connection.
+	reserveDelay = 100 * time.Millisecond
+	// reserveIdleTimeout is how long an unused reserve connection stays open.
+	reserveIdleTimeout = time.Minute
 )
 
 // A relayPool runs the statements of a relay on the program's pool. While that pool is full, it
@@ -26,7 +26,7 @@ type relayPool struct {
 // newRelayPool opens no connection. The caller must close the reserve.
 func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
 	config := shared.Config() // a copy, with the program's hooks and tracers
-	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdle
+	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdleTimeout
 	reserve, err := pgxpool.NewWithConfig(ctx, config)
 	return &relayPool{shared, reserve}, err
 }
@@ -34,42 +34,42 @@ func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error)
 // acquire returns a connection of the program's pool or the reserve, whichever is free first.
 func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	waiting, stop := context.WithCancel(ctx)
-	var spare *pgxpool.Conn
-	var starved error
+	var reserveConn *pgxpool.Conn
+	var fullErr error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		spare, starved = p.acquireReserve(waiting)
+		reserveConn, fullErr = p.acquireReserve(waiting)
 		stop()
 	}()
 	conn, err := p.shared.Acquire(waiting)
 	stop()
 	<-done
 	switch {
-	case spare != nil && err == nil:
-		spare.Release()
-	case spare != nil:
-		return spare, nil
-	case err != nil && starved != nil:
-		return nil, fmt.Errorf("%w: %w", starved, err)
+	case reserveConn != nil && err == nil:
+		reserveConn.Release()
+	case reserveConn != nil:
+		return reserveConn, nil
+	case err != nil && fullErr != nil:
+		return nil, fmt.Errorf("%w: %w", fullErr, err)
 	}
 	return conn, withoutPassword(err)
 }
 
 // acquireReserve waits until the program's pool is full and the reserve is free. If ctx ends first,
 // it returns no connection, and an error only if the pool was full.
-func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, starved error) {
-	wait := poolWait
+func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullErr error) {
+	wait := reserveDelay
 	if p.reserve.Stat().TotalConns() > 0 {
 		wait = 0
 	}
 	for {
 		select {
 		case <-ctx.Done():
-			return nil, starved
+			return nil, fullErr
 		case <-time.After(wait):
 		}
-		wait = poolWait
+		wait = reserveDelay
 		stat := p.shared.Stat()
 		if stat.AcquiredConns() < stat.MaxConns() {
 			continue
@@ -80,18 +80,18 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, starve
 			return conn, nil
 		case ctx.Err() == nil:
 			// Without its SQLSTATE: a refused reserve must not end Run.
-			starved, wait = errFullPool(stat, "was refused ("+err.Error()+")"), time.Second
-		case starved == nil:
-			starved = errFullPool(stat, "is busy or does not answer")
+			fullErr, wait = fullPoolError(stat, "was refused ("+err.Error()+")"), time.Second
+		case fullErr == nil:
+			fullErr = fullPoolError(stat, "is busy or does not answer")
 		}
 	}
 }
 
-func errFullPool(stat *pgxpool.Stat, reserve string) error {
+func fullPoolError(stat *pgxpool.Stat, reserve string) error {
 	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
 }
 
-// Reset replaces all connections; see dropStale.
+// Reset replaces all connections; see resetPoolIfReadOnly.
 func (p *relayPool) Reset() {
 	p.shared.Reset()
 	p.reserve.Reset()

@@ -19,13 +19,13 @@ type Changes struct {
 	TooLate int `json:"too_late"`
 }
 
-// hasPrefix returns the condition for the rows of a table with the destination $1 and the prefix
+// hasPrefixSQL returns the condition for the rows of a table with the destination $1 and the prefix
 // $2. They are a range of the primary key. The range ends at the first key after them, or else at
 // the last key: a constant bound would need the highest character, which depends on the encoding.
-func hasPrefix(table string) string { return hasPrefixIn(table, "$1::text") }
+func hasPrefixSQL(table string) string { return hasPrefixInSQL(table, "$1::text") }
 
-// hasPrefixIn is hasPrefix with another expression for the destination.
-func hasPrefixIn(table, destination string) string {
+// hasPrefixInSQL is hasPrefixSQL with another expression for the destination.
+func hasPrefixInSQL(table, destination string) string {
 	return fmt.Sprintf(`destination = %[2]s AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
     (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
     (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s ORDER BY key DESC LIMIT 1))`, table, destination)
@@ -35,25 +35,25 @@ func hasPrefixIn(table, destination string) string {
 // their keys. The change then reads the range again. A list of the locked rows would not do: their
 // ctids miss rows that were just updated, and an array of keys is searched once for each such row.
 var (
-	lockedSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefix("timers") + ` ORDER BY key FOR UPDATE) AS locked`
+	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + ` ORDER BY key FOR UPDATE) AS locked`
 
 	cancelAllSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockedSQL + `) > 0 AND ` + hasPrefix("timers") + ` RETURNING true),
-dropped AS (DELETE FROM ladder.outbox WHERE ` + inOutbox(isRestingSQL) + ` RETURNING attempts)` + cancelledSQL
+WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL("timers") + ` RETURNING true),
+dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
 
 	// moveAllSQL moves by $3 unless the longest delay would exceed $4, and also returns that delay.
-	// All three are microseconds. No timer moves to before firstYear.
+	// All three are microseconds. No timer moves to before minYear.
 	moveAllSQL = `
 WITH longest AS (
-    SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockedSQL + `
+    SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
 ), moved AS (
     UPDATE ladder.timers SET due = greatest(due + $3::bigint * interval '1 microsecond', '2000-01-01Z')
-    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefix("timers") + ` RETURNING true
+    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefixSQL("timers") + ` RETURNING true
 )
 SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 
-	allLeavingSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefix("outbox")
-	countSQL      = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefix("timers") + `) + (` + allLeavingSQL + `)`
+	countOutboxPrefixSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefixSQL("outbox")
+	countSQL             = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + `) + (` + countOutboxPrefixSQL + `)`
 )
 
 // CancelAll is [Timers.Cancel] for all timers whose keys begin with prefix. It deletes all of them
@@ -70,7 +70,7 @@ func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix strin
 }
 
 func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
-	return p.change(ctx, db, cancelAllSQL, allLeavingSQL, destination, prefix)
+	return p.execChange(ctx, db, cancelAllSQL, countOutboxPrefixSQL, destination, prefix)
 }
 
 // MoveAll adds by, which may be negative, to the due time of all timers whose keys begin with
@@ -85,7 +85,7 @@ func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string,
 		return Changes{}, err
 	}
 	horizon := t.config.Horizon.Microseconds()
-	c, longest, err := t.store.Shift(ctx, db, destination, prefix, ceilMicros(by), horizon)
+	c, longest, err := t.store.MovePrefix(ctx, db, destination, prefix, ceilMicros(by), horizon)
 	if longest > horizon {
 		delay := time.Duration(min(longest, math.MaxInt64/int64(time.Microsecond))) * time.Microsecond
 		return Changes{}, &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
@@ -93,12 +93,12 @@ func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string,
 	return c, err
 }
 
-func (p postgres) Shift(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error) {
+func (p postgres) MovePrefix(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error) {
 	if err := p.queryRow(ctx, db, moveAllSQL, destination, prefix, by, horizon).Scan(&c.Changed, &longest); err != nil {
 		return Changes{}, 0, err
 	}
 	if longest <= horizon {
-		c, err = p.addLeaving(ctx, db, c, allLeavingSQL, destination, prefix)
+		c, err = p.addTooLate(ctx, db, c, countOutboxPrefixSQL, destination, prefix)
 	}
 	return c, longest, err
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-const maxPreview = 10_000
+const maxNextRuns = 10_000
 
 // NextRuns returns the first n runs of a schedule after a time, in the schedule's zone. It needs no
 // database, and looks only at Cron and Zone. Use it to check them, or to show them to a user before
@@ -19,8 +19,8 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n < 1 || n > maxPreview {
-		return nil, fmt.Errorf("%w: %d runs: must be from 1 to %d", ladder.ErrInvalidConfig, n, maxPreview)
+	if n < 1 || n > maxNextRuns {
+		return nil, fmt.Errorf("%w: %d runs: must be from 1 to %d", ladder.ErrInvalidConfig, n, maxNextRuns)
 	}
 	runs := make([]time.Time, n)
 	for i := range runs {

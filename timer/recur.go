@@ -12,26 +12,26 @@ import (
 // so that timers do not wait behind the runs of a full hour.
 type scheduler struct {
 	*Relay
-	usable bool // the table exists, and the user may use it
-	// unreadable has the zone and cron of schedules that a newer program has written. They stay due
+	hasAccess bool // the table exists, and the user may use it
+	// unparsable has the zone and cron of schedules that a newer program has written. They stay due
 	// for other relays, and count as overdue.
-	unreadable []string
+	unparsable []string
 }
 
-// Statements about schedules that are due. $1 is scheduler.unreadable, and $2 has the crowded
+// Statements about schedules that are due. $1 is scheduler.unreadable, and $2 has the congested
 // destinations.
 const (
-	activeSQL = ` FROM ladder.recurring WHERE NOT paused AND isfinite(next) AND zone || ' ' || cron <> ALL ($1::text[])`
+	fromActiveSchedulesSQL = ` FROM ladder.recurring WHERE NOT paused AND isfinite(next) AND zone || ' ' || cron <> ALL ($1::text[])`
 
 	nextRunSQL = `
-SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + activeSQL + ` ORDER BY next LIMIT 1)`
+SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
 
 	// Tables before spansVersion lack two columns, whose names then refer to those of missing.
 	// PostgreSQL resolves the names again after Migrate, also in a prepared statement.
 	dueSchedulesSQL = `
 SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + spanStartSQL + `, next, now()
 FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
-    SELECT destination, key, cron, zone, skip_late, next, span_from, span_for` + activeSQL + `
+    SELECT destination, key, cron, zone, skip_late, next, span_from, span_for` + fromActiveSchedulesSQL + `
     AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED
 ) AS r`
 )
@@ -40,21 +40,21 @@ FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_f
 // would stop the schedules.
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
-// recurSQL advances schedules and claims their runs. Its arguments are those of dueSchedules. It
+// claimRunsSQL advances schedules and claims their runs. Its arguments are those of dueSchedules. It
 // returns no bodies: a server that waits to write them to a frozen relay is not idle.
-const recurSQL = `
+const claimRunsSQL = `
 WITH advanced AS (
     UPDATE ladder.recurring AS r SET next = a.next
     FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[]) AS a (destination, key, run, headers, due, next)
     WHERE r.destination = a.destination AND r.key = a.key
     RETURNING r.destination, a.run, a.due, a.next, r.content_type, r.headers || a.headers::jsonb AS headers, r.body
 )
-INSERT INTO ladder.outbox (` + movedSQL + `, retry_at)
+INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
 FROM advanced WHERE due < next RETURNING message_id::text`
 
-// runsSQL reads the runs that recurSQL has claimed.
-const runsSQL = `SELECT ` + messageSQL + ` FROM ladder.outbox
+// claimedRunsSQL reads the runs that claimRunsSQL has claimed.
+const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox
 WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
 
 // dueSchedules are schedules, each with its run. If all instants were skipped, due is next.
@@ -73,34 +73,34 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 	d.due, d.next = append(d.due, r.due), append(d.next, r.next)
 }
 
-// untilNextRun returns the time until the next run is due, or sweepWait if there is none.
+// untilNextRun returns the time until the next run is due, or pollInterval if there is none.
 func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if !s.usable {
+	if !s.hasAccess {
 		access, err := s.timers.scheduleAccess(ctx, s.pool)
-		if s.usable = access.usable; !s.usable {
-			return sweepWait, err // the monitor reports a missing permission
+		if s.hasAccess = access.canUpdate; !s.hasAccess {
+			return pollInterval, err // the monitor reports a missing permission
 		}
 	}
 	var micros *int64
-	err = s.pool.QueryRow(ctx, s.timers.sql(nextRunSQL), s.unreadable).Scan(&micros)
-	if s.usable = err == nil; micros == nil {
-		return sweepWait, err
+	err = s.pool.QueryRow(ctx, s.timers.inSchema(nextRunSQL), s.unparsable).Scan(&micros)
+	if s.hasAccess = err == nil; micros == nil {
+		return pollInterval, err
 	}
 	return time.Duration(*micros) * time.Microsecond, err
 }
 
 // claim advances a batch of due schedules and adds their runs to the outbox, in one transaction.
 // If it fails after the commit, any relay sends the runs after 30 seconds.
-func (s *scheduler) claim(ctx context.Context, crowded []string) (batch []claimedTimer, taken int, err error) {
+func (s *scheduler) claim(ctx context.Context, congested []string) (batch []claimedTimer, taken int, err error) {
 	var due dueSchedules
 	var ids []string
 	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
-		if due, err = s.lockDue(ctx, tx, crowded); err != nil || len(due.keys) == 0 {
+		if due, err = s.lockDue(ctx, tx, congested); err != nil || len(due.keys) == 0 {
 			return err
 		}
-		rows, err := tx.Query(ctx, s.timers.sql(recurSQL), due.destinations, due.keys, due.runKeys, due.headers, due.due, due.next)
+		rows, err := tx.Query(ctx, s.timers.inSchema(claimRunsSQL), due.destinations, due.keys, due.runKeys, due.headers, due.due, due.next)
 		if err == nil {
 			ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		}
@@ -111,14 +111,14 @@ func (s *scheduler) claim(ctx context.Context, crowded []string) (batch []claime
 	}
 	s.reportSkipped(ctx, due)
 	if len(ids) > 0 {
-		batch, err = collectClaimed(s.pool.Query(ctx, s.timers.sql(runsSQL), due.destinations, due.runKeys, ids))
+		batch, err = collectClaimed(s.pool.Query(ctx, s.timers.inSchema(claimedRunsSQL), due.destinations, due.runKeys, ids))
 	}
 	return batch, len(due.keys), err
 }
 
 // lockDue locks a batch of due schedules, and computes their runs.
-func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, crowded []string) (due dueSchedules, err error) {
-	rows, err := tx.Query(ctx, s.timers.sql(dueSchedulesSQL), s.unreadable, crowded)
+func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, congested []string) (due dueSchedules, err error) {
+	rows, err := tx.Query(ctx, s.timers.inSchema(dueSchedulesSQL), s.unparsable, congested)
 	if err != nil {
 		return due, err
 	}
@@ -131,7 +131,7 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, crowded []string) (d
 	_, err = pgx.ForEachRow(rows, []any{&destination, &key, &expression, &zone, &skipLate, &start, &next, &now}, func() error {
 		times, err := parseSchedule(expression, zone)
 		if err != nil {
-			s.leave(ctx, zone+" "+expression, "destination", destination, "key", key, "error", err)
+			s.ignoreUnparsable(ctx, zone+" "+expression, "destination", destination, "key", key, "error", err)
 			return nil
 		}
 		r, skipped := dueRun(times, time.Duration(skipLate)*time.Microsecond, start, next, now)
@@ -141,10 +141,10 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, crowded []string) (d
 	return due, err
 }
 
-// leave makes this relay ignore the schedules with a zone and cron that it cannot read.
-func (s *scheduler) leave(ctx context.Context, times string, details ...any) {
-	if !slices.Contains(s.unreadable, times) {
-		s.unreadable = append(s.unreadable, times)
+// ignoreUnparsable makes this relay ignore the schedules with a zone and cron that it cannot read.
+func (s *scheduler) ignoreUnparsable(ctx context.Context, times string, details ...any) {
+	if !slices.Contains(s.unparsable, times) {
+		s.unparsable = append(s.unparsable, times)
 		s.logger.ErrorContext(ctx, "timer relay: cannot read a schedule, and does not run it: upgrade this program", details...)
 	}
 }

@@ -16,8 +16,8 @@ import (
 // The error names the field and the rule.
 var ErrInvalidSchedule = errors.New("ladder: invalid schedule")
 
-// maxScheduleKey is the limit for a schedule's key in bytes. The key of a run adds a time to it.
-const maxScheduleKey = 230
+// maxScheduleKeyBytes is the limit for a schedule's key in bytes. The key of a run adds a time to it.
+const maxScheduleKeyBytes = 230
 
 // Recurring is a schedule: a message to publish again and again. Each of these messages is a run,
 // and has its own MessageId.
@@ -82,10 +82,10 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 		r.Zone = cron.ZoneIn(r.Cron)
 	}
 	r.Zone = cmp.Or(r.Zone, "UTC")
-	if err := checkSchedule(r.Destination, r.Key); err != nil {
+	if err := checkScheduleName(r.Destination, r.Key); err != nil {
 		return storage.Recurring{}, err
 	}
-	headers, err := t.check(Timer{Destination: r.Destination, ContentType: r.ContentType, Headers: r.Headers, Body: r.Body})
+	headers, err := t.checkTimer(Timer{Destination: r.Destination, ContentType: r.ContentType, Headers: r.Headers, Body: r.Body})
 	if err != nil {
 		return storage.Recurring{}, err
 	}
@@ -94,12 +94,12 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	}
 	times, err := parseSchedule(r.Cron, r.Zone)
 	return storage.Recurring{
-		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: r.Zone, Times: times, SkipMicros: r.SkipLate.Microseconds(),
+		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: r.Zone, Times: times, SkipLateMicros: r.SkipLate.Microseconds(),
 		ContentType: r.ContentType, Headers: headers, Body: r.Body,
 	}, err
 }
 
-// storedFormat is a part of a statement. It stores the schedules in given, and returns those that
+// upsertSchedulesFormat is a part of a statement. It stores the schedules in given, and returns those that
 // have changed. It keeps next unless the times have changed, and also keeps a run that is due.
 //
 // While the statement waits for a row, the new next can pass, and a relay can send the old
@@ -107,7 +107,7 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 // an object, because a search of given for each row would be quadratic.
 //
 // The arguments are the columns of spans, their first values, and their values after a change.
-const storedFormat = `stored AS (
+const upsertSchedulesFormat = `stored AS (
     INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next%[1]s)
     SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next%[2]s
     FROM given ORDER BY destination COLLATE "C", key COLLATE "C"
@@ -124,22 +124,22 @@ const storedFormat = `stored AS (
     RETURNING destination, key
 )`
 
-// givenSQL reads the schedules in $1.
-const givenSQL = `json_to_recordset($1::text::json) AS j (
+// inputSchedulesSQL reads the schedules in $1.
+const inputSchedulesSQL = `json_to_recordset($1::text::json) AS j (
     destination text, key text, cron text, zone text, skip_micros bigint, content_type text, headers text, body text, next timestamptz, following text
 )`
 
-// prepareSchedules reads the database's clock and version. It returns storedFormat for that version,
-// and the schedules with their next two instants as the parameter of givenSQL.
-func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (storedSQL, given string, err error) {
+// prepareSchedules reads the database's clock and version. It returns upsertSchedulesFormat for that version,
+// and the schedules with their next two instants as the parameter of inputSchedulesSQL.
+func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (upsertSQL, given string, err error) {
 	var now time.Time
 	var old bool
-	if err := p.queryRow(ctx, db, `SELECT clock_timestamp(), `+belowSQL(spansVersion)).Scan(&now, &old); err != nil {
+	if err := p.queryRow(ctx, db, `SELECT clock_timestamp(), `+isBelowVersionSQL(spansVersion)).Scan(&now, &old); err != nil {
 		return "", "", err
 	}
-	storedSQL = fmt.Sprintf(storedFormat, ", span_for, span_from", ", next, NULL", ", moved, "+spanStartSQL)
+	upsertSQL = fmt.Sprintf(upsertSchedulesFormat, ", span_for, span_from", ", next, NULL", ", moved, "+spanStartSQL)
 	if old {
-		storedSQL = fmt.Sprintf(storedFormat, "", "", "")
+		upsertSQL = fmt.Sprintf(upsertSchedulesFormat, "", "", "")
 	}
 	type timed struct {
 		storage.Recurring
@@ -152,15 +152,15 @@ func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []stora
 		all[i] = timed{s, next.UTC(), s.Times.Next(next).UTC()}
 	}
 	encoded, err := json.Marshal(all)
-	return storedSQL, unescape.Replace(string(encoded)), err
+	return upsertSQL, jsonUnescaper.Replace(string(encoded)), err
 }
 
 func (p postgres) PutSchedule(ctx context.Context, db DB, r storage.Recurring) (changed bool, err error) {
-	storedSQL, given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
+	upsertSQL, given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
 	if err != nil {
 		return false, err
 	}
-	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+givenSQL+`), `+storedSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
+	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+inputSchedulesSQL+`), `+upsertSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
 	return changed, err
 }
 
@@ -172,24 +172,24 @@ func parseSchedule(expression, zone string) (cron.Schedule, error) {
 	return times, nil
 }
 
-// checkSchedule validates the destination and the key of a schedule.
-func checkSchedule(destination, key string) error {
-	if key == "" || len(key) > maxScheduleKey || !isText(key) {
-		return fmt.Errorf("%w: %.300q: the key of a schedule must have 1 to %d bytes of %s", ErrInvalidKey, key, maxScheduleKey, text)
+// checkScheduleName validates the destination and the key of a schedule.
+func checkScheduleName(destination, key string) error {
+	if key == "" || len(key) > maxScheduleKeyBytes || !isText(key) {
+		return fmt.Errorf("%w: %.300q: the key of a schedule must have 1 to %d bytes of %s", ErrInvalidKey, key, maxScheduleKeyBytes, textRule)
 	}
 	return checkDestination(destination)
 }
 
-// isRestingRun returns the condition that the row o of the outbox is a run of a schedule, and that
+// isDeletableRunSQL returns the condition that the row o of the outbox is a run of a schedule, and that
 // no relay is sending it. The arguments are expressions.
-func isRestingRun(destination, key string) string {
+func isDeletableRunSQL(destination, key string) string {
 	return fmt.Sprintf(`o.destination = %[1]s AND o.key > %[2]s || '@' AND o.key < %[2]s || 'A'
-    AND length(o.key) = length(%[2]s || '@2000-01-01T00:00:00Z') AND o.headers -> '%[3]s' IS NOT NULL AND %[4]s`, destination, key, headerRun, isRestingSQL)
+    AND length(o.key) = length(%[2]s || '@2000-01-01T00:00:00Z') AND o.headers -> '%[3]s' IS NOT NULL AND %[4]s`, destination, key, headerSpanFrom, isDeletableSQL)
 }
 
 var endRepeatSQL = `
 WITH gone AS (DELETE FROM ladder.recurring WHERE destination = $1::text AND key = $2::text RETURNING true),
-dropped AS (DELETE FROM ladder.outbox AS o WHERE ` + isRestingRun("$1::text", "$2::text") + `)
+dropped AS (DELETE FROM ladder.outbox AS o WHERE ` + isDeletableRunSQL("$1::text", "$2::text") + `)
 SELECT EXISTS (SELECT FROM gone)`
 
 const pauseSQL = `
@@ -200,7 +200,7 @@ SELECT EXISTS (SELECT FROM found)`
 // In a transaction, it takes effect when the transaction commits. Runs that are already on their
 // way still arrive.
 func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
-	if err := checkSchedule(destination, key); err != nil {
+	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
 	}
 	return t.store.DeleteSchedule(ctx, db, destination, key)
@@ -224,7 +224,7 @@ func (t *Timers) ResumeRepeat(ctx context.Context, db DB, destination, key strin
 }
 
 func (t *Timers) setPaused(ctx context.Context, db DB, destination, key string, paused bool) (found bool, err error) {
-	if err := checkSchedule(destination, key); err != nil {
+	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
 	}
 	return t.store.SetPaused(ctx, db, destination, key, paused)
@@ -236,8 +236,8 @@ func (p postgres) SetPaused(ctx context.Context, db DB, destination, key string,
 }
 
 const (
-	timesSQL  = `SELECT cron, zone, clock_timestamp() FROM ladder.recurring WHERE destination = $1::text AND key = $2::text`
-	runNowSQL = `
+	readCronSQL = `SELECT cron, zone, clock_timestamp() FROM ladder.recurring WHERE destination = $1::text AND key = $2::text`
+	runNowSQL   = `
 WITH found AS (SELECT content_type, headers, body FROM ladder.recurring WHERE destination = $1::text AND key = $2::text),
 added AS (
     INSERT INTO ladder.timers (destination, key, due, message_id, content_type, headers, body)
@@ -251,7 +251,7 @@ SELECT EXISTS (SELECT FROM found)`
 // The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
 // covered twice. Two calls within one second can add a single run.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
-	if err := checkSchedule(destination, key); err != nil {
+	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
 	}
 	return t.store.AddRun(ctx, db, destination, key)
@@ -260,14 +260,14 @@ func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (fo
 func (p postgres) AddRun(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	var expression, zone string
 	var now time.Time
-	if err := p.queryRow(ctx, db, timesSQL, destination, key).Scan(&expression, &zone, &now); err != nil {
+	if err := p.queryRow(ctx, db, readCronSQL, destination, key).Scan(&expression, &zone, &now); err != nil {
 		return false, ignoreNoRows(err)
 	}
 	times, err := parseSchedule(expression, zone)
 	if err != nil {
 		return false, err
 	}
-	added := addedRun(times, now)
+	added := manualRun(times, now)
 	err = p.queryRow(ctx, db, runNowSQL, destination, key, added.key(key), added.headersJSON(key)).Scan(&found)
 	return found, err
 }

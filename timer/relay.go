@@ -25,13 +25,13 @@ type RelayConfig struct {
 // A Relay publishes timers when they are due. Run one in each replica of a service: they share the
 // work without a leader. [Timers.NewRelay] creates one.
 type Relay struct {
-	timers    *Timers
-	shared    *pgxpool.Pool // the program's
-	pool      *relayPool    // set by Run, in its copy of the relay
-	publisher *ladder.Publisher
-	logger    *slog.Logger
-	observer  Observer
-	failure   atomic.Value // the last error that was logged, or "" after a recovery
+	timers     *Timers
+	sharedPool *pgxpool.Pool // the program's
+	pool       *relayPool    // set by Run, in its copy of the relay
+	publisher  *ladder.Publisher
+	logger     *slog.Logger
+	observer   Observer
+	lastLogged atomic.Value // the last error that was logged, or "" after a recovery
 }
 
 // NewRelay returns a relay that takes timers from the database and publishes them. An error wraps
@@ -47,30 +47,30 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 		return nil, fmt.Errorf("%w: a relay needs a pool and a publisher", ladder.ErrInvalidConfig)
 	}
 	return &Relay{
-		timers: t, shared: pool, publisher: publisher,
+		timers: t, sharedPool: pool, publisher: publisher,
 		logger: cmp.Or(config.Logger, slog.Default()), observer: cmp.Or[Observer](config.Observer, NopObserver{}),
 	}, nil
 }
 
 const (
 	batchSize = 500 // the LIMIT in the statements
-	// room is the number of messages that each lane can have in flight. A message that the broker
+	// maxInFlight is the number of messages that each lane can have in flight. A message that the broker
 	// does not answer stays in flight for publishTimeout.
-	room = 2000
+	maxInFlight = 2000
 
 	databaseTimeout = 10 * time.Second
 	publishTimeout  = 10 * time.Second // well below the 30 s after which other relays may send the message
 
-	// gather is how long outcomes are collected, to record them with one statement.
-	gather = 50 * time.Millisecond
-	// idle is the longest wait: timers scheduled in the meantime may be due before the others.
-	idle = 250 * time.Millisecond
-	// lockedWait is the wait while all timers that are due are locked by other transactions.
-	lockedWait = 50 * time.Millisecond
-	// sweepWait is the wait between two sweeps.
-	sweepWait     = time.Second
-	slowSweepWait = 5 * time.Second
-	cleanWait     = time.Hour
+	// outcomeFlushDelay is how long outcomes are collected, to record them with one statement.
+	outcomeFlushDelay = 50 * time.Millisecond
+	// timerPollInterval is the longest wait: timers scheduled in the meantime may be due before the others.
+	timerPollInterval = 250 * time.Millisecond
+	// lockedRetryDelay is the wait while all timers that are due are locked by other transactions.
+	lockedRetryDelay = 50 * time.Millisecond
+	// pollInterval is the wait between two sweeps.
+	pollInterval     = time.Second
+	slowPollInterval = 5 * time.Second
+	pruneInterval    = time.Hour
 )
 
 // Statements that claim timers. A claim commits before its messages are published, so that they
@@ -80,67 +80,67 @@ const (
 // An open transaction keeps the index entries of deleted rows. Most claims look back only ten
 // seconds, and so skip them.
 var (
-	claimSQL    = takeSQL + pickSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
-	claimOldSQL = takeSQL + pickSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
+	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
+	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
 )
 
 const (
-	takeSQL = `
+	deleteTimersSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (`
-	moveToOutboxSQL = `)) RETURNING ` + movedSQL + `)
-INSERT INTO ladder.outbox (` + movedSQL + `, retry_at) SELECT ` + movedSQL + `, clock_timestamp() + interval '30 s' FROM gone` + claimedSQL
-	movedSQL = `destination, key, due, message_id, content_type, headers, body`
+	moveToOutboxSQL = `)) RETURNING ` + timerColumnsSQL + `)
+INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at) SELECT ` + timerColumnsSQL + `, clock_timestamp() + interval '30 s' FROM gone` + returningMessageSQL
+	timerColumnsSQL = `destination, key, due, message_id, content_type, headers, body`
 
-	// retrySQL claims messages that could not be sent, and those of relays that died.
-	retrySQL = `
+	// claimRetriesSQL claims messages that could not be sent, and those of relays that died.
+	claimRetriesSQL = `
 UPDATE ladder.outbox SET retry_at = clock_timestamp() + interval '30 s', attempts = attempts + 1
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at > '-infinity' AND retry_at <= now()
-    ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + claimedSQL
+    ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + returningMessageSQL
 
-	claimedSQL = `
-RETURNING ` + messageSQL
-	messageSQL = `destination, key, message_id::text, content_type, headers, body,
+	returningMessageSQL = `
+RETURNING ` + messageColumnsSQL
+	messageColumnsSQL = `destination, key, message_id::text, content_type, headers, body,
     (extract(epoch FROM due) * 1e6)::bigint, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
 
-	// nextSQL returns the microseconds until the next timer is due, by the database's clock.
-	nextSQL = `
-SELECT coalesce(` + writableSQL + `, (extract(epoch FROM min(due) - clock_timestamp()) * 1e6)::bigint)
+	// untilNextTimerSQL returns the microseconds until the next timer is due, by the database's clock.
+	untilNextTimerSQL = `
+SELECT coalesce(` + requireWritableSQL + `, (extract(epoch FROM min(due) - clock_timestamp()) * 1e6)::bigint)
 FROM ladder.timers WHERE due > now() - interval '10 s'`
 
-	// writableSQL returns null, and fails on a read-only server, whose timers can be outdated.
-	writableSQL = `(SELECT NULL::bigint FROM ladder.timers LIMIT 0 FOR UPDATE)`
+	// requireWritableSQL returns null, and fails on a read-only server, whose timers can be outdated.
+	requireWritableSQL = `(SELECT NULL::bigint FROM ladder.timers LIMIT 0 FOR UPDATE)`
 )
 
-// advanceSQL ends waits that are longer than any claim or failure makes them. They come from a
+// resetRetryTimesSQL ends waits that are longer than any claim or failure makes them. They come from a
 // database clock that was set back.
-const advanceSQL = `
+const resetRetryTimesSQL = `
 UPDATE ladder.outbox SET retry_at = now() WHERE retry_at > now() + interval '30 s'
 AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(attempts - 1, 12)) * interval '1 s')`
 
 // Statements that end an attempt.
 const (
-	sentSQL = `
+	deleteSentSQL = `
 DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) AS sent (destination, key, message_id)
 WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
 
-	// failedSQL doubles the delay with each attempt, from one second to about an hour. It takes off
+	// recordFailedSQL doubles the delay with each attempt, from one second to about an hour. It takes off
 	// a random part, or all messages that a full queue has refused would come again together. After
 	// the last attempt, the timer is unsendable. Its retry_at is then -infinity, so that older
 	// relays, which never give up, still send it after a rollback.
-	failedSQL = `
+	recordFailedSQL = `
 UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
     ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
 FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed (destination, key, message_id, error, last)
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )
 
-// reviveSQL gives unsendable timers another attempt. A relay runs it when it starts, because it may
+// resendAllSQL gives unsendable timers another attempt. A relay runs it when it starts, because it may
 // have a higher limit than the one that gave up.
-const reviveSQL = `
-UPDATE ladder.outbox ` + anotherAttemptSQL + `
+const resendAllSQL = `
+UPDATE ladder.outbox ` + setRetryNowSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
 
-const cleanSQL = `
+const pruneHandledSQL = `
 DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days' ORDER BY seen LIMIT 10000))`
 
 // Run publishes timers and the runs of schedules until ctx ends. It then publishes the messages
@@ -153,7 +153,7 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
 func (r *Relay) Run(ctx context.Context) error {
-	pool, err := newRelayPool(ctx, r.shared)
+	pool, err := newRelayPool(ctx, r.sharedPool)
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (r *Relay) run(ctx context.Context) error {
 	defer loops.Wait()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	m := &monitor{Relay: r, at: time.Now()}
+	m := &monitor{Relay: r, measuredAt: time.Now()}
 	loops.Go(func() { r.loop(running, m.report) }) // before Ping, to measure during an outage of the broker too
 	if err := r.publisher.Ping(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -178,14 +178,14 @@ func (r *Relay) run(ctx context.Context) error {
 		}
 		return err
 	}
-	s := &scheduler{Relay: r, unreadable: []string{}}
-	loops.Go(func() { r.follow(running, r.claimBy(claimSQL), r.untilNext, idle) })
-	loops.Go(func() { r.follow(running, s.claim, s.untilNextRun, sweepWait) })
-	loops.Go(func() { r.loop(running, r.advance) })
-	loops.Go(func() { r.sweep(running, r.claimBy(claimOldSQL)) })
-	loops.Go(func() { r.sweep(running, r.claimBy(retrySQL)) })
-	loops.Go(func() { r.settle(running, reviveSQL) })
-	loops.Go(func() { r.loop(running, r.clean) })
+	s := &scheduler{Relay: r, unparsable: []string{}}
+	loops.Go(func() { r.publishOnTime(running, r.newClaimFunc(claimRecentSQL), r.untilNextTimer, timerPollInterval) })
+	loops.Go(func() { r.publishOnTime(running, s.claim, s.untilNextRun, pollInterval) })
+	loops.Go(func() { r.loop(running, r.resetRetryTimes) })
+	loops.Go(func() { r.publishBacklog(running, r.newClaimFunc(claimOldSQL)) })
+	loops.Go(func() { r.publishBacklog(running, r.newClaimFunc(claimRetriesSQL)) })
+	loops.Go(func() { r.execWithRetry(running, resendAllSQL) })
+	loops.Go(func() { r.loop(running, r.pruneHandled) })
 	<-ctx.Done()
 	return nil
 }
@@ -196,9 +196,9 @@ func (r *Relay) awaitTables(ctx context.Context) error {
 	first, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.loop(first, func(ctx context.Context) (time.Duration, error) {
-		_, err := r.untilNext(ctx)
+		_, err := r.untilNextTimer(ctx)
 		if err == nil || isPermanent(err) {
-			permanent = r.timers.explained(err)
+			permanent = r.timers.withHint(err)
 			cancel()
 		}
 		return 0, err
@@ -213,23 +213,23 @@ func isPermanent(err error) bool {
 	return class == "28" || class == "3D" || class == "42"
 }
 
-// A step is one round of a loop. It returns the wait before the next round.
-type step func(ctx context.Context) (wait time.Duration, err error)
+// A stepFunc is one round of a loop. It returns the wait before the next round.
+type stepFunc func(ctx context.Context) (wait time.Duration, err error)
 
 // loop repeats a step until ctx ends. An outage makes all loops fail, but only the first failure
 // and the first success after it are logged.
-func (r *Relay) loop(ctx context.Context, do step) {
+func (r *Relay) loop(ctx context.Context, do stepFunc) {
 	failing := false
 	for ctx.Err() == nil {
 		wait, err := do(ctx)
 		switch {
 		case err == nil && failing:
-			if r.failure.Swap("") != "" {
+			if r.lastLogged.Swap("") != "" {
 				r.logger.InfoContext(ctx, "timer relay: recovered")
 			}
 		case err != nil && ctx.Err() == nil:
-			dropStale(r.pool, err)
-			if text := r.timers.explained(err).Error(); !failing && r.failure.Swap(text) != text {
+			resetPoolIfReadOnly(r.pool, err)
+			if text := r.timers.withHint(err).Error(); !failing && r.lastLogged.Swap(text) != text {
 				r.logger.WarnContext(ctx, "timer relay: failed, retrying", "error", text)
 			}
 			wait = time.Second
@@ -242,33 +242,33 @@ func (r *Relay) loop(ctx context.Context, do step) {
 	}
 }
 
-// untilNext returns the time until the next timer is due, or idle if there is none.
-func (r *Relay) untilNext(ctx context.Context) (time.Duration, error) {
+// untilNextTimer returns the time until the next timer is due, or idle if there is none.
+func (r *Relay) untilNextTimer(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	var micros *int64
-	err := r.pool.QueryRow(ctx, r.timers.sql(nextSQL)).Scan(&micros)
+	err := r.pool.QueryRow(ctx, r.timers.inSchema(untilNextTimerSQL)).Scan(&micros)
 	if err != nil || micros == nil {
-		return idle, err
+		return timerPollInterval, err
 	}
 	return time.Duration(*micros) * time.Microsecond, nil
 }
 
-// advance ends waits that are too long; see advanceSQL.
-func (r *Relay) advance(ctx context.Context) (time.Duration, error) {
+// resetRetryTimes ends waits that are too long; see resetRetryTimesSQL.
+func (r *Relay) resetRetryTimes(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	_, err := r.pool.Exec(ctx, r.timers.sql(advanceSQL))
-	return slowSweepWait, err
+	_, err := r.pool.Exec(ctx, r.timers.inSchema(resetRetryTimesSQL))
+	return slowPollInterval, err
 }
 
-// clean deletes the records of messages that were handled more than 30 days ago.
-func (r *Relay) clean(ctx context.Context) (time.Duration, error) {
+// pruneHandled deletes the records of messages that were handled more than 30 days ago.
+func (r *Relay) pruneHandled(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	tag, err := r.pool.Exec(ctx, r.timers.sql(cleanSQL))
+	tag, err := r.pool.Exec(ctx, r.timers.inSchema(pruneHandledSQL))
 	if tag.RowsAffected() > 0 {
-		return sweepWait, err
+		return pollInterval, err
 	}
-	return cleanWait, err
+	return pruneInterval, err
 }

@@ -10,11 +10,11 @@ import (
 
 // The headers of a run. The times are in RFC 3339, with the offset of the schedule's zone.
 const (
-	headerKey     = "recurring-key"
-	headerDue     = "recurring-due"
-	headerRun     = "recurring-run"
-	headerNextRun = "recurring-next-run"
-	headerZone    = "recurring-zone"
+	headerKey       = "recurring-key"
+	headerDue       = "recurring-due"
+	headerSpanFrom  = "recurring-run"
+	headerSpanUntil = "recurring-next-run"
+	headerZone      = "recurring-zone"
 )
 
 // A run is a message of a schedule. Its span reaches from from to until. next is when the following
@@ -46,8 +46,8 @@ func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, 
 	return r, skipped
 }
 
-// addedRun returns the run that [Timers.RunNow] adds. It covers no time, which the regular runs do.
-func addedRun(times cron.Schedule, now time.Time) run {
+// manualRun returns the run that [Timers.RunNow] adds. It covers no time, which the regular runs do.
+func manualRun(times cron.Schedule, now time.Time) run {
 	return run{due: now, from: now, until: now, next: times.Next(now)}
 }
 
@@ -58,13 +58,13 @@ func (r run) headers(schedule string) map[string]string {
 	zone := r.next.Location()
 	return map[string]string{
 		headerKey: schedule, headerZone: zone.String(), headerDue: r.due.In(zone).Format(time.RFC3339),
-		headerRun: r.from.In(zone).Format(time.RFC3339), headerNextRun: r.until.In(zone).Format(time.RFC3339),
+		headerSpanFrom: r.from.In(zone).Format(time.RFC3339), headerSpanUntil: r.until.In(zone).Format(time.RFC3339),
 	}
 }
 
 func (r run) headersJSON(schedule string) string {
 	object, _ := json.Marshal(r.headers(schedule)) //nolint:errchkjson // strings cannot fail
-	return unescape.Replace(string(object))
+	return jsonUnescaper.Replace(string(object))
 }
 
 // Span returns the time that a run of a schedule covers, in the schedule's zone. It begins where the
@@ -81,8 +81,8 @@ func (r run) headersJSON(schedule string) string {
 // A change can leave a gap or an overlap until [Timers.Migrate] has upgraded the tables, and while
 // programs of earlier releases run.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
-	from, hasFrom := headerTime(d, headerRun)
-	until, hasUntil := headerTime(d, headerNextRun)
+	from, hasFrom := headerTime(d, headerSpanFrom)
+	until, hasUntil := headerTime(d, headerSpanUntil)
 	if !hasFrom || !hasUntil {
 		return time.Time{}, time.Time{}, false
 	}
@@ -96,7 +96,7 @@ func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {
 		return due, true
 	}
-	return headerTime(d, headerRun) // earlier relays begin each span at the due time
+	return headerTime(d, headerSpanFrom) // earlier relays begin each span at the due time
 }
 
 // headerTime returns a time of a run, in the schedule's zone.

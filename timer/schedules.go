@@ -41,7 +41,7 @@ SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
 // Schedules returns a page of the schedules of a destination, sorted by key. An empty page is the
 // end of the list. ListOptions.Unsendable does not apply to schedules.
 func (t *Timers) Schedules(ctx context.Context, db DB, destination string, options ListOptions) ([]ScheduleEntry, error) {
-	options, err := options.checked(destination)
+	options, err := options.normalize(destination)
 	if err != nil {
 		return nil, err
 	}
@@ -53,14 +53,14 @@ func (t *Timers) Schedules(ctx context.Context, db DB, destination string, optio
 		return nil, err
 	}
 	for i := range entries {
-		entries[i].complete(now)
+		entries[i].setComputedFields(now)
 	}
 	return entries, nil
 }
 
 func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, options ListOptions) (entries []ScheduleEntry, now time.Time, err error) {
 	var page string
-	search, args := options.search(destination)
+	search, args := options.containsCondition(destination)
 	if options.Stopped {
 		search += stoppedSQL
 	}
@@ -71,8 +71,8 @@ func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, o
 	return entries, now, err
 }
 
-// complete sets Overdue, and adds the runs that follow the stored one.
-func (e *ScheduleEntry) complete(now time.Time) {
+// setComputedFields sets Overdue, and adds the runs that follow the stored one.
+func (e *ScheduleEntry) setComputedFields(now time.Time) {
 	e.Overdue = !e.Paused && now.Sub(e.Next[0]) > time.Minute
 	times, err := parseSchedule(e.Cron, e.Zone)
 	if err != nil {

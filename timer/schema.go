@@ -45,36 +45,38 @@ const spansVersion = 3
 // lockOrder is the order in which handlers and relays use the tables.
 var lockOrder = []string{"ladder.handled", "ladder.recurring", "ladder.timers", "ladder.outbox"}
 
-// marker returns the relation that exists if the tables have at least the given version. After
+// versionRelation returns the relation that exists if the tables have at least the given version. After
 // version 1, it is an empty view.
 //
 // Looking up a name needs no grant on a table and takes no lock. Unlike a row or a comment, a name
 // is also up to date in a REPEATABLE READ transaction.
-func marker(version int) string {
+func versionRelation(version int) string {
 	if version == 1 {
 		return "ladder.handled"
 	}
 	return fmt.Sprintf("ladder.timers_version_%d", version)
 }
 
-// belowSQL returns the condition that the tables are missing or older than version.
-func belowSQL(version int) string { return "to_regclass('" + marker(version) + "') IS NULL" }
+// isBelowVersionSQL returns the condition that the tables are missing or older than version.
+func isBelowVersionSQL(version int) string {
+	return "to_regclass('" + versionRelation(version) + "') IS NULL"
+}
 
-// markSQL returns the statement that records a version. The view depends on a table, so that it
+// recordVersionSQL returns the statement that records a version. The view depends on a table, so that it
 // cannot outlive the tables.
-func markSQL(version int) string {
+func recordVersionSQL(version int) string {
 	if version == 1 {
 		return ""
 	}
-	return "\nCREATE OR REPLACE VIEW " + marker(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
+	return "\nCREATE OR REPLACE VIEW " + versionRelation(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
 }
 
 // access is what a user can do with the table of schedules. Version 1 lacks it, and old grants do
 // not cover it.
 type access struct {
-	readable bool // the table exists, and the user may read it
-	usable   bool // the user may also update it
-	used     bool // a schedule has been stored
+	canRead   bool // the table exists, and the user may read it
+	canUpdate bool // the user may also update it
+	hasData   bool // a schedule has been stored
 }
 
 // accessSQL needs no grant on the table, and does not fail without it.
@@ -84,6 +86,6 @@ SELECT coalesce(has_table_privilege(r, 'SELECT'), false),
 FROM to_regclass('ladder.recurring') AS r`
 
 func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error) {
-	err = db.QueryRow(ctx, t.sql(accessSQL)).Scan(&a.readable, &a.usable, &a.used)
+	err = db.QueryRow(ctx, t.inSchema(accessSQL)).Scan(&a.canRead, &a.canUpdate, &a.hasData)
 	return a, withoutPassword(err)
 }

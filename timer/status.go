@@ -23,7 +23,7 @@ type Status struct {
 type measurement struct {
 	Status
 	access
-	stopped time.Duration // how late the oldest of Unsendable and Paused is
+	stoppedLateness time.Duration // how late the oldest of Unsendable and Paused is
 }
 
 // Each statement returns the time, when the oldest message that should flow is due, when the oldest
@@ -41,9 +41,11 @@ SELECT extract(epoch FROM clock_timestamp())::float8,
 
 // Status returns the state of all destinations, as relays report it to their [Observer]. Its cost
 // does not grow with the number of timers and schedules that are not yet due.
-func (t *Timers) Status(ctx context.Context, db DB) (Status, error) { return t.store.Measure(ctx, db) }
+func (t *Timers) Status(ctx context.Context, db DB) (Status, error) {
+	return t.store.ReadStatus(ctx, db)
+}
 
-func (p postgres) Measure(ctx context.Context, db DB) (Status, error) {
+func (p postgres) ReadStatus(ctx context.Context, db DB) (Status, error) {
 	m, err := p.measure(ctx, db)
 	return m.Status, err
 }
@@ -51,18 +53,18 @@ func (p postgres) Measure(ctx context.Context, db DB) (Status, error) {
 func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) {
 	add := func(statement string, count *int64) error {
 		var now float64
-		var flowing, stopped *float64
-		err := t.queryRow(ctx, db, statement).Scan(&now, &flowing, &stopped, count)
-		s.Overdue, s.stopped = max(s.Overdue, lateness(flowing, now)), max(s.stopped, lateness(stopped, now))
+		var active, stopped *float64
+		err := t.queryRow(ctx, db, statement).Scan(&now, &active, &stopped, count)
+		s.Overdue, s.stoppedLateness = max(s.Overdue, lateness(active, now)), max(s.stoppedLateness, lateness(stopped, now))
 		return err
 	}
 	if err := add(timersStatusSQL, &s.Unsendable); err != nil {
 		return s, err
 	}
-	if s.access, err = t.scheduleAccess(ctx, db); err == nil && s.readable {
+	if s.access, err = t.scheduleAccess(ctx, db); err == nil && s.canRead {
 		err = add(schedulesStatusSQL, &s.Paused)
 	}
-	s.SchedulesUnseen = s.used && !s.readable
+	s.SchedulesUnseen = s.hasData && !s.canRead
 	return s, err
 }
 

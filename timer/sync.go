@@ -48,8 +48,8 @@ func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedu
 
 // checkSync validates the arguments of SyncSchedules, and returns the records of the schedules.
 func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recurring, error) {
-	if prefix == "" || len(prefix) > maxScheduleKey || !isText(prefix) {
-		return nil, fmt.Errorf("%w: %.300q: the prefix must have 1 to %d bytes of %s", ErrInvalidKey, prefix, maxScheduleKey, text)
+	if prefix == "" || len(prefix) > maxScheduleKeyBytes || !isText(prefix) {
+		return nil, fmt.Errorf("%w: %.300q: the prefix must have 1 to %d bytes of %s", ErrInvalidKey, prefix, maxScheduleKeyBytes, textRule)
 	}
 	if len(schedules) > MaxBatch {
 		return nil, fmt.Errorf("%w: %d schedules in one call, MaxBatch is %d", ladder.ErrMessageTooLarge, len(schedules), MaxBatch)
@@ -79,7 +79,7 @@ func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recu
 	return records, nil
 }
 
-// syncFormat takes the schedules as $1 and the prefix as $2. %s is storedFormat. Its parts:
+// syncFormat takes the schedules as $1 and the prefix as $2. %s is upsertSchedulesFormat. Its parts:
 //
 //   - turn makes calls with the same prefix wait for each other, before they lock a row. An order of
 //     row locks would not do: one call inserts the rows that another deletes.
@@ -89,31 +89,31 @@ var syncFormat = `
 WITH RECURSIVE turn AS MATERIALIZED (
     SELECT pg_advisory_xact_lock('ladder.recurring'::regclass::oid::int, hashtext($2::text))
 ), given AS MATERIALIZED (
-    SELECT j.* FROM ` + givenSQL + ` WHERE EXISTS (SELECT FROM turn)
+    SELECT j.* FROM ` + inputSchedulesSQL + ` WHERE EXISTS (SELECT FROM turn)
 ), %s, destinations (name) AS (
     SELECT min(destination) FROM ladder.recurring WHERE EXISTS (SELECT FROM turn)
     UNION ALL
     SELECT (SELECT min(destination) FROM ladder.recurring WHERE destination > name) FROM destinations WHERE name IS NOT NULL
 ), others AS (
     SELECT destination, key FROM destinations,
-        LATERAL (SELECT destination, key FROM ladder.recurring WHERE ` + hasPrefixIn("recurring", "name") + ` OFFSET 0) AS selected
+        LATERAL (SELECT destination, key FROM ladder.recurring WHERE ` + hasPrefixInSQL("recurring", "name") + ` OFFSET 0) AS selected
     EXCEPT SELECT destination, key FROM given
 ), gone AS (
     DELETE FROM ladder.recurring AS r USING others WHERE r.destination = others.destination AND r.key = others.key RETURNING r.destination, r.key
 ), dropped AS (
-    DELETE FROM ladder.outbox AS o USING gone WHERE ` + isRestingRun("gone.destination", "gone.key") + `
+    DELETE FROM ladder.outbox AS o USING gone WHERE ` + isDeletableRunSQL("gone.destination", "gone.key") + `
 )
 SELECT json_build_object(
     'changed', (SELECT json_agg(stored ORDER BY destination, key) FROM stored),
     'ended', (SELECT json_agg(gone ORDER BY destination, key) FROM gone))::text`
 
 func (p postgres) ReplaceSchedules(ctx context.Context, db DB, prefix string, schedules []storage.Recurring) (synced Synced, err error) {
-	storedSQL, given, err := p.prepareSchedules(ctx, db, schedules)
+	upsertSQL, given, err := p.prepareSchedules(ctx, db, schedules)
 	if err != nil {
 		return synced, err
 	}
 	var answer []byte
-	if err := p.queryRow(ctx, db, sized(fmt.Sprintf(syncFormat, storedSQL), len(schedules)), given, prefix).Scan(&answer); err != nil {
+	if err := p.queryRow(ctx, db, withSizeComment(fmt.Sprintf(syncFormat, upsertSQL), len(schedules)), given, prefix).Scan(&answer); err != nil {
 		return synced, err
 	}
 	err = json.Unmarshal(answer, &synced)

@@ -11,23 +11,23 @@ const (
 	// isUnsendableSQL is true if relays have given up on a timer: its retry_at is '-infinity'. If
 	// attempts is 1, no attempt can have reached the broker.
 	isUnsendableSQL = `NOT isfinite(retry_at)`
-	// isRestingSQL is true if no relay is sending the timer, so that it can be deleted.
-	isRestingSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
+	// isDeletableSQL is true if no relay is sending the timer, so that it can be deleted.
+	isDeletableSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
 )
 
-// anotherAttemptSQL revives an unsendable timer. An attempt that cannot have reached the broker no
+// setRetryNowSQL revives an unsendable timer. An attempt that cannot have reached the broker no
 // longer counts, so that Cancel can still promise that the message never comes.
-const anotherAttemptSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
+const setRetryNowSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
 
-// inOutbox returns the condition for the rows of the outbox with a prefix and a state. It first
+// lockOutboxPrefixSQL returns the condition for the rows of the outbox with a prefix and a state. It first
 // locks them in the order of their keys.
-func inOutbox(state string) string {
-	rows := hasPrefix("outbox") + ` AND ` + state
+func lockOutboxPrefixSQL(state string) string {
+	rows := hasPrefixSQL("outbox") + ` AND ` + state
 	return `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + rows + ` ORDER BY key, message_id FOR UPDATE) AS locked) > 0 AND ` + rows
 }
 
 var resendSQL = `
-WITH resent AS (UPDATE ladder.outbox ` + anotherAttemptSQL + ` WHERE ` + inOutbox(isUnsendableSQL) + ` RETURNING true)
+WITH resent AS (UPDATE ladder.outbox ` + setRetryNowSQL + ` WHERE ` + lockOutboxPrefixSQL(isUnsendableSQL) + ` RETURNING true)
 SELECT count(*) FROM resent`
 
 // Resend makes relays try unsendable timers again, for example after a limit was raised. It takes
@@ -39,10 +39,10 @@ func (t *Timers) Resend(ctx context.Context, db DB, destination, prefix string) 
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
 	}
-	return t.store.Revive(ctx, db, destination, prefix)
+	return t.store.ResendPrefix(ctx, db, destination, prefix)
 }
 
-func (p postgres) Revive(ctx context.Context, db DB, destination, prefix string) (n int, err error) {
+func (p postgres) ResendPrefix(ctx context.Context, db DB, destination, prefix string) (n int, err error) {
 	err = p.queryRow(ctx, db, resendSQL, destination, prefix).Scan(&n)
 	return n, err
 }

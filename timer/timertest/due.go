@@ -14,14 +14,14 @@ import (
 	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
-// named returns the rows whose destinations and keys a filter selects.
-func named(x *index, f timer.Filter) (rows []*row) {
+// filterByName returns the rows whose destinations and keys a filter selects.
+func filterByName(x *index, f timer.Filter) (rows []*row) {
 	all := x.from(new(row))
 	if f.Destination != "" {
 		all = withPrefix(x, f.Destination, f.Prefix, "")
 	}
 	for r := range all {
-		if strings.HasPrefix(r.key, f.Prefix) && contains(r.key, f.Contains) {
+		if strings.HasPrefix(r.key, f.Prefix) && containsFold(r.key, f.Contains) {
 			rows = append(rows, r)
 		}
 	}
@@ -30,22 +30,22 @@ func named(x *index, f timer.Filter) (rows []*row) {
 
 func (r *row) dueBefore(until time.Time) bool { return until.IsZero() || r.due.Before(until) }
 
-// filtered returns the timers that a filter selects.
-func (m *memory) filtered(f timer.Filter) []*row {
-	return slices.DeleteFunc(named(&m.timers, f), func(r *row) bool {
+// filterTimers returns the timers that a filter selects.
+func (m *memory) filterTimers(f timer.Filter) []*row {
+	return slices.DeleteFunc(filterByName(&m.timers, f), func(r *row) bool {
 		return r.due.Before(f.Since) || !r.dueBefore(f.Until) || f.Unsendable && !r.unsendable
 	})
 }
 
-func inDueOrder(a, b *row) int {
+func compareByDue(a, b *row) int {
 	return cmp.Or(a.due.Compare(b.due), strings.Compare(a.destination, b.destination), strings.Compare(a.key, b.key), strings.Compare(a.id, b.id))
 }
 
 func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o timer.DueOptions) ([]timer.DueEntry, error) {
-	return locked(ctx, m, func() ([]timer.DueEntry, error) {
+	return withLock(ctx, m, func() ([]timer.DueEntry, error) {
 		after := &row{due: o.After.Due, destination: o.After.Destination, key: o.After.Key, id: o.After.MessageID}
-		rows := slices.DeleteFunc(m.filtered(f), func(r *row) bool { return inDueOrder(r, after) <= 0 })
-		slices.SortFunc(rows, inDueOrder)
+		rows := slices.DeleteFunc(m.filterTimers(f), func(r *row) bool { return compareByDue(r, after) <= 0 })
+		slices.SortFunc(rows, compareByDue)
 		entries := []timer.DueEntry{}
 		for _, r := range rows[:min(len(rows), o.Limit)] {
 			e := timer.DueEntry{Destination: r.destination, Entry: r.entry(), Size: len(r.body)}
@@ -59,9 +59,9 @@ func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o time
 }
 
 func (m *memory) DueCounts(ctx context.Context, _ timer.DB, f timer.Filter, splits []time.Time) ([]int, error) {
-	return locked(ctx, m, func() ([]int, error) {
+	return withLock(ctx, m, func() ([]int, error) {
 		counts := make([]int, len(splits)+1)
-		for _, r := range m.filtered(f) {
+		for _, r := range m.filterTimers(f) {
 			counts[sort.Search(len(splits), func(i int) bool { return r.due.Before(splits[i]) })]++
 		}
 		return counts, nil
@@ -69,10 +69,10 @@ func (m *memory) DueCounts(ctx context.Context, _ timer.DB, f timer.Filter, spli
 }
 
 func (m *memory) Upcoming(ctx context.Context, _ timer.DB, f timer.Filter, limit int) (storage.Upcoming, error) {
-	return locked(ctx, m, func() (storage.Upcoming, error) {
-		rows := named(&m.schedules, f)
-		slices.SortFunc(rows, inDueOrder)
-		u := storage.Upcoming{Total: len(rows), Now: clock()}
+	return withLock(ctx, m, func() (storage.Upcoming, error) {
+		rows := filterByName(&m.schedules, f)
+		slices.SortFunc(rows, compareByDue)
+		u := storage.Upcoming{Total: len(rows), Now: dbNow()}
 		for _, r := range rows {
 			if s := r.schedule; !s.paused && r.dueBefore(f.Until) && len(u.Active) < limit {
 				u.Active = append(u.Active, storage.Schedule{Destination: r.destination, Key: r.key, Cron: s.cron, Zone: s.zone, Next: r.due})

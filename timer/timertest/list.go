@@ -13,11 +13,11 @@ import (
 )
 
 func (m *memory) CountPrefix(ctx context.Context, _ timer.DB, destination, prefix string) (int, error) {
-	return locked(ctx, m, func() (int, error) { return len(m.selected(destination, prefix)), nil })
+	return withLock(ctx, m, func() (int, error) { return len(m.timersWithPrefix(destination, prefix)), nil })
 }
 
-func (m *memory) Page(ctx context.Context, _ timer.DB, destination string, options timer.ListOptions) ([]timer.Entry, error) {
-	return locked(ctx, m, func() ([]timer.Entry, error) {
+func (m *memory) TimerPage(ctx context.Context, _ timer.DB, destination string, options timer.ListOptions) ([]timer.Entry, error) {
+	return withLock(ctx, m, func() ([]timer.Entry, error) {
 		entries := []timer.Entry{}
 		for r := range page(&m.timers, destination, options) {
 			entries = append(entries, r.entry())
@@ -27,11 +27,11 @@ func (m *memory) Page(ctx context.Context, _ timer.DB, destination string, optio
 }
 
 func (r *row) entry() timer.Entry {
-	return timer.Entry{Key: r.key, MessageID: r.id, Due: r.due, Attempts: r.attempts, Error: r.failure, Unsendable: r.unsendable}
+	return timer.Entry{Key: r.key, MessageID: r.id, Due: r.due, Attempts: r.attempts, Error: r.lastError, Unsendable: r.unsendable}
 }
 
 func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination string, options timer.ListOptions) ([]timer.ScheduleEntry, time.Time, error) {
-	entries, err := locked(ctx, m, func() ([]timer.ScheduleEntry, error) {
+	entries, err := withLock(ctx, m, func() ([]timer.ScheduleEntry, error) {
 		entries := []timer.ScheduleEntry{}
 		for r := range page(&m.schedules, destination, options) {
 			s := r.schedule
@@ -41,7 +41,7 @@ func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination strin
 		}
 		return entries, nil
 	})
-	return entries, clock(), err
+	return entries, dbNow(), err
 }
 
 // page returns the rows that the options select. Rows with the same key stay on one page.
@@ -52,7 +52,7 @@ func page(x *index, destination string, o timer.ListOptions) iter.Seq[*row] {
 			if n >= o.Limit && r.key != last {
 				return
 			}
-			if r.key == o.After || o.Unsendable && !r.unsendable || !contains(r.key, o.Contains) {
+			if r.key == o.After || o.Unsendable && !r.unsendable || !containsFold(r.key, o.Contains) {
 				continue
 			}
 			if o.Stopped && !r.schedule.paused && time.Since(r.due) <= time.Minute {
@@ -65,9 +65,9 @@ func page(x *index, destination string, o timer.ListOptions) iter.Seq[*row] {
 	}
 }
 
-// contains reports whether a key contains a text in any letter case. As with PostgreSQL, a text in
+// containsFold reports whether a key contains a text in any letter case. As with PostgreSQL, a text in
 // ASCII matches only ASCII.
-func contains(key, text string) bool {
+func containsFold(key, text string) bool {
 	ascii := utf8.RuneCountInString(text) == len(text)
 	fold := func(r rune) rune {
 		if ascii && r >= utf8.RuneSelf {
@@ -84,7 +84,7 @@ func contains(key, text string) bool {
 
 func (m *memory) UsedDestinations(ctx context.Context, _ timer.DB) ([]string, error) {
 	const limit = 1000
-	return locked(ctx, m, func() ([]string, error) {
+	return withLock(ctx, m, func() ([]string, error) {
 		all := []string{}
 		for _, x := range []*index{&m.timers, &m.schedules} {
 			for r := x.first(); r != nil; r = nextDestination(x, r.destination) {
@@ -97,9 +97,9 @@ func (m *memory) UsedDestinations(ctx context.Context, _ timer.DB) ([]string, er
 	})
 }
 
-func (m *memory) Measure(ctx context.Context, _ timer.DB) (timer.Status, error) {
-	return locked(ctx, m, func() (s timer.Status, _ error) {
-		now := clock()
+func (m *memory) ReadStatus(ctx context.Context, _ timer.DB) (timer.Status, error) {
+	return withLock(ctx, m, func() (s timer.Status, _ error) {
+		now := dbNow()
 		if first := m.queue.first(); first != nil {
 			s.Overdue = max(now.Sub(first.due), 0)
 		}

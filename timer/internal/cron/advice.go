@@ -12,30 +12,30 @@ import (
 // keeps what the expression was meant to do.
 
 var (
-	foreign = regexp.MustCompile(`[^0-9A-Za-z*?#,/()~-]`)
-	random  = regexp.MustCompile(`(?i)^[HR](\(.*\))?$|~`)
-	// fromEnd matches other spellings of L, such as -1, last, 29-L and L5.
-	fromEnd = regexp.MustCompile(`(?i)^-\d|^L(AST|\d*)$|-L$`)
+	invalidCharPattern = regexp.MustCompile(`[^0-9A-Za-z*?#,/()~-]`)
+	randomValuePattern = regexp.MustCompile(`(?i)^[HR](\(.*\))?$|~`)
+	// lastDayPattern matches other spellings of L, such as -1, last, 29-L and L5.
+	lastDayPattern = regexp.MustCompile(`(?i)^-\d|^L(AST|\d*)$|-L$`)
 )
 
 // valueError says why text is no value or range of the field.
 func (f field) valueError(text string) error {
 	first, last, _ := strings.Cut(text, "-")
-	_, isWeekday := weekdayField.named(first)
-	_, isMonth := monthField.named(first)
-	_, isOwn := f.named(first)
+	_, isWeekday := weekdayField.parseName(first)
+	_, isMonth := monthField.parseName(first)
+	_, isOwn := f.parseName(first)
 	switch {
-	case foreign.MatchString(text):
-		return fmt.Errorf("must not contain %+q; a field has only digits, letters and the characters * , - / ? #", foreign.FindString(text))
+	case invalidCharPattern.MatchString(text):
+		return fmt.Errorf("must not contain %+q; a field has only digits, letters and the characters * , - / ? #", invalidCharPattern.FindString(text))
 	case strings.Contains(text, "?"):
 		return errors.New("? must stand alone, and only as the day of month or the weekday")
-	case random.MatchString(text):
+	case randomValuePattern.MatchString(text):
 		return errors.New("random and hashed values are not supported; choose a number in their place")
 	case (isWeekday || isMonth) && !isOwn:
 		return errors.New("is in the wrong field; the last two are the month and the weekday")
-	case f.name == dayField.name && fromEnd.MatchString(text):
+	case f.name == dayField.name && lastDayPattern.MatchString(text):
 		return errors.New("the last day of a month is L, and the day before it is L-1; a range that ends with 31 reaches the end of each month")
-	case f.name == weekdayField.name && fromEnd.MatchString(text):
+	case f.name == weekdayField.name && lastDayPattern.MatchString(text):
 		return errors.New("must have a weekday before L: FRIL is the last Friday of a month; L alone is SAT in Quartz")
 	case f.name == hourField.name && last == "24":
 		return errors.New("must be from 0 to 23; a range until the end of the day ends with 23")
@@ -52,11 +52,11 @@ func (f field) valueError(text string) error {
 // stepError says why text is no step of the field.
 func (f field) stepError(text string) error {
 	rule := fmt.Sprintf("step must be from 1 to %d", f.cycle)
-	step, tooLong := number(text, f.cycle+1, math.MaxUint16)
+	step, tooLong := parseNumber(text, f.cycle+1, math.MaxUint16)
 	if !tooLong {
 		return errors.New(rule)
 	}
-	rule += ", because it starts again in each " + f.within
+	rule += ", because it starts again in each " + f.period
 	switch f.unit {
 	case "":
 		return errors.New(rule)

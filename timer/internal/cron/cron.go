@@ -18,25 +18,25 @@ const secondsPerDay = 24 * 60 * 60
 // runs the first time. Schedules for all 24 hours follow real time instead: they run whenever the
 // clocks show a matching time. So do intervals in hours, minutes and seconds.
 type Schedule struct {
-	seconds, minutes, hours, months set
+	seconds, minutes, hours, months bitSet
 
 	days      days
 	weekdays  weekdays
 	eitherDay bool // a date needs its day or its weekday to match, not both
 
-	grid grid // of an interval, which has none of the fields above
-	zone *time.Location
+	interval interval // of an interval, which has none of the fields above
+	zone     *time.Location
 }
 
-// A set has a bit for each value that a field allows.
-type set uint64
+// A bitSet has a bit for each value that a field allows.
+type bitSet uint64
 
-const allHours set = 1<<24 - 1
+const allHours bitSet = 1<<24 - 1
 
-func (s set) has(value int) bool { return s>>value&1 == 1 }
+func (s bitSet) has(value int) bool { return s>>value&1 == 1 }
 
-// from returns the least member that is at least value, or limit if there is none below limit.
-func (s set) from(value, limit int) int {
+// nextMember returns the least member that is at least value, or limit if there is none below limit.
+func (s bitSet) nextMember(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
 
@@ -46,11 +46,11 @@ func (s Schedule) Next(after time.Time) time.Time {
 	if s.zone == nil {
 		return time.Time{}
 	}
-	if s.grid.step > 0 && !s.grid.calendar {
-		return time.Unix(s.grid.from(after.Unix()+1), 0).In(s.zone)
+	if s.interval.step > 0 && !s.interval.isWallClock {
+		return time.Unix(s.interval.atOrAfter(after.Unix()+1), 0).In(s.zone)
 	}
 	for from := after.Unix() + 1; ; {
-		at := s.estimate(from)
+		at := s.estimateNext(from)
 		if at <= from+secondsPerDay {
 			return time.Unix(at, 0).In(s.zone)
 		}
@@ -59,15 +59,15 @@ func (s Schedule) Next(after time.Time) time.Time {
 	}
 }
 
-// estimate returns the first instant at or after from, both in Unix seconds. It ignores clock
+// estimateNext returns the first instant at or after from, both in Unix seconds. It ignores clock
 // changes that are more than a day away. No zone changes twice in two days, or by more than a day.
 //
 // It compares offsets because Time.ZoneBounds is unreliable where a zone's rule replaces its table.
-func (s Schedule) estimate(from int64) int64 {
+func (s Schedule) estimateNext(from int64) int64 {
 	begin := from - secondsPerDay
 	before, after := s.offset(begin), s.offset(from+secondsPerDay)
 	if before == after {
-		return s.match(from, after)
+		return s.nextAtOffset(from, after)
 	}
 	change := begin + int64(sort.Search(2*secondsPerDay, func(i int) bool {
 		return s.offset(begin+int64(i)) != before
@@ -78,8 +78,8 @@ func (s Schedule) estimate(from int64) int64 {
 		oldEnd += max(after-before, 0)   // skipped times keep the old offset
 		newBegin += max(before-after, 0) // repeated times have run already
 	}
-	at := s.match(max(from, newBegin), after)
-	if old := s.match(from, before); old < oldEnd {
+	at := s.nextAtOffset(max(from, newBegin), after)
+	if old := s.nextAtOffset(from, before); old < oldEnd {
 		return min(old, at)
 	}
 	return at
@@ -91,11 +91,11 @@ func (s Schedule) offset(at int64) int64 {
 	return int64(offset)
 }
 
-// match returns the first Unix time at or after from that matches on a clock with a fixed offset.
+// nextAtOffset returns the first Unix time at or after from that matches on a clock with a fixed offset.
 // The loop ends because Parse refuses expressions that never match.
-func (s Schedule) match(from, offset int64) int64 {
-	if s.grid.calendar {
-		return s.grid.from(from+offset) - offset
+func (s Schedule) nextAtOffset(from, offset int64) int64 {
+	if s.interval.isWallClock {
+		return s.interval.atOrAfter(from+offset) - offset
 	}
 	clock := time.Unix(from+offset, 0).UTC()
 	for {
@@ -107,11 +107,11 @@ func (s Schedule) match(from, offset int64) int64 {
 		case !s.matchesDate(date{day, int(clock.Weekday()), monthLength(year, month)}):
 			day, hour, minute, second = day+1, 0, 0, 0
 		case !s.hours.has(hour):
-			hour, minute, second = s.hours.from(hour, 24), 0, 0
+			hour, minute, second = s.hours.nextMember(hour, 24), 0, 0
 		case !s.minutes.has(minute):
-			minute, second = s.minutes.from(minute, 60), 0
+			minute, second = s.minutes.nextMember(minute, 60), 0
 		case !s.seconds.has(second):
-			second = s.seconds.from(second, 60)
+			second = s.seconds.nextMember(second, 60)
 		default:
 			return clock.Unix() - offset
 		}

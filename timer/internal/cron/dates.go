@@ -10,7 +10,7 @@ import (
 // A date has what decides whether a day matches, apart from the month.
 type date struct {
 	day, weekday int
-	last         int // the last day of its month
+	lastDay      int // the last day of its month
 }
 
 func monthLength(year int, month time.Month) int {
@@ -24,18 +24,18 @@ func (s Schedule) matchesDate(d date) bool {
 	return s.days.match(d) && s.weekdays.match(d)
 }
 
-// hasDate reports whether any date matches. Within 40 years, each month begins on each weekday, in
+// matchesAnyDate reports whether any date matches. Within 40 years, each month begins on each weekday, in
 // a leap year and in another one.
-func (s Schedule) hasDate() bool {
+func (s Schedule) matchesAnyDate() bool {
 	for month := time.January; month <= time.December; month++ {
-		if s.months.has(int(month)) && (s.hasDay(monthLength(2000, month)) || s.hasDay(monthLength(2001, month))) {
+		if s.months.has(int(month)) && (s.matchesAnyDay(monthLength(2000, month)) || s.matchesAnyDay(monthLength(2001, month))) {
 			return true
 		}
 	}
 	return false
 }
 
-func (s Schedule) hasDay(last int) bool {
+func (s Schedule) matchesAnyDay(last int) bool {
 	for shift := range 7 {
 		for day := 1; day <= last; day++ {
 			if s.matchesDate(date{day, (day + shift) % 7, last}) {
@@ -47,29 +47,29 @@ func (s Schedule) hasDay(last int) bool {
 }
 
 // A daySet has days that count from the start of a month, and days that count back from its end.
-type daySet struct{ plain, beforeLast set }
+type daySet struct{ fromStart, fromEnd bitSet }
 
 func (s daySet) has(day, last int) bool {
-	return 1 <= day && day <= last && (s.plain.has(day) || s.beforeLast.has(last-day))
+	return 1 <= day && day <= last && (s.fromStart.has(day) || s.fromEnd.has(last-day))
 }
 
 // days is the field for the day of month.
 type days struct {
 	daySet
-	near daySet // the items with W, which mean the nearest day from Monday to Friday in the same month
+	nearestWorkday daySet // the items with W, which mean the nearest day from Monday to Friday in the same month
 }
 
 func (s days) match(d date) bool {
-	near := func(shift int) bool { return s.near.has(d.day+shift, d.last) }
+	near := func(shift int) bool { return s.nearestWorkday.has(d.day+shift, d.lastDay) }
 	switch time.Weekday(d.weekday) {
 	case time.Saturday, time.Sunday:
-		return s.has(d.day, d.last)
+		return s.has(d.day, d.lastDay)
 	case time.Friday:
-		return s.has(d.day, d.last) || near(0) || near(1) || d.day+2 == d.last && near(2)
+		return s.has(d.day, d.lastDay) || near(0) || near(1) || d.day+2 == d.lastDay && near(2)
 	case time.Monday:
-		return s.has(d.day, d.last) || near(0) || near(-1) || d.day-2 == 1 && near(-2)
+		return s.has(d.day, d.lastDay) || near(0) || near(-1) || d.day-2 == 1 && near(-2)
 	default:
-		return s.has(d.day, d.last) || near(0)
+		return s.has(d.day, d.lastDay) || near(0)
 	}
 }
 
@@ -78,33 +78,33 @@ func (s *days) add(item string) error {
 	text, near := strings.CutSuffix(strings.ToUpper(item), "W")
 	into := &s.daySet
 	if near {
-		into = &s.near
+		into = &s.nearestWorkday
 	}
 	offset, fromLast := strings.CutPrefix(text, "L-")
 	switch {
 	case text == "L":
-		into.beforeLast |= 1
+		into.fromEnd |= 1
 	case fromLast:
-		n, ok := number(offset, 0, 30)
+		n, ok := parseNumber(offset, 0, 30)
 		if !ok {
 			return errors.New("must have a number from 0 to 30 after L-; L-2 is two days before the last day")
 		}
-		into.beforeLast |= 1 << n
+		into.fromEnd |= 1 << n
 	case near:
-		n, ok := dayField.value(text)
+		n, ok := dayField.parseValue(text)
 		if !ok {
 			return errors.New("must have a single day before W, such as 15W; for Monday to Friday, use MON-FRI as the weekday")
 		}
-		into.plain |= 1 << n
+		into.fromStart |= 1 << n
 	default:
-		return dayField.addTo(&into.plain)(item)
+		return dayField.addTo(&into.fromStart)(item)
 	}
 	return nil
 }
 
 // weekdays is the field for the weekday. It has seven bits, from Sunday on, for the first such day
 // in a month, seven for the second, and so on to the fifth. Seven more are for the last.
-type weekdays set
+type weekdays bitSet
 
 const (
 	lastWeek = 5
@@ -112,7 +112,7 @@ const (
 )
 
 func (s weekdays) match(d date) bool {
-	return set(s).has((d.day-1)/7*7+d.weekday) || d.day+7 > d.last && set(s).has(lastWeek*7+d.weekday)
+	return bitSet(s).has((d.day-1)/7*7+d.weekday) || d.day+7 > d.lastDay && bitSet(s).has(lastWeek*7+d.weekday)
 }
 
 // adder returns a function that adds an item, which can also be FRIL or MON#2. In f, Sunday is min.
@@ -120,7 +120,7 @@ func (s *weekdays) adder(f field) func(item string) error {
 	return func(item string) error {
 		name, ordinal, nth := strings.Cut(item, "#")
 		if before, last := strings.CutSuffix(strings.ToUpper(item), "L"); last && !nth {
-			if weekday, ok := f.value(before); ok {
+			if weekday, ok := f.parseValue(before); ok {
 				*s |= 1 << (lastWeek*7 + f.wrap(weekday) - f.min)
 				return nil
 			}
@@ -130,11 +130,11 @@ func (s *weekdays) adder(f field) func(item string) error {
 			*s |= weekdays(values>>f.min) * allWeeks
 			return err
 		}
-		weekday, ok := f.value(name)
+		weekday, ok := f.parseValue(name)
 		if !ok {
 			return errors.New("# must follow a single weekday, such as MON#2; the first working day is 1W as the day of month")
 		}
-		week, ok := number(ordinal, 1, 5)
+		week, ok := parseNumber(ordinal, 1, 5)
 		if !ok {
 			return fmt.Errorf("must have a number from 1 to 5 after #; the last one in a month is %.3sL", f.names[f.wrap(weekday)-f.min])
 		}
@@ -148,7 +148,7 @@ func (s weekdays) String() string {
 	var items []string
 	for i := range 7 {
 		weekday := (i + 1) % 7 // from Monday on
-		name, weeks := weekdayField.names[weekday][:3], set(s)>>weekday
+		name, weeks := weekdayField.names[weekday][:3], bitSet(s)>>weekday
 		if weeks&allWeeks == allWeeks {
 			items = append(items, name)
 			continue

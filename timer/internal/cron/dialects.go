@@ -10,20 +10,20 @@ import (
 // The weekdays of other programs. Spring's week runs from Monday to Sunday. In Quartz and AWS,
 // Sunday is 1.
 var (
-	springWeekdays = field{max: 7, star: 1, end: 7, cycle: 7, names: weekdayField.names}
-	quartzWeekdays = field{min: 1, max: 7, star: 1, end: 7, cycle: 7, names: weekdayField.names}
+	springWeekdays = field{max: 7, starMin: 1, starMax: 7, cycle: 7, names: weekdayField.names}
+	quartzWeekdays = field{min: 1, max: 7, starMin: 1, starMax: 7, cycle: 7, names: weekdayField.names}
 )
 
-// checkReadings refuses the valid fields of s if well-known programs read them in different ways.
+// checkAmbiguity refuses the valid fields of s if well-known programs read them in different ways.
 // It refuses nothing that is valid in crontab(5), which decides for those.
-func (s Schedule) checkReadings(words []string, prefixed bool) error {
+func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
 	differs := func(f field, theirs, ours string) error {
 		var other weekdays
-		if readable := f.each(weekday, other.adder(f)) == nil; !readable || other == s.weekdays {
+		if readable := f.forEachItem(weekday, other.adder(f)) == nil; !readable || other == s.weekdays {
 			return nil
 		}
-		return invalid(weekdayField.name, weekday, fmt.Errorf("means %v in %s, but %v in %s; write the names that you mean", other, theirs, s.weekdays, ours))
+		return invalidError(weekdayField.name, weekday, fmt.Errorf("means %v in %s, but %v in %s; write the names that you mean", other, theirs, s.weekdays, ours))
 	}
 	if day == "?" { // Quartz and AWS need it beside a weekday
 		if err := differs(quartzWeekdays, "Quartz and AWS, where Sunday is 1", "robfig/cron"); err != nil {
@@ -35,16 +35,16 @@ func (s Schedule) checkReadings(words []string, prefixed bool) error {
 			return err
 		}
 	}
-	if weekOrDay.MatchString(weekday) {
-		return invalid(weekdayField.name, weekday, errors.New("a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU"))
+	if weekOrDayPattern.MatchString(weekday) {
+		return invalidError(weekdayField.name, weekday, errors.New("a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU"))
 	}
-	if month := words[len(words)-2]; seconds && day == "*" && weekday == "*" && weekdayNumbers.MatchString(month) {
+	if month := words[len(words)-2]; seconds && day == "*" && weekday == "*" && weekdayNumbersPattern.MatchString(month) {
 		if _, err := parseFields(words[:5]); err == nil {
 			return fmt.Errorf("%s means months if the 6 fields begin with a second, as in Spring, but weekdays if they end in a year, as in AWS; "+
 				"write months as names, such as JAN, or leave out the year and write weekdays as names, such as MON", quote(month))
 		}
 	}
-	if !restricts(day) || !restricts(weekday) {
+	if !isRestricted(day) || !isRestricted(weekday) {
 		return nil
 	}
 	both := "Spring"
@@ -60,28 +60,28 @@ func (s Schedule) checkReadings(words []string, prefixed bool) error {
 }
 
 var (
-	weekOrDay      = regexp.MustCompile(`#\d+,\d+(,|$)`)
-	weekdayNumbers = regexp.MustCompile(`^[1-7][1-7,-]*$`)
+	weekOrDayPattern      = regexp.MustCompile(`#\d+,\d+(,|$)`)
+	weekdayNumbersPattern = regexp.MustCompile(`^[1-7][1-7,-]*$`)
 )
 
-func restricts(word string) bool { return word != "*" && word != "?" && word != "*/1" }
+func isRestricted(word string) bool { return word != "*" && word != "?" && word != "*/1" }
 
-// misplacedZone returns an error if a zone follows the times, as it does in some programs.
-func misplacedZone(words []string) error {
+// checkTrailingZone returns an error if a zone follows the times, as it does in some programs.
+func checkTrailingZone(words []string) error {
 	if len(words) < 2 {
 		return nil
 	}
-	if last := words[len(words)-1]; namesZone(last) || isZone(last) {
+	if last := words[len(words)-1]; isZonePrefix(last) || isZone(last) {
 		return fmt.Errorf("ends in the time zone %s; move it to Zone; if you only delete it, the schedule runs in UTC", quote(last))
 	}
 	return nil
 }
 
-var year = regexp.MustCompile(`^[\d*,/-]*\d{4}[\d*,/-]*$`)
+var yearPattern = regexp.MustCompile(`^[\d*,/-]*\d{4}[\d*,/-]*$`)
 
-// withOtherReadings explains err, which refuses the words, if the last words may be something that
+// withDialectHint explains err, which refuses the words, if the last words may be something that
 // other programs have there.
-func withOtherReadings(words []string, err error) error {
+func withDialectHint(words []string, err error) error {
 	if len(words) < 6 {
 		return err
 	}
@@ -95,7 +95,7 @@ func withOtherReadings(words []string, err error) error {
 		advice += "; write the weekday as a name, because 1 is Sunday there and Monday here"
 	}
 	switch {
-	case len(words) == 6 && (year.MatchString(last) || last == "*" && (words[2] == "?" || words[4] == "?")):
+	case len(words) == 6 && (yearPattern.MatchString(last) || last == "*" && (words[2] == "?" || words[4] == "?")):
 		return fmt.Errorf("6 fields begin with a second here, as in Spring, but these end in a year, as in AWS; %s", advice)
 	case len(words) == 7 && strings.Trim(last, "0123456789*,/-") == "":
 		return fmt.Errorf("7 fields begin with a second and end in a year, as in Quartz; %s", advice)

@@ -8,41 +8,41 @@ import (
 
 // A field describes one word of an expression.
 type field struct {
-	name      string
-	min, max  int
-	star, end int      // * reaches from star to end, and so does a step after a single value
-	cycle     int      // the number of distinct values
-	names     []string // of the values, from min on
-	within    string   // the period in which the values repeat
-	unit      string   // of an interval that has the length of one value
+	name             string
+	min, max         int
+	starMin, starMax int      // * reaches from star to end, and so does a step after a single value
+	cycle            int      // the number of distinct values
+	names            []string // of the values, from min on
+	period           string   // the period in which the values repeat
+	unit             string   // of an interval that has the length of one value
 }
 
 var (
-	secondField = field{name: "second", max: 59, end: 59, cycle: 60, within: "minute", unit: "s"}
-	minuteField = field{name: "minute", max: 59, end: 59, cycle: 60, within: "hour", unit: "m"}
-	hourField   = field{name: "hour", max: 23, end: 23, cycle: 24, within: "day", unit: "h"}
-	dayField    = field{name: "day of month", min: 1, max: 31, star: 1, end: 31, cycle: 31, within: "month", unit: "d"}
-	monthField  = field{name: "month", min: 1, max: 12, star: 1, end: 12, cycle: 12, within: "year", names: strings.Fields(
+	secondField = field{name: "second", max: 59, starMax: 59, cycle: 60, period: "minute", unit: "s"}
+	minuteField = field{name: "minute", max: 59, starMax: 59, cycle: 60, period: "hour", unit: "m"}
+	hourField   = field{name: "hour", max: 23, starMax: 23, cycle: 24, period: "day", unit: "h"}
+	dayField    = field{name: "day of month", min: 1, max: 31, starMin: 1, starMax: 31, cycle: 31, period: "month", unit: "d"}
+	monthField  = field{name: "month", min: 1, max: 12, starMin: 1, starMax: 12, cycle: 12, period: "year", names: strings.Fields(
 		"JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER")}
-	weekdayField = field{name: "weekday", max: 7, end: 6, cycle: 7, within: "week", unit: "d", names: strings.Fields(
+	weekdayField = field{name: "weekday", max: 7, starMax: 6, cycle: 7, period: "week", unit: "d", names: strings.Fields(
 		"SUNDAY MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY")}
 )
 
-// each calls add for each item of a list.
-func (f field) each(list string, add func(item string) error) error {
+// forEachItem calls add for each item of a list.
+func (f field) forEachItem(list string, add func(item string) error) error {
 	if strings.Contains(","+list+",", ",,") {
-		return invalid(f.name, list, errors.New("must have no empty list item, and no space beside a comma"))
+		return invalidError(f.name, list, errors.New("must have no empty list item, and no space beside a comma"))
 	}
 	for item := range strings.SplitSeq(list, ",") {
 		if err := add(item); err != nil {
-			return invalid(f.name, item, err)
+			return invalidError(f.name, item, err)
 		}
 	}
 	return nil
 }
 
 // addTo returns a function that adds the values of an item to a set.
-func (f field) addTo(values *set) func(item string) error {
+func (f field) addTo(values *bitSet) func(item string) error {
 	return func(item string) error {
 		more, err := f.parseItem(item)
 		*values |= more
@@ -51,7 +51,7 @@ func (f field) addTo(values *set) func(item string) error {
 }
 
 // parseItem parses "5", "*" or "1-5", each with or without a step such as "/2".
-func (f field) parseItem(item string) (set, error) {
+func (f field) parseItem(item string) (bitSet, error) {
 	bounds, stepText, stepped := strings.Cut(item, "/")
 	low, high, err := f.parseRange(bounds)
 	if err != nil {
@@ -60,14 +60,14 @@ func (f field) parseItem(item string) (set, error) {
 	step := 1
 	if stepped {
 		var ok bool
-		if step, ok = number(stepText, 1, f.cycle); !ok {
+		if step, ok = parseNumber(stepText, 1, f.cycle); !ok {
 			return 0, f.stepError(stepText)
 		}
 		if !strings.Contains(bounds, "-") {
-			high = max(low, f.end)
+			high = max(low, f.starMax)
 		}
 	}
-	var values set
+	var values bitSet
 	for value := low; value <= high; value += step {
 		values |= 1 << f.wrap(value)
 	}
@@ -77,14 +77,14 @@ func (f field) parseItem(item string) (set, error) {
 // parseRange returns a high beyond f.max for a range that wraps around, such as the hours 22-6.
 func (f field) parseRange(text string) (low, high int, err error) {
 	if text == "*" {
-		return f.star, f.end, nil
+		return f.starMin, f.starMax, nil
 	}
 	first, last, ranged := strings.Cut(text, "-")
 	if !ranged {
 		last = first
 	}
-	low, lowOK := f.value(first)
-	high, highOK := f.value(last)
+	low, lowOK := f.parseValue(first)
+	high, highOK := f.parseValue(last)
 	if !lowOK || !highOK {
 		return 0, 0, f.valueError(text)
 	}
@@ -97,15 +97,15 @@ func (f field) parseRange(text string) (low, high int, err error) {
 	return low, high, nil
 }
 
-// value parses a number or a name.
-func (f field) value(text string) (int, bool) {
-	if value, ok := number(text, f.min, f.max); ok {
+// parseValue parses a number or a name.
+func (f field) parseValue(text string) (int, bool) {
+	if value, ok := parseNumber(text, f.min, f.max); ok {
 		return value, true
 	}
-	return f.named(text)
+	return f.parseName(text)
 }
 
-func (f field) named(text string) (int, bool) {
+func (f field) parseName(text string) (int, bool) {
 	for i, name := range f.names {
 		if strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
 			return f.min + i, true
@@ -117,8 +117,8 @@ func (f field) named(text string) (int, bool) {
 // wrap turns weekday 7 into 0, hour 25 into 1, and so on.
 func (f field) wrap(value int) int { return f.min + (value-f.min)%f.cycle }
 
-// number parses digits without a sign, and reports whether they are from low to high.
-func number(text string, low, high int) (int, bool) {
+// parseNumber parses digits without a sign, and reports whether they are from low to high.
+func parseNumber(text string, low, high int) (int, bool) {
 	n, err := strconv.ParseUint(text, 10, 16)
 	return int(n), err == nil && low <= int(n) && int(n) <= high
 }

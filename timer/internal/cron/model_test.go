@@ -36,7 +36,7 @@ func (m model) matchesMinute(clock time.Time) bool {
 
 func (m model) hourly() bool {
 	for hour := range 24 {
-		if !m.hour.allows(origin.Add(time.Duration(hour) * time.Hour)) {
+		if !m.hour.allows(defaultOrigin.Add(time.Duration(hour) * time.Hour)) {
 			return false
 		}
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	maxExpression = 1000 // bytes
-	maxQuoted     = 80   // characters of a value in an error
+	maxExpressionBytes = 1000 // bytes
+	maxQuoted          = 80   // characters of a value in an error
 )
 
 var shorthands = map[string]string{
@@ -24,7 +24,7 @@ var shorthands = map[string]string{
 	"@hourly":   "0 * * * *",
 }
 
-var errFields = errors.New("must have 5 fields (minute, hour, day of month, month, weekday), or 6 with the second first")
+var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, month, weekday), or 6 with the second first")
 
 // Parse returns the schedule of an expression in a zone. The zone "" means the one that the
 // expression names, or else UTC.
@@ -39,20 +39,20 @@ func Parse(expression, zone string) (Schedule, error) {
 	if err != nil {
 		return Schedule{}, err
 	}
-	if len(expression) > maxExpression {
-		return Schedule{}, invalid("Cron", expression, fmt.Errorf("must be at most %d bytes", maxExpression))
+	if len(expression) > maxExpressionBytes {
+		return Schedule{}, invalidError("Cron", expression, fmt.Errorf("must be at most %d bytes", maxExpressionBytes))
 	}
 	words := strings.Fields(expression)
-	prefixed := len(words) > 0 && namesZone(words[0])
+	prefixed := len(words) > 0 && isZonePrefix(words[0])
 	if prefixed {
-		if location, err = prefixZone(words[0], zone); err != nil {
-			return Schedule{}, invalid("Cron", expression, err)
+		if location, err = parseZonePrefix(words[0], zone); err != nil {
+			return Schedule{}, invalidError("Cron", expression, err)
 		}
 		words = words[1:]
 	}
 	s, err := parse(words, location, prefixed)
 	if err != nil {
-		return Schedule{}, invalid("Cron", expression, cmp.Or(misplacedZone(words), err))
+		return Schedule{}, invalidError("Cron", expression, cmp.Or(checkTrailingZone(words), err))
 	}
 	s.zone = location
 	return s, nil
@@ -60,19 +60,19 @@ func Parse(expression, zone string) (Schedule, error) {
 
 // ZoneIn returns the name in an expression's prefix, such as CRON_TZ=Europe/Berlin, or "".
 func ZoneIn(expression string) (name string) {
-	if words := strings.Fields(expression); len(words) > 0 && namesZone(words[0]) {
+	if words := strings.Fields(expression); len(words) > 0 && isZonePrefix(words[0]) {
 		_, name, _ = strings.Cut(words[0], "=")
 	}
 	return name
 }
 
-func namesZone(word string) bool {
+func isZonePrefix(word string) bool {
 	variable, _, assigns := strings.Cut(word, "=")
 	return assigns && (strings.EqualFold(variable, "CRON_TZ") || strings.EqualFold(variable, "TZ"))
 }
 
-// prefixZone returns the zone of a word such as CRON_TZ=Europe/Berlin.
-func prefixZone(word, given string) (*time.Location, error) {
+// parseZonePrefix returns the zone of a word such as CRON_TZ=Europe/Berlin.
+func parseZonePrefix(word, given string) (*time.Location, error) {
 	name := ZoneIn(word)
 	switch {
 	case name == "":
@@ -85,12 +85,12 @@ func prefixZone(word, given string) (*time.Location, error) {
 
 func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error) {
 	if len(words) == 0 {
-		return Schedule{}, errFields
+		return Schedule{}, errFieldCount
 	}
 	switch first := strings.ToLower(words[0]); {
 	case first == "@every":
 		g, err := parseInterval(words[1:], zone)
-		return Schedule{grid: g}, err
+		return Schedule{interval: g}, err
 	case first == "@reboot":
 		return Schedule{}, errors.New("@reboot is not supported, because a schedule must name times")
 	case shorthands[first] != "" && len(words) > 1:
@@ -103,9 +103,9 @@ func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error)
 	}
 	s, err := parseFields(words)
 	if err != nil {
-		return s, withOtherReadings(words, err)
+		return s, withDialectHint(words, err)
 	}
-	return s, s.checkReadings(words, prefixed)
+	return s, s.checkAmbiguity(words, prefixed)
 }
 
 // parseFields parses five fields, or six with the second first.
@@ -117,40 +117,40 @@ func parseFields(words []string) (s Schedule, err error) {
 		words = append([]string{"0"}, words...)
 	}
 	if len(words) != 6 {
-		return s, fmt.Errorf("%w, not %d", errFields, len(words))
+		return s, fmt.Errorf("%w, not %d", errFieldCount, len(words))
 	}
 	day, month, weekday := words[3], words[4], words[5]
 	for _, err := range []error{
-		secondField.each(words[0], secondField.addTo(&s.seconds)),
-		minuteField.each(words[1], minuteField.addTo(&s.minutes)),
-		hourField.each(words[2], hourField.addTo(&s.hours)),
-		dayField.each(orStar(day), s.days.add),
-		monthField.each(month, monthField.addTo(&s.months)),
-		weekdayField.each(orStar(weekday), s.weekdays.adder(weekdayField)),
+		secondField.forEachItem(words[0], secondField.addTo(&s.seconds)),
+		minuteField.forEachItem(words[1], minuteField.addTo(&s.minutes)),
+		hourField.forEachItem(words[2], hourField.addTo(&s.hours)),
+		dayField.forEachItem(normalizeWildcard(day), s.days.add),
+		monthField.forEachItem(month, monthField.addTo(&s.months)),
+		weekdayField.forEachItem(normalizeWildcard(weekday), s.weekdays.adder(weekdayField)),
 	} {
 		if err != nil {
 			return s, err
 		}
 	}
-	s.eitherDay = orStar(day)[0] != '*' && orStar(weekday)[0] != '*'
+	s.eitherDay = normalizeWildcard(day)[0] != '*' && normalizeWildcard(weekday)[0] != '*'
 	switch {
-	case s.hasDate():
+	case s.matchesAnyDate():
 		return s, nil
-	case s.days.plain.has(1): // which each month has
-		return s, invalid(weekdayField.name, weekday, fmt.Errorf("never falls on day %s", quote(day)))
+	case s.days.fromStart.has(1): // which each month has
+		return s, invalidError(weekdayField.name, weekday, fmt.Errorf("never falls on day %s", quote(day)))
 	}
-	return s, invalid(dayField.name, day, fmt.Errorf("never occurs in month %s; the last day of a month is L", quote(month)))
+	return s, invalidError(dayField.name, day, fmt.Errorf("never occurs in month %s; the last day of a month is L", quote(month)))
 }
 
-// orStar returns "*" for "?", which means the same.
-func orStar(word string) string {
+// normalizeWildcard returns "*" for "?", which means the same.
+func normalizeWildcard(word string) string {
 	if word == "?" {
 		return "*"
 	}
 	return word
 }
 
-func invalid(name, value string, rule error) error {
+func invalidError(name, value string, rule error) error {
 	return fmt.Errorf("%s %s: %w", name, quote(value), rule)
 }
 

@@ -10,13 +10,13 @@ import (
 	_ "time/tzdata" // for machines without a zone database
 )
 
-// zones maps names to locations. Each zone has one accepted spelling, so the zone database bounds
+// zoneCache maps names to locations. Each zone has one accepted spelling, so the zone database bounds
 // the size: about 600 entries.
-var zones sync.Map
+var zoneCache sync.Map
 
 var (
-	zoneName = regexp.MustCompile(`^[\w+-]{1,32}(/[\w+-]{1,32}){0,2}$`)
-	zoneWord = regexp.MustCompile(`[A-Za-z]+`)
+	zoneNamePattern = regexp.MustCompile(`^[\w+-]{1,32}(/[\w+-]{1,32}){0,2}$`)
+	zoneWordPattern = regexp.MustCompile(`[A-Za-z]+`)
 
 	// localNames begin names that exist on some machines only, or differ between machines.
 	localNames = strings.Fields("Local Localtime Posix Posixrules Right Systemv Factory")
@@ -36,32 +36,32 @@ func Zone(name string) (*time.Location, error) {
 	if name == "" {
 		return time.UTC, nil
 	}
-	cached, _ := zones.Load(name)
+	cached, _ := zoneCache.Load(name)
 	if zone, ok := cached.(*time.Location); ok {
 		return zone, nil
 	}
-	if !portable(name) {
-		return nil, invalid("Zone", name, errZone)
+	if !isPortable(name) {
+		return nil, invalidError("Zone", name, errZone)
 	}
 	name = strings.Clone(name) // the cache must not keep a larger string alive
 	zone, err := time.LoadLocation(name)
 	if err != nil {
-		return nil, invalid("Zone", name, errZone)
+		return nil, invalidError("Zone", name, errZone)
 	}
-	zones.Store(name, zone)
+	zoneCache.Store(name, zone)
 	return zone, nil
 }
 
-// portable reports whether a name means the same on all machines. LoadLocation cannot tell: it
+// isPortable reports whether a name means the same on all machines. LoadLocation cannot tell: it
 // opens any file in the machine's zone directory, and on macOS it ignores letter case.
-func portable(name string) bool {
+func isPortable(name string) bool {
 	first, _, _ := strings.Cut(name, "/")
-	return zoneName.MatchString(name) && !slices.Contains(localNames, first) &&
-		name == zoneWord.ReplaceAllStringFunc(name, spell)
+	return zoneNamePattern.MatchString(name) && !slices.Contains(localNames, first) &&
+		name == zoneWordPattern.ReplaceAllStringFunc(name, canonicalCase)
 }
 
-// spell returns a word in the letter case that the zone database uses.
-func spell(word string) string {
+// canonicalCase returns a word in the letter case that the zone database uses.
+func canonicalCase(word string) string {
 	for _, irregular := range irregularWords {
 		if strings.EqualFold(word, irregular) {
 			return irregular
@@ -72,6 +72,6 @@ func spell(word string) string {
 
 // isZone reports whether a word is the name of a zone, in any letter case.
 func isZone(word string) bool {
-	_, err := Zone(zoneWord.ReplaceAllStringFunc(word, spell))
+	_, err := Zone(zoneWordPattern.ReplaceAllStringFunc(word, canonicalCase))
 	return err == nil
 }

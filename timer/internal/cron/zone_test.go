@@ -33,7 +33,7 @@ func TestZoneAcceptsEachNameInOneSpelling(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, name, zone.String())
 		for _, other := range []string{strings.ToLower(name), strings.ToUpper(name)} {
-			require.Equal(t, other == name, portable(other), other)
+			require.Equal(t, other == name, isPortable(other), other)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestZoneRefusesNamesThatDependOnTheMachine(t *testing.T) {
 		"/etc/localtime", "../UTC", "./UTC", "Europe//Berlin", "Europe/./Berlin", "Europe/Berlin/",
 		`Europe\Berlin`, " UTC", "UTC\n", "UTC\x00", "+02:00", strings.Repeat("A", 5000),
 	} {
-		require.False(t, portable(name), name)
+		require.False(t, isPortable(name), name)
 		_, err := Zone(name)
 		require.ErrorIs(t, err, errZone, name)
 	}
@@ -58,7 +58,7 @@ func TestZoneRefusesUnknownNames(t *testing.T) {
 		_, err := Parse("@daily", name)
 		require.EqualError(t, err, `Zone "`+name+
 			`": must be an IANA time zone name, such as Europe/Berlin; letter case matters`)
-		_, cached := zones.Load(name)
+		_, cached := zoneCache.Load(name)
 		require.False(t, cached, name)
 	}
 }
@@ -71,7 +71,7 @@ func TestZoneDefaultsToUTC(t *testing.T) {
 
 func TestZoneCaches(t *testing.T) {
 	const name = "Asia/Tokyo"
-	zones.Delete(name)
+	zoneCache.Delete(name)
 	var callers sync.WaitGroup
 	for range 8 {
 		callers.Go(func() {
