@@ -84,7 +84,7 @@ func (b *Broker) LoseAcks(n int) {
 
 var errAckLost = errors.New("laddertest: acknowledgement lost by Broker.LoseAcks")
 
-// acknowledger is the Acknowledger of a message: the consumer settles it.
+// An acknowledger implements amqp.Acknowledger for one delivery.
 type acknowledger struct {
 	broker *Broker
 	queue  *queue
@@ -103,7 +103,6 @@ func (d *acknowledger) Ack(uint64, bool) error {
 	return errAckLost
 }
 
-// Nack puts the message back.
 func (d *acknowledger) Nack(uint64, bool, bool) error {
 	d.broker.mu.Lock()
 	defer d.broker.mu.Unlock()
@@ -111,7 +110,6 @@ func (d *acknowledger) Nack(uint64, bool, bool) error {
 	return nil
 }
 
-// Reject is Nack.
 func (d *acknowledger) Reject(tag uint64, requeue bool) error { return d.Nack(tag, false, requeue) }
 
 func (d *acknowledger) requeue() { d.queue.entries = slices.Insert(d.queue.entries, 0, d.entry) }

@@ -14,7 +14,8 @@ import (
 // every second for a day stays below it. A test lowers it.
 var maxDeliveries = 100_000
 
-// runLimitFactor makes the limit for runs of schedules higher: a year has 527,040 minutes.
+// runLimitFactor times maxDeliveries limits the runs of recurring schedules in one call of Drain.
+// That is enough for a run every minute of a year (527,040).
 const runLimitFactor = 10
 
 // Drain delivers messages until none is waiting, and moves the virtual clock to the end of the last
@@ -22,9 +23,10 @@ const runLimitFactor = 10
 // other goroutines of the test run until they block.
 //
 // Drain also waits for the timers of package timertest, but not for its schedules, which never end.
-// It delivers the runs that fall due meanwhile. It does not wait for their retries, nor for the
-// messages and timers that their handlers publish, schedule or move, nor for runs whose consumer
-// holds back or waits for its RateLimit. The next call of Drain does.
+// It delivers the runs of schedules that fall due meanwhile, but does not wait for later work that
+// these runs cause: their retries, and the messages and timers that their handlers publish,
+// schedule or move. Nor does it wait for such a run if its consumer holds back or waits for its
+// RateLimit. The next call of Drain waits for all of these.
 //
 // Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
 // handler retries or publishes without end, or stays [ladder.Unavailable]. A handler cannot call
@@ -42,7 +44,8 @@ func (b *Broker) Advance(d time.Duration) {
 	b.deliverUntil("Advance", time.Now().Add(max(d, 0)))
 }
 
-// deliverUntil delivers messages until the given time, or until none is waiting if that is zero.
+// deliverUntil delivers messages until the given time. With the zero time, it delivers until no
+// message is waiting. name is the calling method, for failure messages.
 func (b *Broker) deliverUntil(name string, until time.Time) {
 	b.t.Helper()
 	drain, ok := b.startDelivering(until.IsZero())
@@ -51,11 +54,12 @@ func (b *Broker) deliverUntil(name string, until time.Time) {
 	}
 	defer b.stopDelivering()
 	if drain != 0 {
-		until = time.Now() // moves on while there is something to wait for
+		until = time.Now() // the loop extends this limit while Drain has something to wait for
 	}
 	count := deliveryLimiter{t: b.t, ladder: b.ladder, method: name, draining: drain != 0}
-	b.sendTimers(0)   // Drain waits for the runs that are due already
-	var queued *entry // a message that Drain waits for, possibly behind a long backlog of runs
+	// Send runs that are already due as if they preceded this call, so that Drain waits for them.
+	b.sendTimers(0)
+	var queued *entry // cached by drainMustWait, to avoid searching long queues repeatedly
 	for {
 		synctest.Wait()
 		b.sendTimers(drain)
@@ -89,7 +93,7 @@ type deliveryLimiter struct {
 	draining bool
 
 	deliveries, runs int
-	last             *entry // without runs
+	last             *entry // the last delivery that was not a run of a schedule
 }
 
 func (c *deliveryLimiter) add(q *queue, e *entry) {
@@ -117,7 +121,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// startDelivering begins a call of Drain or Advance, unless one is running. It returns 0 for Advance.
+// startDelivering begins a call of Drain or Advance. ok is false if such a call is already running.
+// drain numbers the calls of Drain from 1, and is 0 for Advance.
 func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -151,8 +156,9 @@ func (b *Broker) sleep(until time.Time) {
 	}
 }
 
-// nextDelivery returns the message to deliver now, of those that were due at until. Otherwise it returns
-// when the next message is due or gets its turn, or the zero time.
+// nextDelivery returns the next message to deliver, if one is ready and was due no later than
+// until. Otherwise it returns when to try again, because a message falls due or a throttled
+// consumer may continue. The zero time means that there is nothing to wait for.
 func (b *Broker) nextDelivery(until time.Time) (*queue, *entry, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -180,8 +186,9 @@ func (b *Broker) nextDelivery(until time.Time) (*queue, *entry, time.Time) {
 	return nil, nil, wake
 }
 
-// drainMustWait reports whether a call of Drain has a message or a timer to wait for. It keeps a message
-// that it has found in queued, and does not search the queues again while that is set.
+// drainMustWait reports whether a call of Drain has a message or a timer to wait for. If it finds
+// such a message in a queue, it stores the message in *queued, and skips the search while *queued
+// is set.
 func (b *Broker) drainMustWait(drain relay.Drain, queued **entry) bool {
 	if *queued != nil || slices.ContainsFunc(b.attachedRelays(), func(r relay.Relay) bool { return r.Awaited(drain) }) {
 		return true

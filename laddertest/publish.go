@@ -31,7 +31,8 @@ func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher 
 	return b.newPublisher(config, nil)
 }
 
-// newPublisher returns a new publisher. from is the queue of the consumer that uses it, or nil.
+// newPublisher returns a publisher to this broker. consumerQueue is nil unless a consumer uses the
+// publisher for its retries and failed messages.
 func (b *Broker) newPublisher(config ladder.PublisherConfig, consumerQueue *queue) *ladder.Publisher {
 	b.t.Helper()
 	p, err := inside.Of(b.ladder).NewPublisher(b.ladder, config, sender{b, consumerQueue})
@@ -41,7 +42,7 @@ func (b *Broker) newPublisher(config ladder.PublisherConfig, consumerQueue *queu
 	return p
 }
 
-// A sender sends messages to a Broker. from is as in Broker.publisher.
+// A sender replaces a publisher's connection to RabbitMQ, and passes its messages to a Broker.
 type sender struct {
 	broker        *Broker
 	consumerQueue *queue
@@ -105,7 +106,8 @@ func (b *Broker) Published() []Published {
 	return slices.Clone(b.published)
 }
 
-// accept adds a message to the ladder or to a queue. from is as in publisher.
+// accept records a published message, and adds it to the waiting messages. consumerQueue is the
+// queue of the consumer that sent the message, or nil.
 func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue *queue, origin relay.Origin) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

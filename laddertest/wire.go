@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// newDelivery returns a message as a consumer gets it after its way through the ladder.
+// newDelivery returns a message as RabbitMQ would deliver it after its delay.
 func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
 	headers := decodedHeaders(m.publishing.Headers)
 	exchange := m.exchange
@@ -41,8 +41,8 @@ func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
 	}
 }
 
-// addDeaths adds the headers that RabbitMQ writes when a message expires in one level queue after
-// another. It returns the last exchange on the way.
+// addDeaths adds the x-death headers that RabbitMQ writes as a message expires in one delay queue
+// after another. It returns the exchange that the message was last dead-lettered to.
 func addDeaths(l *ladder.Ladder, m *message, headers amqp.Table) string {
 	exchange, at := m.exchange, m.due.Add(-time.Duration(m.units)*l.Config().Unit)
 	var deaths []any

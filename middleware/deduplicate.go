@@ -42,7 +42,6 @@ type Claimer interface {
 var ErrClaimHeld = errors.New("ladder: another handler is processing the message")
 
 const (
-	// claimRetryDelay is the delay before a message that could not be claimed is tried again.
 	claimRetryDelay = 10 * time.Second
 	// cleanupTimeout limits Complete and Release, which outlive the handler's context.
 	cleanupTimeout = 10 * time.Second
@@ -57,9 +56,9 @@ const (
 // does not count as an attempt. If the handler panics or returns an error, the claim is released.
 //
 // The handler's [ladder.Unavailable] passes through. Claim can return such an error too, so that
-// the consumer holds back while the Claimer's database is down. The consumer cannot tell that the
-// handler was skipped: a duplicate uses a turn of the RateLimit, and as a probe it ends holding
-// back until the handler has failed again.
+// the consumer holds back while the Claimer's database is down. To the consumer, a skipped
+// duplicate looks like a success. So it counts against the RateLimit, and if the consumer is
+// holding back and tries a duplicate, it resumes until the handler fails again.
 //
 // The logger gets the errors of Claim and Complete, and each duplicate at level Info. A nil logger
 // means slog.Default(). An error or panic of Complete does not fail the message, or it would be

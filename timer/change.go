@@ -28,8 +28,9 @@ const (
 WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isDeletableSQL + ` RETURNING attempts)` + countCancelledSQL
 
-	// countCancelledSQL returns the Changes of a statement that deletes waiting timers (gone) and
-	// unsendable ones (dropped). It reads gone first, and so locks the rows of timers first.
+	// countCancelledSQL ends a statement that deletes waiting timers in the CTE "gone" and
+	// unsendable timers in the CTE "dropped". It selects the two counts of [Changes]. It reads
+	// "gone" first, so that rows of ladder.timers are locked before rows of ladder.outbox.
 	countCancelledSQL = `
 SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts <= 1), (SELECT count(*) FROM dropped WHERE attempts > 1)`
 
@@ -56,7 +57,8 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 	switch {
 	case err != nil:
 		return "", err
-	case changes.TooLate > 0: // even if a newer timer with this key was deleted: the old one is being sent
+	// An old timer with this key may have been sent, even if a newer timer was deleted.
+	case changes.TooLate > 0:
 		return TooLate, nil
 	case changes.Changed > 0:
 		return Cancelled, nil
@@ -107,8 +109,8 @@ func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, du
 	return p.execChange(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
 }
 
-// execChange runs a statement that returns Changes. It then adds the timers that are being sent, which
-// the statement inOutbox counts.
+// execChange runs a statement that selects the two counts of [Changes]. It then runs the query
+// countOutbox to add the timers that are being sent.
 func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (Changes, error) {
 	var c Changes
 	if err := p.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
@@ -117,8 +119,9 @@ func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox,
 	return p.addTooLate(ctx, db, c, countOutbox, destination, key)
 }
 
-// addTooLate adds the timers that are being sent to c. That takes a second statement: only a new
-// snapshot shows a timer that a relay has just claimed.
+// addTooLate counts the timers in the outbox table, where relays keep them while sending, and adds
+// them to c.TooLate. The count needs its own statement, because only a new snapshot shows a timer
+// that a relay has just claimed.
 func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
 	var inOutbox int
 	err := p.queryRow(ctx, db, statement, destination, key).Scan(&inOutbox)

@@ -41,9 +41,9 @@ type rowQuerier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// unwrapORM returns the handle of database/sql that a handle of bun or GORM embeds. Their own
-// methods do not work here: bun's ignore the arguments for $1, and GORM's lose the errors of
-// prepared statements.
+// unwrapORM returns the database/sql handle that a bun or GORM handle embeds, and any other db
+// unchanged. The ORMs' own methods do not work here: bun ignores the arguments for placeholders
+// such as $1, and GORM loses the errors of prepared statements.
 func unwrapORM(db rowQuerier) rowQuerier {
 	handle := reflect.Indirect(reflect.ValueOf(db))
 	if handle.Kind() != reflect.Struct {
@@ -65,12 +65,12 @@ func unwrapORM(db rowQuerier) rowQuerier {
 	return db
 }
 
-// queryRow runs a statement in the schema of t. The statement itself names the schema "ladder".
+// queryRow runs a statement, with the configured schema in place of the schema "ladder".
 func (t *Timers) queryRow(ctx context.Context, db DB, statement string, args ...any) pgx.Row {
 	return hintedRow{db.QueryRow(ctx, t.inSchema(statement), args...), t, db}
 }
 
-// A hintedRow is the answer to a statement of [Timers].
+// A hintedRow is a row whose Scan adds hints to errors, and resets a pool that is read-only.
 type hintedRow struct {
 	pgx.Row
 	timers *Timers
@@ -83,8 +83,8 @@ func (r hintedRow) Scan(results ...any) error {
 	return r.timers.withHint(err)
 }
 
-// resetPoolIfReadOnly makes a pool replace all its connections if err says that one is read-only. After a
-// switchover, the old connections still lead to the server that was the primary.
+// resetPoolIfReadOnly makes a pool replace all its connections if err says that the server is
+// read-only. After a switchover, the old connections still lead to the former primary.
 func resetPoolIfReadOnly(db DB, err error) {
 	const readOnlyTransaction = "25006"
 	if pool, ok := db.(interface{ Reset() }); ok && sqlState(err) == readOnlyTransaction { // a *pgxpool.Pool or *relayPool
@@ -111,8 +111,8 @@ func (t *Timers) withHint(err error) error {
 	return withoutPassword(err)
 }
 
-// withoutPassword hides the text of a failed connection if the database's URL seems mangled. pgx
-// names the user, the database and the hosts there.
+// withoutPassword hides the text of a connection error if the database URL seems to be misparsed.
+// pgx prints the user, the database and the hosts, which may then contain parts of the password.
 func withoutPassword(err error) error {
 	failed, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || failed.Config == nil {
@@ -131,11 +131,11 @@ func withoutPassword(err error) error {
 
 // sqlState returns PostgreSQL's code for an error, or "".
 func sqlState(err error) string {
-	var answer interface{ SQLState() string } // of pgx, and of github.com/lib/pq
+	var answer interface{ SQLState() string } // errors of pgx and github.com/lib/pq
 	if errors.As(err, &answer) {
 		return answer.SQLState()
 	}
-	var fields interface{ Field(name byte) string } // of bun's driver
+	var fields interface{ Field(name byte) string } // errors of bun's driver
 	if errors.As(err, &fields) {
 		return fields.Field('C')
 	}

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Each step finds the next destination with the indexes of the primary keys, so the number of
-// timers does not matter. %s has nextDestinationFormat for each table.
+// The recursive query jumps from one destination to the next in the primary key indexes, so its
+// cost does not depend on the number of timers. The %s in destinationsFormat takes one
+// nextDestinationFormat for each table.
 const (
 	destinationsFormat = `
 WITH RECURSIVE found (destination) AS (

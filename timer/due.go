@@ -14,15 +14,15 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A Filter selects what [Timers.ListDue], [Timers.CountDue] and [Timers.Forecast] look at. Its zero
-// value selects everything.
+// A Filter selects timers for [Timers.ListDue] and [Timers.CountDue], and schedules for
+// [Timers.Forecast]. Its zero value selects everything.
 type Filter struct {
 	// Destination selects one destination. Defaults to "", which selects all.
 	Destination string
-	// Prefix, Contains and Unsendable are those of [ListOptions].
+	// Prefix, Contains and Unsendable work as in [ListOptions].
 	Prefix, Contains string
 	Unsendable       bool
-	// Since and Until select what is due at Since or later, and before Until. Each defaults to no
+	// Since and Until select due times at or after Since, and before Until. Each defaults to no
 	// limit.
 	Since, Until time.Time
 }
@@ -39,12 +39,12 @@ type DueOptions struct {
 	BodyBytes int
 }
 
-// A DueEntry is a timer in a list by due time.
+// A DueEntry is a timer as [Timers.ListDue] returns it.
 type DueEntry struct {
 	Destination string `json:"destination"`
 	Entry
-	// ContentType, Headers and Body are those of the message, if DueOptions.BodyBytes is set. Body
-	// has at most that many bytes.
+	// ContentType, Headers and Body are set only if DueOptions.BodyBytes is set. Body is truncated
+	// to that many bytes.
 	ContentType string            `json:"content_type,omitempty"`
 	Headers     map[string]string `json:"headers,omitempty"`
 	Body        []byte            `json:"body,omitempty"`
@@ -69,8 +69,8 @@ func (f Filter) check(splits ...time.Time) error {
 	return nil
 }
 
-// queryArgs are those of a statement whose conditions vary. It has only the conditions that it
-// needs, so that PostgreSQL can choose the best index.
+// queryArgs collects the arguments of a statement that is built at run time. Such a statement
+// leaves out unused conditions, so that PostgreSQL can choose the best index.
 type queryArgs []any
 
 // add adds an argument of an SQL type, and returns its placeholder.
@@ -81,7 +81,7 @@ func (a *queryArgs) add(value any, sqlType string) string {
 
 func (a *queryArgs) addTime(at time.Time) string { return a.add(ceilTime(at).UTC(), "timestamptz") }
 
-// nameCondition returns the condition for destinations and keys, which also applies to schedules.
+// nameCondition returns the SQL condition on destination and key, for timers or schedules.
 func (f Filter) nameCondition(args *queryArgs) string {
 	condition := "true"
 	if f.Destination != "" {
@@ -112,8 +112,9 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 	return both, both
 }
 
-// listDueFormat has the conditions for the two tables, the limit, and the columns of the content. Go
-// cannot read all times that SQL can write.
+// listDueFormat selects a page of ListDue. Its format arguments are the conditions for the two
+// tables, the limit, and the optional content columns. It clamps due times, because Go cannot parse
+// all times that PostgreSQL can store.
 const listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
     SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
@@ -126,7 +127,8 @@ SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')
     ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
 ) AS page`
 
-// textHeadersSQL also shows the headers of a timer that relays reject because they are not texts.
+// textHeadersSQL converts all header values to strings. A row that was edited by hand can have
+// other values. Relays reject such a timer, but ListDue must still show it.
 const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (SELECT jsonb_object_agg(h.key, h.value) FROM jsonb_each_text(headers) AS h) END AS headers`
 
 // ListDue returns a page of timers, including those that are being sent or are unsendable. They are
@@ -165,7 +167,8 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 	return entries, err
 }
 
-// countDueFormat has the conditions for the two tables, and the number of a timer's period.
+// countDueFormat counts timers by period. Its format arguments are the conditions for the two
+// tables, and an expression for the index of a timer's period.
 const countDueFormat = `
 SELECT coalesce(json_object_agg(period, n), '{}')::text FROM (
     SELECT %[3]s AS period, count(*) AS n
@@ -193,7 +196,7 @@ func (p postgres) DueCounts(ctx context.Context, db DB, filter Filter, splits []
 		for i, at := range splits {
 			texts[i] = ceilTime(at).UTC().Format(time.RFC3339Nano)
 		}
-		// As a subquery, the text is parsed once, not for each row.
+		// The subquery makes PostgreSQL parse the array once instead of once for each row.
 		period = `width_bucket(due, (SELECT ` + args.add("{"+strings.Join(texts, ",")+"}", "text") + `::timestamptz[]))`
 	}
 	if err := p.queryRow(ctx, db, fmt.Sprintf(countDueFormat, timers, outbox, period), args...).Scan(&answer); err != nil {

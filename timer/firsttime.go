@@ -14,8 +14,8 @@ var ErrNoTransaction = errors.New("ladder: FirstTime needs a transaction: begin 
 const (
 	transactionIDSQL = `SELECT pg_current_xact_id()::text`
 
-	// firstTimeSQL records the message only in the transaction that transactionIDSQL ran in. Outside
-	// a transaction, each statement runs in its own.
+	// firstTimeSQL records the message only if the current transaction id is $3, the result of
+	// transactionIDSQL. If the caller has no transaction, the two statements get different ids.
 	firstTimeSQL = `
 WITH first AS (
     INSERT INTO ladder.handled (queue, message_id) SELECT $1::text, $2::text WHERE pg_current_xact_id()::text = $3::text

@@ -14,7 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
-// These limit the work of a forecast. A step finds one run of all schedules with the same times.
+// Limits on the work of a forecast. A step computes one run of one scheduleGroup.
 const (
 	maxForecastSchedules = 50_000
 	maxForecastSteps     = 1_000_000
@@ -41,9 +41,10 @@ type Run struct {
 	Due              time.Time
 }
 
-// Forecast returns the coming runs of schedules in the filter's period, which splits divide as for
-// [Timers.CountDue]. An overdue schedule has one run for all that it has missed. Filter.Unsendable
-// does not apply to schedules. With tables that are too old for schedules, the forecast is empty.
+// Forecast returns the coming runs of schedules in the filter's period. splits divides that period
+// into parts, as for [Timers.CountDue]. An overdue schedule has a single run in place of all missed
+// runs. Filter.Unsendable does not apply to schedules. If the tables are too old to have schedules,
+// the forecast is empty.
 //
 // Forecast reads the 50,000 schedules that run next, and computes up to a million runs, the earliest
 // part first. Schedules with the same Cron and Zone share that work.
@@ -66,14 +67,15 @@ func (t *Timers) Forecast(ctx context.Context, db DB, filter Filter, splits ...t
 	return f, nil
 }
 
-// A scheduleGroup stands for the schedules with the same times and the same next run.
+// A scheduleGroup represents all schedules with the same Cron, Zone and next run, so that their
+// runs are computed only once.
 type scheduleGroup struct {
-	times cron.Schedule // zero if it is unreadable
-	next  time.Time     // zero if it is unknown
+	times cron.Schedule // zero if Cron or Zone cannot be parsed
+	next  time.Time     // zero if the next run is unknown
 	size  int
 }
 
-// advance moves to the first run after a time.
+// advance sets g.next to the first run that is later than both after and now.
 func (g *scheduleGroup) advance(after, now time.Time) {
 	if after.Before(now) {
 		after = now
@@ -83,7 +85,7 @@ func (g *scheduleGroup) advance(after, now time.Time) {
 
 func (g *scheduleGroup) runsBefore(end time.Time) bool { return !g.next.IsZero() && g.next.Before(end) }
 
-// findFirstRuns sets f.First, and returns the rhythms at their first runs in the period.
+// findFirstRuns sets f.First. It returns the groups, each advanced to its first run in the period.
 func (f *Forecast) findFirstRuns(stored storage.Upcoming, filter Filter) (groups []*scheduleGroup) {
 	type identity struct {
 		cron, zone string
@@ -116,7 +118,6 @@ func (f *Forecast) findFirstRuns(stored storage.Upcoming, filter Filter) (groups
 	return groups
 }
 
-// countRuns sets f.Runs.
 func (f *Forecast) countRuns(groups []*scheduleGroup, now, until time.Time, splits []time.Time) {
 	f.Runs = make([]int, len(splits)+1)
 	steps := 0
@@ -138,8 +139,9 @@ func (f *Forecast) countRuns(groups []*scheduleGroup, now, until time.Time, spli
 	}
 }
 
-// upcomingFormat has the condition for names, the one for the next run, and the limit. Like
-// schedulesFormat, it limits next to times that JSON can hold.
+// upcomingFormat selects the schedules that run next. Its format arguments are the condition on
+// destination and key, the condition on the next run, and the limit. It clamps the column "next" to
+// times that Go can decode from JSON.
 const upcomingFormat = `
 SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(active), '[]')::text, clock_timestamp() FROM (
     SELECT destination, key, cron, zone, least(greatest(next, '1970-01-01Z'), '9000-01-01Z') AS next

@@ -20,15 +20,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/inside"
 )
 
-// A dispatcher publishes the messages of one claim.
+// A dispatcher claims due messages with one claimFunc, publishes them, and records the outcomes. A
+// relay runs several dispatchers, so that new timers do not wait behind a backlog or retries.
 type dispatcher struct {
 	*Relay
-	claim    claimFunc
-	slots    *semaphore.Weighted // a message takes one from its claim until its outcome is recorded
+	claim claimFunc
+	// slots limits the messages that are claimed and whose outcome is not yet recorded.
+	slots    *semaphore.Weighted
 	outcomes chan outcome
 
-	mu       sync.Mutex
-	inFlight map[string]int // messages without an outcome or just refused, by destination
+	mu sync.Mutex
+	// inFlight counts, by destination, the messages that await a confirm or were recently nacked.
+	inFlight map[string]int
 }
 
 func (d *dispatcher) addInFlight(destination string, change int) {
@@ -39,8 +42,9 @@ func (d *dispatcher) addInFlight(destination string, change int) {
 	}
 }
 
-// congestedDestinations returns the destinations that take half of the lane's room. A full queue would take all.
-// With one more batch, the runs of one destination take at most three quarters.
+// congestedDestinations returns the destinations that have half of maxInFlight or more in flight.
+// The claim for schedules skips them, or one full queue would use up all slots. A destination can
+// pass that threshold by one batch, so its schedules use at most three quarters of the slots.
 func (d *dispatcher) congestedDestinations() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -53,16 +57,17 @@ func (d *dispatcher) congestedDestinations() []string {
 	return destinations
 }
 
-// A claimFunc takes up to batchSize rows, and returns their messages. A row can be without a message.
-// A claim may skip the rows of congested destinations.
+// A claimFunc reserves up to batchSize due rows for this relay, and returns their messages and the
+// number of rows. There are fewer messages than rows if late runs of schedules were dropped. The
+// function may skip the rows of congested destinations.
 type claimFunc func(ctx context.Context, congested []string) (batch []claimedTimer, rows int, err error)
 
-// A claimedTimer is in the outbox, and only this relay sends it.
+// A claimedTimer is a timer in the outbox table that this relay has reserved for sending.
 type claimedTimer struct {
 	ladder.Message
 	key        string
-	dueMicros  int64 // in microseconds, by the database's clock
-	headersErr error // of a row that was edited by hand
+	dueMicros  int64 // Unix time, by the database's clock
+	headersErr error // set if the stored headers are invalid, after an edit by hand
 }
 
 // An outcome is the result of an attempt to send a message.
@@ -71,18 +76,20 @@ type outcome struct {
 	err error
 }
 
-// runDispatcher runs a lane until ctx ends and all outcomes are recorded.
+// runDispatcher calls do repeatedly with a new dispatcher until ctx ends. It returns when all
+// outcomes are recorded.
 func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, do func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
 	uncancelled := context.WithoutCancel(ctx)
 	go d.recordOutcomes(uncancelled)
 	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return do(ctx, d) })
-	_ = d.slots.Acquire(uncancelled, maxInFlight) // waits for all outcomes; fails only if the context ends
+	// Acquiring all slots waits for all outcomes. It cannot fail, because this context never ends.
+	_ = d.slots.Acquire(uncancelled, maxInFlight)
 	close(d.outcomes)
 }
 
-// publishOnTime publishes messages at the moment they fall due. It asks untilNextTimer for that moment, and
-// asks again after the maxWait wait.
+// publishOnTime publishes messages at the moment they fall due. untilNext returns the time until
+// that moment, and is called again after at most maxWait.
 func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFunc, maxWait time.Duration) {
 	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		wait, err := untilNext(ctx)
@@ -93,19 +100,24 @@ func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFu
 		if claimed > 0 {
 			return 0, err
 		}
-		return min(max(lockedRetryDelay, 4*took), maxWait) + rand.N(lockedRetryDelay), err // skipping many rows is slow
+		// All due rows are locked or skipped. Skipping many rows is slow, so a slow claim waits
+		// longer.
+		return min(max(lockedRetryDelay, 4*took), maxWait) + rand.N(lockedRetryDelay), err
 	})
 }
 
-// publishBacklog publishes the timers that follow does not see: those that have been due for ten seconds,
-// for example after an outage, and those that need another attempt.
+// publishBacklog polls for timers that publishOnTime does not see, and publishes them: timers that
+// are over ten seconds late, for example after an outage, or timers that need another attempt.
 func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		claimed, took, err := d.publishDue(ctx)
 		if claimed > 0 {
-			return 0, err // a batch that ends before a group is not full, although more is due
+			// More can be due even after a short batch, because a claim avoids splitting the
+			// ordered messages of one transaction.
+			return 0, err
 		}
-		// A claim can be slow while a transaction stays open. Wait longer then, to spare the database.
+		// A long transaction keeps dead rows around, which slows claims down. Poll less often then,
+		// to reduce the load on the database.
 		return min(max(pollInterval, 10*took), slowPollInterval), err
 	})
 }
@@ -123,7 +135,7 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 			return claimed, took, err
 		}
 		begun := time.Now()
-		// The end of ctx must not end a claim, which could leave claimed timers unsent.
+		// Cancelling a claim midway could leave claimed timers unsent, so ignore the end of ctx.
 		claiming, cancel := context.WithTimeout(context.WithoutCancel(ctx), databaseTimeout)
 		batch, rows, err := d.claim(claiming, d.congestedDestinations())
 		cancel()
@@ -142,7 +154,7 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 	}
 }
 
-// newClaimFunc returns a claim that is one statement.
+// newClaimFunc returns a claimFunc that runs the given statement.
 func (r *Relay) newClaimFunc(statement string) claimFunc {
 	statement = r.timers.inSchema(statement)
 	return func(ctx context.Context, _ []string) (batch []claimedTimer, rows int, err error) {
@@ -164,7 +176,7 @@ func (r *Relay) newClaimFunc(statement string) claimFunc {
 	}
 }
 
-// collectClaimed reads the rows of returningMessageSQL.
+// collectClaimed reads rows that have the columns of messageColumnsSQL.
 func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	if err != nil {
 		return nil, err
@@ -192,11 +204,12 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	})
 }
 
-// finalNack makes a publish fail at the first nack, so that recordFailedSQL schedules the next attempt.
-// Each attempt gives a copy to the other queues of the destination.
+// finalNack is a publish option that returns the first nack as an error, so that the relay retries
+// with its own backoff. Quick retries by the publisher would each put a duplicate into the
+// destination's other queues.
 var finalNack = inside.Of(new(ladder.Ladder)).FinalNack()
 
-// send publishes one of the sequences of splitIntoSequences.
+// send publishes the timers in the given order, and reports each outcome.
 func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
@@ -217,14 +230,13 @@ func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
 		}
-		err = nil // any other error counts for all messages
+		err = nil // only the listed messages have failed
 	}
 	for i, c := range sequence {
 		d.reportOutcome(c, cmp.Or(err, errs[i]))
 	}
 }
 
-// reportOutcome reports the outcome of an attempt.
 func (d *dispatcher) reportOutcome(c claimedTimer, err error) {
 	if err != nil {
 		d.observer.TimerFailed(c.Destination, err)
@@ -232,15 +244,17 @@ func (d *dispatcher) reportOutcome(c claimedTimer, err error) {
 		d.observer.TimerSent(c.Destination, time.Since(c.At))
 	}
 	if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
-		time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) }) // other schedules go first meanwhile
+		// Keep counting the message for a while, so that a destination with a full queue stays
+		// congested and the schedules of other destinations go first.
+		time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) })
 	} else {
 		d.addInFlight(destination, -1)
 	}
 	d.outcomes <- outcome{c, err}
 }
 
-// recordOutcomes writes outcomes to the database in batches. It deletes confirmed messages from the outbox,
-// and schedules another attempt for the others.
+// recordOutcomes writes outcomes to the database in batches. It deletes confirmed messages from the
+// outbox, and schedules another attempt for the others.
 func (d *dispatcher) recordOutcomes(ctx context.Context) {
 	for first := range d.outcomes {
 		time.Sleep(outcomeFlushDelay)
@@ -278,7 +292,8 @@ func (d *dispatcher) logFailure(ctx context.Context, o outcome) {
 	d.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
 }
 
-// outcomeColumns are the arguments of deleteSentSQL and recordFailedSQL.
+// outcomeColumns holds outcomes as one array for each column, which is how deleteSentSQL and
+// recordFailedSQL take them.
 type outcomeColumns struct {
 	destinations, keys, ids, errors []string
 	maxAttempts                     []int32
@@ -297,20 +312,21 @@ func (c *outcomeColumns) add(o outcome) {
 	}
 }
 
-// maxAttemptsFor returns after which attempt the relay gives up on a message that fails with err.
+// maxAttemptsFor returns after how many attempts the relay gives up on a message that fails with
+// err.
 func maxAttemptsFor(err error) int32 {
-	const afterAnHour = 13 // 34 to 68 minutes
+	const afterAnHour = 13 // with backoff, these attempts take 34 to 68 minutes
 	switch {
 	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
 		return math.MaxInt32 // outages, full queues and missing permissions are temporary
 	case ladder.SafeToRetry(err):
 		return 1
 	}
-	return afterAnHour // the broker closed the connection, and may itself be at fault
+	return afterAnHour // the broker closed the connection, but the message may not be the cause
 }
 
-// execWithRetry records outcomes, and retries through a short outage of the database. If it fails, the
-// messages are sent again.
+// execWithRetry runs a statement, and retries for up to databaseTimeout. If a statement that
+// records outcomes never succeeds, the messages stay in the outbox and are sent again.
 func (r *Relay) execWithRetry(ctx context.Context, statement string, columns ...any) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()

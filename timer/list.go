@@ -51,11 +51,14 @@ type Entry struct {
 	Unsendable bool `json:"unsendable,omitempty"`
 }
 
-// Keys are in byte order, so those with the prefix come first, and the last condition drops the
-// rest of the page. An upper bound in their place would need the highest character, which depends
-// on the encoding. WITH TIES keeps a timer on the same page as an older one with its key that is
-// being sent. Without a limit for each table, PostgreSQL reads all timers of the destination.
-// %[1]s and %[2]s are further conditions for the two tables.
+// listFormat selects a page of List. %[1]s and %[2]s are extra conditions for the two tables.
+//
+// The scan starts at the prefix. Keys are in byte order, so the matching keys come first, and the
+// outer WHERE drops the others. An upper bound for the scan would need the highest character, which
+// depends on the database's encoding.
+//
+// WITH TIES keeps rows with the same key on one page: a waiting timer, and an older timer that is
+// being sent. Each table has its own limit, or PostgreSQL would read all timers of the destination.
 const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
     SELECT key, message_id, due, attempts, error, unsendable FROM (
@@ -83,13 +86,14 @@ func (o ListOptions) normalize(destination string) (ListOptions, error) {
 	return o, nil
 }
 
-// containsCondition returns the condition for Contains, and the arguments of a statement that lists a page.
+// containsCondition returns the SQL condition for Contains, and all arguments of the list query.
 func (o ListOptions) containsCondition(destination string) (search string, args []any) {
 	args = []any{destination, o.After, o.Prefix, o.Limit}
 	if o.Contains == "" {
 		return "", args
 	}
-	// A search lets the keys after the prefix pass, so that they fill the page and end the scan.
+	// Keys beyond the prefix also satisfy the condition. They fill the page, which stops the index
+	// scan early, and the outer WHERE then drops them.
 	format, value := containsSQL(o.Contains)
 	return ` AND (` + fmt.Sprintf(format, "$5::text") + ` OR NOT starts_with(key, $3::text))`, append(args, value)
 }
@@ -111,9 +115,9 @@ func (o ListOptions) query(destination string) (statement string, args []any) {
 	return fmt.Sprintf(listFormat, search, search), args
 }
 
-// caseFoldPattern returns a regular expression that finds a text in hexadecimal UTF-8. In the collation
-// of keys, PostgreSQL knows the cases of ASCII letters only. Hexadecimal digits work in a database
-// whose encoding lacks one case of a letter.
+// caseFoldPattern returns a regular expression that finds text, in any letter case, in hex-encoded
+// UTF-8. PostgreSQL's lower() would not work, because in the "C" collation of keys it only changes
+// ASCII letters. Hex digits also work if the database's encoding lacks one case of a letter.
 func caseFoldPattern(text string) string {
 	var b strings.Builder
 	b.WriteString("^(?:..)*")

@@ -14,7 +14,7 @@ import (
 // MaxBatch is the number of timers that [Timers.ScheduleMany] accepts in one call.
 const MaxBatch = 100_000
 
-// maxBatchBytes limits the sum of their sizes. The statement is built in memory.
+// maxBatchBytes limits the total size of a batch, because its statement is built in memory.
 const maxBatchBytes = 64 << 20
 
 // ScheduleMany is [Timers.Schedule] for many timers, and several times as fast as a loop. One
@@ -63,16 +63,18 @@ func (t *Timers) checkMany(timers []Timer) ([]storage.Record, error) {
 	return records, nil
 }
 
-// scheduleManySQL takes records as JSON. Its parts:
+// scheduleManySQL stores the JSON array of records in $1. Among its CTEs:
 //
-//   - grouped and placed give the timers without a delay their places; see reservePlacesSQL.
-//   - given finds the unsendable timers that IfAbsent keeps.
-//   - stored writes the old values of a waiting timer that IfAbsent keeps. DO NOTHING would neither
-//     return them, nor keep relays from sending the timer before the caller commits.
-//   - locked and dropped delete the unsendable timers that were replaced. The sort makes them wait
-//     for stored.
+//   - "grouped" and "placed" number the timers without a delay, so that they are sent in order.
+//   - "given" looks up the unsendable timers that IfAbsent must keep.
+//   - "stored" upserts the timers. With IfAbsent, it rewrites a waiting timer with its old values.
+//     DO NOTHING would neither return these values nor lock the row, so a relay could send the
+//     timer before the caller commits.
+//   - "locked" and "dropped" delete the unsendable timers that were replaced. The sort in "locked"
+//     makes them run after "stored" has finished.
 //
-// PostgreSQL expects 100 records. FULL JOIN keeps it from a nested loop, which is quadratic.
+// PostgreSQL's planner always estimates 100 records. FULL JOIN prevents it from choosing a nested
+// loop, which takes quadratic time.
 var scheduleManySQL = `
 WITH parsed AS MATERIALIZED (
     SELECT * FROM ROWS FROM (json_to_recordset($1::text::json) AS (
@@ -122,7 +124,7 @@ const ifAbsentSQL = `CASE WHEN excluded.message_id IN (SELECT id FROM given WHER
 func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) ([]Scheduled, error) {
 	type numbered struct {
 		*storage.Record
-		Undelayed int `json:"undelayed,omitempty"` // counts the records without a delay, from 1
+		Undelayed int `json:"undelayed,omitempty"` // position among the records without a delay, from 1
 	}
 	given, undelayed := make([]numbered, len(records)), 0
 	for i, r := range records {
@@ -142,14 +144,15 @@ func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) 
 	return all, nil
 }
 
-// withSizeComment makes a statement differ by the magnitude of n, so that each has its own cached plan. A plan
-// from a few calls on a tiny table would read the whole table for each timer of a large import.
+// withSizeComment appends an SQL comment with the number of digits of n, so that small and large
+// batches get separate cached plans. A plan that was cached while the table was tiny would read the
+// whole table for each timer of a large import.
 func withSizeComment(statement string, n int) string {
 	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
 }
 
-// jsonUnescaper reverts the only escapes beyond ASCII that json.Marshal writes. A database with the
-// encoding SQL_ASCII rejects them.
+// jsonUnescaper replaces \u2028 and \u2029, the only non-ASCII escapes that json.Marshal writes,
+// with their characters. A database with the encoding SQL_ASCII rejects such escapes.
 var jsonUnescaper = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
 
 // queryJSON runs a statement whose parameter and result are JSON.

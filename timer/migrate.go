@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// migrateRetryDelay is the time between two attempts to lock the tables. Other programs work meanwhile.
+// migrateRetryDelay lets other programs use the tables between two attempts to lock them.
 const migrateRetryDelay = time.Second
 
 // Migration returns SQL statements for a migration tool. They create the tables, or upgrade them
@@ -45,7 +45,7 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 	if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {
 		return err
 	}
-	// DB has only QueryRow, which runs one statement, in one transaction.
+	// A DO block makes the migration one atomic statement, because DB only offers QueryRow.
 	attempt := t.inSchema("DO $migration$ " + attemptSQL(steps) + " $migration$")
 	for {
 		if err := ignoreNoRows(db.QueryRow(ctx, attempt).Scan()); err != nil {
@@ -75,13 +75,14 @@ func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, 
 	return needed && err == nil, err
 }
 
-// The frame of an attempt. Statements queue behind a waiting lock, so the wait is short. It ends
-// well before they look for a deadlock. The exception handler then releases all locks, and leaves
+// beginAttemptSQL and endAttemptSQL enclose one attempt to migrate. They set a short lock_timeout,
+// because other sessions' statements queue behind a waiting lock. The timeout expires well before
+// those sessions check for a deadlock. The exception handler then releases all locks, and leaves
 // the caller's transaction usable.
 //
-// All releases use the same advisory lock. After waiting for it, a session does not yet see the
-// tables that others created meanwhile. Its next new lock on a table makes it look.
-// pg_relation_size takes and releases one, on a table that is hardly ever used otherwise.
+// All releases use the same advisory lock. A session that has waited for this lock does not see
+// tables that were created meanwhile, until a new table lock refreshes its catalog cache. The call
+// of pg_relation_size takes and releases such a lock, on a table that is hardly ever used.
 const (
 	beginAttemptSQL = `DECLARE callers_timeout text := current_setting('lock_timeout');
 BEGIN
@@ -94,8 +95,9 @@ EXCEPTION WHEN lock_not_available THEN NULL;
 END`
 )
 
-// locksSQL returns PL/pgSQL statements that lock the tables which the missing steps alter. They come
-// before all steps: waiting for a lock after a step could make others fail with a deadlock.
+// locksSQL returns PL/pgSQL statements that lock each table that a pending step alters. They must
+// run before the first step, because waiting for a lock between steps could make other sessions
+// fail with a deadlock.
 func locksSQL(steps []schemaStep) (locks []string) {
 	for _, table := range lockOrder {
 		for i, s := range steps {

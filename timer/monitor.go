@@ -5,23 +5,24 @@ import (
 	"time"
 )
 
-// reportInterval is the time between two reports to the Observer.
 const reportInterval = 15 * time.Second
 
-// pendingSQL returns an estimate of how many timers wait.
+// pendingSQL estimates the number of waiting timers.
 const pendingSQL = `
 SELECT coalesce(` + requireWritableSQL + `, (SELECT greatest(reltuples, 0)::bigint FROM pg_class WHERE oid = 'ladder.timers'::regclass))`
 
-// A monitor is the part of a relay that tells the Observer about the state of the tables.
+// A monitor is the part of a relay that reports the state of the tables to the Observer.
 type monitor struct {
 	*Relay
-	pending     int64
-	status      measurement
-	measuredAt  time.Time // of the last measurement
-	deniedSince time.Time // since when there are schedules that the user may not use
+	pending    int64
+	status     measurement
+	measuredAt time.Time
+	// deniedSince is when the monitor first found schedules that the database user has no
+	// permission to run, or zero.
+	deniedSince time.Time
 }
 
-// report is the monitor's step.
+// report measures once, calls the Observer, and returns the time until the next report.
 func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	err := m.measure(ctx)
 	overdue := m.status.Overdue
@@ -29,7 +30,8 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	if !countsStopped {
 		overdue = max(overdue, m.status.stoppedLateness)
 	}
-	if !m.deniedSince.IsZero() { // they may be due, and nothing else would tell
+	// Count schedules that the relay may not run as overdue, because no other metric shows them.
+	if !m.deniedSince.IsZero() {
 		overdue = max(overdue, m.measuredAt.Sub(m.deniedSince))
 	}
 	// While the database does not answer, assume that timers have been due since its last answer.

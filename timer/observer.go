@@ -33,15 +33,15 @@ func (NopObserver) TimerFailed(string, error) {}
 // TimersWaiting does nothing.
 func (NopObserver) TimersWaiting(int64, time.Duration) {}
 
-// A StoppedObserver is an [Observer] that also learns about messages that wait for an operator. For
-// other observers, these messages count as overdue.
+// A StoppedObserver is an [Observer] that gets separate counts of unsendable timers and paused
+// schedules, which both need an operator. For other observers, they count as overdue.
 type StoppedObserver interface {
 	// TimersStopped is called every 15 seconds. unsendable counts the timers that relays have given
 	// up on. paused counts the paused schedules that have missed a run.
 	TimersStopped(unsendable, paused int64)
 }
 
-// A SkipObserver is an [Observer] that also learns about dropped runs.
+// A SkipObserver is an [Observer] that is also notified when runs of a schedule are dropped.
 type SkipObserver interface {
 	// RunsSkipped is called when Recurring.SkipLate drops one or more runs of a schedule.
 	RunsSkipped(destination string)

@@ -5,16 +5,18 @@ import (
 	"slices"
 )
 
-// The messages without a delay that one transaction stores are a group, which keeps its order. The
-// table cannot get another column, so the order is in two that exist: a group has one due time, and
-// each message has its place in its id. A relay claims a whole group, and publishes it in order.
+// The messages without a delay that one transaction stores form a group. A relay claims a whole
+// group and publishes it in order. Older relays would break if the table got a column for the
+// order, so existing columns encode it: all messages of a group share one due time, and each
+// message id contains the message's place (its index) in the group.
 //
 // Such an id is a random UUID of version 8, with the place in the three digits after the version:
 // xxxxxxxx-xxxx-8002-xxxx-xxxxxxxxxxxx is the third message. A group has up to batchSize messages.
-// Further ones are ordinary timers.
+// Any further messages of the transaction are ordinary timers.
 //
-// The id ends with the six digits of the due time's microseconds. A moved message no longer matches
-// them, and so leaves its group. Otherwise moves to one instant could build a group of any size.
+// The id ends with the six digits of the due time's microseconds. After Timers.Move, the id and the
+// due time no longer match, so the message leaves its group. Otherwise, moving many messages to one
+// instant could build a group of any size.
 const (
 	uuidVersionIndex = 14
 	groupUUIDVersion = '8'
@@ -23,11 +25,11 @@ const (
 	groupOrderSQL = `substr(message_id::text, 16, 3) COLLATE "C", message_id`
 )
 
-// reservePlacesSQL returns a query that reserves n places in the transaction's group. Its row has the
-// group's due time and the first of these places. There is no row if n is 0.
+// reservePlacesSQL returns a query that reserves n places in the transaction's group. Its row has
+// the group's due time and the first of these places. There is no row if n is 0.
 //
-// The settings last until the transaction ends. JSON writes a time in the same way for each
-// DateStyle.
+// The query keeps the due time and a counter in settings that last until the transaction ends. It
+// formats the time with to_json, whose output does not depend on DateStyle.
 func reservePlacesSQL(n string) string {
 	return `
     SELECT coalesce(nullif(current_setting('ladder_outbox.due', true), ''),
@@ -36,8 +38,8 @@ func reservePlacesSQL(n string) string {
     FROM (SELECT ` + n + `) AS reserved (n) WHERE n > 0`
 }
 
-// Expressions for a new timer. They read the columns at, micros, group_due and place, which is null
-// for a timer with a delay.
+// SQL expressions for the id and the due time of a new timer. They read the columns "at", "micros",
+// "group_due" and "place". For a timer with a delay, "place" is null.
 const (
 	newIDSQL = `CASE WHEN place < 500
         THEN overlay(left(gen_random_uuid()::text, 30) || to_char(group_due, 'US') PLACING to_hex(x'8000'::int + place) FROM 15)::uuid
@@ -45,17 +47,18 @@ const (
 	newDueSQL = `CASE WHEN place < 500 THEN group_due ELSE coalesce(at, clock_timestamp() + micros * interval '1 microsecond') END`
 )
 
-// lockDueTimersSQL returns a query for the ctid of up to 500 timers for which isDue holds. It locks them.
-// Its parts:
+// lockDueTimersSQL returns a query that locks up to 500 timers that satisfy the condition isDue,
+// and selects their ctids. Its parts are:
 //
-//   - candidates are the due timers in order. Of a group, only the first one that is found counts,
-//     so that its head is searched once.
-//   - heads are the timers without a group, and the first message of each group. The relay that
-//     locks a head takes its group, so two relays never share one. The check of due drops a timer
-//     that has just been moved. With an equality, PostgreSQL could search the index instead.
-//   - picked adds the other messages of these groups, and reads one row more than fits.
-//   - cut is the head of that row. Its group is left for the next claim, unless the group alone is
-//     larger than a batch. Only transactions with the same due time can cause that.
+//   - "candidates" lists the due timers in order. Only one row of each group is used, so that the
+//     group's first message is looked up only once.
+//   - "heads" locks each ungrouped timer, and the first message of each group. The relay that gets
+//     this lock takes the whole group, so two relays never share a group. Comparing the due time
+//     again drops a timer that was just moved. That comparison avoids "=", with which PostgreSQL
+//     could search the index instead of fetching the row by ctid.
+//   - "picked" adds the other messages of these groups, and reads one row more than a batch holds.
+//   - "cut" finds the group of that extra row. The group is left for the next claim, unless it is
+//     larger than a batch by itself, which needs several transactions with the same due time.
 func lockDueTimersSQL(isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
@@ -75,13 +78,15 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// forceIndexScanSQL precedes a claim in its transaction. With a plan that was made for a small table,
-// lockDueTimersSQL would read the whole table for each message of a backlog.
+// forceIndexScanSQL runs before a claim, in the same transaction. Without it, a plan of
+// lockDueTimersSQL that was cached for a small table would read the whole table for each message of
+// a backlog.
 const forceIndexScanSQL = `
 SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
-// splitIntoSequences divides a batch into the sequences that can be sent at the same time: the messages of a
-// group for one destination, and each other message alone.
+// splitIntoSequences divides a batch into sequences that can be sent concurrently. The messages of
+// one group with the same destination form one sorted sequence. Every other message is a sequence
+// of its own.
 func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 	type name struct {
 		destination string

@@ -12,8 +12,7 @@ import (
 
 const (
 	// reserveDelay is how long a relay waits for a full pool before it opens its reserve connection.
-	reserveDelay = 100 * time.Millisecond
-	// reserveIdleTimeout is how long an unused reserve connection stays open.
+	reserveDelay       = 100 * time.Millisecond
 	reserveIdleTimeout = time.Minute
 )
 
@@ -23,7 +22,7 @@ type relayPool struct {
 	shared, reserve *pgxpool.Pool
 }
 
-// newRelayPool opens no connection. The caller must close the reserve.
+// newRelayPool does not connect yet. The caller must close the reserve pool.
 func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
 	config := shared.Config() // a copy, with the program's hooks and tracers
 	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdleTimeout
@@ -79,7 +78,8 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 		case err == nil:
 			return conn, nil
 		case ctx.Err() == nil:
-			// Without its SQLSTATE: a refused reserve must not end Run.
+			// Keep only the error's text. A wrapped SQLSTATE could count as permanent and end
+			// Relay.Run.
 			fullErr, wait = fullPoolError(stat, "was refused ("+err.Error()+")"), time.Second
 		case fullErr == nil:
 			fullErr = fullPoolError(stat, "is busy or does not answer")
@@ -91,7 +91,7 @@ func fullPoolError(stat *pgxpool.Stat, reserve string) error {
 	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
 }
 
-// Reset replaces all connections; see resetPoolIfReadOnly.
+// Reset replaces all connections of both pools. resetPoolIfReadOnly calls it.
 func (p *relayPool) Reset() {
 	p.shared.Reset()
 	p.reserve.Reset()
@@ -147,7 +147,8 @@ func (r pooledRows) Close() {
 	r.conn.Release()
 }
 
-// BeginTx is for [pgx.BeginTxFunc], which ends each transaction with Rollback, even after Commit.
+// BeginTx starts a transaction whose connection is released only by Rollback. Use it through
+// [pgx.BeginTxFunc], which always calls Rollback, even after Commit.
 func (p *relayPool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	conn, err := p.acquire(ctx)
 	if err != nil {

@@ -19,9 +19,10 @@ type Changes struct {
 	TooLate int `json:"too_late"`
 }
 
-// hasPrefixSQL returns the condition for the rows of a table with the destination $1 and the prefix
-// $2. They are a range of the primary key. The range ends at the first key after them, or else at
-// the last key: a constant bound would need the highest character, which depends on the encoding.
+// hasPrefixSQL returns the condition that a row has the destination $1 and a key with the prefix
+// $2. To limit the index scan, it looks up an upper bound: the first key beyond the prefix, or else
+// the destination's last key. A constant bound would need the highest character, which depends on
+// the database's encoding.
 func hasPrefixSQL(table string) string { return hasPrefixInSQL(table, "$1::text") }
 
 // hasPrefixInSQL is hasPrefixSQL with another expression for the destination.
@@ -31,9 +32,10 @@ func hasPrefixInSQL(table, destination string) string {
     (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s ORDER BY key DESC LIMIT 1))`, table, destination)
 }
 
-// DELETE and UPDATE lock rows in any order, so a subquery first locks them all in the order of
-// their keys. The change then reads the range again. A list of the locked rows would not do: their
-// ctids miss rows that were just updated, and an array of keys is searched once for each such row.
+// DELETE and UPDATE lock rows in any order, which can deadlock. So lockPrefixSQL first locks the
+// rows in key order, and the DELETE or UPDATE then selects them by prefix again. It cannot reuse a
+// list of the locked rows: a list of ctids would miss rows that were updated concurrently, and an
+// array of keys would be searched once for each such row.
 var (
 	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + ` ORDER BY key FOR UPDATE) AS locked`
 
@@ -41,8 +43,9 @@ var (
 WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL("timers") + ` RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
 
-	// moveAllSQL moves by $3 unless the longest delay would exceed $4, and also returns that delay.
-	// All three are microseconds. No timer moves to before minYear.
+	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. It
+	// also selects that delay. All three values are microseconds. No timer moves to before the year
+	// 2000.
 	moveAllSQL = `
 WITH longest AS (
     SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
@@ -73,9 +76,9 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 	return p.execChange(ctx, db, cancelAllSQL, countOutboxPrefixSQL, destination, prefix)
 }
 
-// MoveAll adds by, which may be negative, to the due time of all timers whose keys begin with
-// prefix. The prefix is as for [Timers.CancelAll]. Unsendable timers stay as they are, and count as
-// TooLate.
+// MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves
+// them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
+// count as TooLate.
 //
 // If a timer would pass the Horizon, none moves, and the error wraps [ladder.ErrDelayTooLong].
 // After an error from the database, the timers may have moved, and a retry would move them again.

@@ -8,26 +8,27 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A scheduler is the part of a relay that claims the runs of schedules. They have their own lane,
-// so that timers do not wait behind the runs of a full hour.
+// A scheduler is the part of a relay that turns due schedules into messages, called runs. Runs have
+// their own dispatcher, so that timers are not delayed when many schedules fire on the hour.
 type scheduler struct {
 	*Relay
-	hasAccess bool // the table exists, and the user may use it
-	// unparsable has the zone and cron of schedules that a newer program has written. They stay due
-	// for other relays, and count as overdue.
+	hasAccess bool // the table of schedules exists, and the database user may read and update it
+	// unparsable lists the "zone cron" pairs that this release cannot parse, because a newer
+	// release has written them. Such schedules stay due for other relays, and count as overdue.
 	unparsable []string
 }
 
-// Statements about schedules that are due. $1 is scheduler.unreadable, and $2 has the congested
-// destinations.
+// Statements that find due schedules. $1 is scheduler.unparsable. $2 lists the destinations to skip
+// because they have too many messages in flight.
 const (
 	fromActiveSchedulesSQL = ` FROM ladder.recurring WHERE NOT paused AND isfinite(next) AND zone || ' ' || cron <> ALL ($1::text[])`
 
 	nextRunSQL = `
 SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
 
-	// Tables before spansVersion lack two columns, whose names then refer to those of missing.
-	// PostgreSQL resolves the names again after Migrate, also in a prepared statement.
+	// Before spansVersion, the table lacks span_from and span_for. These names then resolve to the
+	// NULL columns of the subquery "missing", so one statement works with all versions. PostgreSQL
+	// resolves the names again after Migrate, even in a prepared statement.
 	dueSchedulesSQL = `
 SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + spanStartSQL + `, next, now()
 FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
@@ -36,12 +37,13 @@ FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_f
 ) AS r`
 )
 
-// beginSQL makes the server end the transaction of a relay that is frozen or cut off. Its locks
-// would stop the schedules.
+// beginSQL starts a transaction that the server aborts if the relay freezes or is cut off.
+// Otherwise the transaction's locks would keep other relays from running the schedules.
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
-// claimRunsSQL advances schedules and claims their runs. Its arguments are those of dueSchedules. It
-// returns no bodies: a server that waits to write them to a frozen relay is not idle.
+// claimRunsSQL advances schedules and inserts their runs into the outbox. Its arguments are the
+// slices of dueSchedules. It returns only ids: sending large bodies to a frozen relay would block
+// the server, and the idle timeout of beginSQL would never fire.
 const claimRunsSQL = `
 WITH advanced AS (
     UPDATE ladder.recurring AS r SET next = a.next
@@ -57,11 +59,12 @@ FROM advanced WHERE due < next RETURNING message_id::text`
 const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox
 WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
 
-// dueSchedules are schedules, each with its run. If all instants were skipped, due is next.
+// dueSchedules holds schedules and their runs as parallel slices. If SkipLate has left a schedule
+// with no run to send, its due and next times are equal.
 type dueSchedules struct {
 	destinations, keys, runKeys, headers []string
 	due, next                            []time.Time
-	skipped                              []int // indexes
+	skipped                              []int // indexes of the schedules that had runs dropped by SkipLate
 }
 
 func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
@@ -141,7 +144,7 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, congested []string) 
 	return due, err
 }
 
-// ignoreUnparsable makes this relay ignore the schedules with a zone and cron that it cannot read.
+// ignoreUnparsable makes this relay skip all schedules with a "zone cron" pair, and logs that once.
 func (s *scheduler) ignoreUnparsable(ctx context.Context, times string, details ...any) {
 	if !slices.Contains(s.unparsable, times) {
 		s.unparsable = append(s.unparsable, times)

@@ -16,7 +16,7 @@ import (
 // The error names the field and the rule.
 var ErrInvalidSchedule = errors.New("ladder: invalid schedule")
 
-// maxScheduleKeyBytes is the limit for a schedule's key in bytes. The key of a run adds a time to it.
+// maxScheduleKeyBytes is below the limit for timers, because a run's key appends a timestamp.
 const maxScheduleKeyBytes = 230
 
 // Recurring is a schedule: a message to publish again and again. Each of these messages is a run,
@@ -43,12 +43,12 @@ type Recurring struct {
 	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to the zone that a prefix of
 	// Cron names, such as "CRON_TZ=Europe/Berlin", or else to "UTC".
 	Zone string
-	// SkipLate drops runs that are more than this late when a relay finds them, for example after an
-	// outage. Their time is then in no [Span]. A run can still wait in its queue afterwards: a
-	// handler sees that with [Superseded]. SkipLate must be at least a second.
-	// Defaults to 0: one run stands for all that were missed.
+	// SkipLate drops runs that are more than this late when a relay finds them, for example after
+	// an outage. No [Span] covers the time of a dropped run. A run can still become late in its
+	// queue, which a handler detects with [Superseded]. SkipLate must be at least a second.
+	// Defaults to 0: a single run replaces all missed runs.
 	SkipLate time.Duration
-	// ContentType, Headers and Body are those of each message, as for a [Timer].
+	// ContentType, Headers and Body are sent with each run, as for a [Timer].
 	ContentType string
 	Headers     map[string]string
 	Body        []byte
@@ -99,14 +99,17 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	}, err
 }
 
-// upsertSchedulesFormat is a part of a statement. It stores the schedules in given, and returns those that
-// have changed. It keeps next unless the times have changed, and also keeps a run that is due.
+// upsertSchedulesFormat is a CTE that stores the schedules of the CTE "given", and returns the
+// changed schedules. A schedule keeps its next run if Cron and Zone are unchanged, or if that run
+// is already due.
 //
-// While the statement waits for a row, the new next can pass, and a relay can send the old
-// schedule's run for it. The instant after it, following, then takes its place. It is looked up in
-// an object, because a search of given for each row would be quadratic.
+// While the statement waits for a row lock, the new next run can fall due, and a relay can send a
+// run of the old schedule for that time. The statement then stores the run after it, from the
+// column "following". It looks that value up in a JSON object, because searching "given" for each
+// row would take quadratic time.
 //
-// The arguments are the columns of spans, their first values, and their values after a change.
+// The format arguments are the names of the span columns, their values on insert, and their values
+// on update.
 const upsertSchedulesFormat = `stored AS (
     INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next%[1]s)
     SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next%[2]s
@@ -124,13 +127,14 @@ const upsertSchedulesFormat = `stored AS (
     RETURNING destination, key
 )`
 
-// inputSchedulesSQL reads the schedules in $1.
+// inputSchedulesSQL turns the JSON array of schedules in $1 into rows.
 const inputSchedulesSQL = `json_to_recordset($1::text::json) AS j (
     destination text, key text, cron text, zone text, skip_micros bigint, content_type text, headers text, body text, next timestamptz, following text
 )`
 
-// prepareSchedules reads the database's clock and version. It returns upsertSchedulesFormat for that version,
-// and the schedules with their next two instants as the parameter of inputSchedulesSQL.
+// prepareSchedules reads the database's clock and schema version. It returns upsertSchedulesFormat
+// filled in for that version, and the JSON for inputSchedulesSQL, which includes the next two runs
+// of each schedule.
 func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (upsertSQL, given string, err error) {
 	var now time.Time
 	var old bool
@@ -172,7 +176,6 @@ func parseSchedule(expression, zone string) (cron.Schedule, error) {
 	return times, nil
 }
 
-// checkScheduleName validates the destination and the key of a schedule.
 func checkScheduleName(destination, key string) error {
 	if key == "" || len(key) > maxScheduleKeyBytes || !isText(key) {
 		return fmt.Errorf("%w: %.300q: the key of a schedule must have 1 to %d bytes of %s", ErrInvalidKey, key, maxScheduleKeyBytes, textRule)
@@ -180,8 +183,8 @@ func checkScheduleName(destination, key string) error {
 	return checkDestination(destination)
 }
 
-// isDeletableRunSQL returns the condition that the row o of the outbox is a run of a schedule, and that
-// no relay is sending it. The arguments are expressions.
+// isDeletableRunSQL returns the condition that the outbox row "o" is a run of the given schedule,
+// and that no relay is sending it. destination and key are SQL expressions.
 func isDeletableRunSQL(destination, key string) string {
 	return fmt.Sprintf(`o.destination = %[1]s AND o.key > %[2]s || '@' AND o.key < %[2]s || 'A'
     AND length(o.key) = length(%[2]s || '@2000-01-01T00:00:00Z') AND o.headers -> '%[3]s' IS NOT NULL AND %[4]s`, destination, key, headerSpanFrom, isDeletableSQL)
@@ -218,7 +221,7 @@ func (t *Timers) PauseRepeat(ctx context.Context, db DB, destination, key string
 }
 
 // ResumeRepeat ends the pause of a schedule, and reports whether the schedule exists. As after an
-// outage, one run comes at once for all that were missed, unless SkipLate drops them.
+// outage, a single run is sent at once in place of all missed runs, unless SkipLate drops them.
 func (t *Timers) ResumeRepeat(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	return t.setPaused(ctx, db, destination, key, false)
 }

@@ -26,8 +26,8 @@ type RelayConfig struct {
 // work without a leader. [Timers.NewRelay] creates one.
 type Relay struct {
 	timers     *Timers
-	sharedPool *pgxpool.Pool // the program's
-	pool       *relayPool    // set by Run, in its copy of the relay
+	sharedPool *pgxpool.Pool // the pool that was passed to NewRelay
+	pool       *relayPool    // set only in the copy of the Relay that Run makes
 	publisher  *ladder.Publisher
 	logger     *slog.Logger
 	observer   Observer
@@ -53,32 +53,35 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 }
 
 const (
-	batchSize = 500 // the LIMIT in the statements
-	// maxInFlight is the number of messages that each lane can have in flight. A message that the broker
-	// does not answer stays in flight for publishTimeout.
+	batchSize = 500 // must match the LIMIT of the statements that claim timers
+	// maxInFlight limits the messages that each of the relay's publishing loops has in flight. A
+	// message that the broker does not answer stays in flight for publishTimeout.
 	maxInFlight = 2000
 
 	databaseTimeout = 10 * time.Second
 	publishTimeout  = 10 * time.Second // well below the 30 s after which other relays may send the message
 
-	// outcomeFlushDelay is how long outcomes are collected, to record them with one statement.
+	// outcomeFlushDelay is how long publish results are collected, to record them with one
+	// statement.
 	outcomeFlushDelay = 50 * time.Millisecond
-	// timerPollInterval is the longest wait: timers scheduled in the meantime may be due before the others.
+	// timerPollInterval limits the sleep until the next known timer, because an earlier timer can
+	// be scheduled meanwhile.
 	timerPollInterval = 250 * time.Millisecond
 	// lockedRetryDelay is the wait while all timers that are due are locked by other transactions.
 	lockedRetryDelay = 50 * time.Millisecond
-	// pollInterval is the wait between two sweeps.
+	// pollInterval is the usual time between two polls for schedules, late timers and retries.
 	pollInterval     = time.Second
 	slowPollInterval = 5 * time.Second
 	pruneInterval    = time.Hour
 )
 
-// Statements that claim timers. A claim commits before its messages are published, so that they
-// cannot be cancelled while they are being sent. The array enforces the limit: with IN (SELECT ...
-// LIMIT) PostgreSQL can lock more rows.
+// Statements that claim timers, which means moving them to the outbox table for this relay to send.
+// A claim commits before its messages are published, so that they cannot be cancelled while they
+// are being sent. ANY (ARRAY (...)) enforces the limit: with IN (SELECT ... LIMIT) PostgreSQL can
+// lock more rows.
 //
-// An open transaction keeps the index entries of deleted rows. Most claims look back only ten
-// seconds, and so skip them.
+// While any old transaction is open, PostgreSQL keeps the index entries of deleted rows. The
+// frequent claimRecentSQL reads only the last ten seconds, and so skips most of these entries.
 var (
 	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
 	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
@@ -107,26 +110,28 @@ RETURNING ` + messageColumnsSQL
 SELECT coalesce(` + requireWritableSQL + `, (extract(epoch FROM min(due) - clock_timestamp()) * 1e6)::bigint)
 FROM ladder.timers WHERE due > now() - interval '10 s'`
 
-	// requireWritableSQL returns null, and fails on a read-only server, whose timers can be outdated.
+	// requireWritableSQL evaluates to null, but fails on a read-only server. That keeps the relay
+	// from trusting a standby, whose timers can be outdated.
 	requireWritableSQL = `(SELECT NULL::bigint FROM ladder.timers LIMIT 0 FOR UPDATE)`
 )
 
-// resetRetryTimesSQL ends waits that are longer than any claim or failure makes them. They come from a
-// database clock that was set back.
+// resetRetryTimesSQL makes outbox rows due now if their retry_at is further ahead than a claim or
+// the backoff could have set it. That happens when the database's clock is set back.
 const resetRetryTimesSQL = `
 UPDATE ladder.outbox SET retry_at = now() WHERE retry_at > now() + interval '30 s'
 AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(attempts - 1, 12)) * interval '1 s')`
 
-// Statements that end an attempt.
+// Statements that record the result of a publish.
 const (
 	deleteSentSQL = `
 DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) AS sent (destination, key, message_id)
 WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
 
-	// recordFailedSQL doubles the delay with each attempt, from one second to about an hour. It takes off
-	// a random part, or all messages that a full queue has refused would come again together. After
-	// the last attempt, the timer is unsendable. Its retry_at is then -infinity, so that older
-	// relays, which never give up, still send it after a rollback.
+	// recordFailedSQL doubles the retry delay with each attempt, from one second to about an hour.
+	// It adds jitter, so that messages that a full queue has refused are not all retried together.
+	// After the last attempt, it marks the timer as unsendable by setting retry_at to -infinity.
+	// Relays of older releases, which never give up, see that value as due, and so still send the
+	// timer after a downgrade.
 	recordFailedSQL = `
 UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
     ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
@@ -134,8 +139,8 @@ FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )
 
-// resendAllSQL gives unsendable timers another attempt. A relay runs it when it starts, because it may
-// have a higher limit than the one that gave up.
+// resendAllSQL gives all unsendable timers another attempt. A relay runs it at startup, because its
+// message size limit may be higher than that of the relay that gave up.
 const resendAllSQL = `
 UPDATE ladder.outbox ` + setRetryNowSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
@@ -147,8 +152,9 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
 // that it has claimed and returns nil. That takes up to 30 seconds if the broker or the database
 // does not answer. Run survives outages of both.
 //
-// Start it when the consumers are ready, or the first messages can be parked. Wait for it to return
-// before you close its pool and publisher. As a [ladder.Task] of [ladder.Run], it keeps that order.
+// Start Run when the consumers have bound their queues, or the first messages can end up in the
+// parking queue. Wait for Run to return before you close its pool and publisher. [ladder.Run] does
+// both if you pass it this method as a [ladder.Task].
 //
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
@@ -171,7 +177,8 @@ func (r *Relay) run(ctx context.Context) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	m := &monitor{Relay: r, measuredAt: time.Now()}
-	loops.Go(func() { r.loop(running, m.report) }) // before Ping, to measure during an outage of the broker too
+	// Start the monitor before Ping, which blocks during an outage of the broker.
+	loops.Go(func() { r.loop(running, m.report) })
 	if err := r.publisher.Ping(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil // stopped by the caller
@@ -213,7 +220,7 @@ func isPermanent(err error) bool {
 	return class == "28" || class == "3D" || class == "42"
 }
 
-// A stepFunc is one round of a loop. It returns the wait before the next round.
+// A stepFunc is one iteration of Relay.loop. It returns the delay before the next iteration.
 type stepFunc func(ctx context.Context) (wait time.Duration, err error)
 
 // loop repeats a step until ctx ends. An outage makes all loops fail, but only the first failure
@@ -242,7 +249,7 @@ func (r *Relay) loop(ctx context.Context, do stepFunc) {
 	}
 }
 
-// untilNextTimer returns the time until the next timer is due, or idle if there is none.
+// untilNextTimer returns the time until the next timer is due, or timerPollInterval without one.
 func (r *Relay) untilNextTimer(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -254,7 +261,6 @@ func (r *Relay) untilNextTimer(ctx context.Context) (time.Duration, error) {
 	return time.Duration(*micros) * time.Microsecond, nil
 }
 
-// resetRetryTimes ends waits that are too long; see resetRetryTimesSQL.
 func (r *Relay) resetRetryTimes(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()

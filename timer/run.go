@@ -17,19 +17,22 @@ const (
 	headerZone      = "recurring-zone"
 )
 
-// A run is a message of a schedule. Its span reaches from from to until. next is when the following
-// run is due, in the schedule's zone.
+// A run is one message of a schedule. It covers the period [from, until), called its span. next is
+// when the following run is due, in the schedule's zone.
 type run struct{ due, from, until, next time.Time }
 
-// spanStartSQL is where the next span of the schedule r begins, or NULL if it has never run. Only
-// Repeat writes span_from, and span_for is the value of next that it holds for. After next has
-// advanced, span_from only keeps spans out of time that is covered. So programs that know neither
-// column cannot make them wrong. An infinite time, from an edit by hand, counts as NULL.
+// spanStartSQL computes where the next span of the schedule row "r" begins, or NULL if the schedule
+// has never run. A span normally begins at r.next, but changing a schedule can move r.next. So
+// Repeat saves the start in span_from, and the new r.next in span_for.
+//
+// Once a relay has advanced r.next, span_from is only a lower bound that prevents overlapping
+// spans. Relays never need to update the two columns, so older releases cannot leave them stale. An
+// infinite time, from an edit by hand, counts as NULL.
 const spanStartSQL = `nullif(nullif(CASE WHEN r.span_for = r.next THEN r.span_from ELSE greatest(r.next, r.span_from) END, 'infinity'), '-infinity')`
 
-// dueRun returns the run of a schedule that has been due since due. start is the value of
-// spanStartSQL. skipped reports that the first instants were too late. If all were, there is no run
-// to send: its due is its next.
+// dueRun returns the run to send for a schedule that fell due at the time due. start is the value
+// of spanStartSQL. skipped reports whether any missed runs were later than skipLate. If all of them
+// were, there is nothing to send, and r.due equals r.next.
 func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, now time.Time) (r run, skipped bool) {
 	next := times.Next(now)
 	r = run{due: due, from: due, until: next, next: next}
@@ -40,13 +43,14 @@ func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, 
 	if start != nil && (!skipped || start.After(r.from)) {
 		r.from = *start
 	}
-	if !r.from.Before(r.until) { // earlier runs have covered all its time
+	if !r.from.Before(r.until) { // earlier runs have covered the whole period, so the span is empty
 		r.from, r.until = r.due, r.due
 	}
 	return r, skipped
 }
 
-// manualRun returns the run that [Timers.RunNow] adds. It covers no time, which the regular runs do.
+// manualRun returns the run that [Timers.RunNow] adds. Its span is empty, because the regular runs
+// already cover that time.
 func manualRun(times cron.Schedule, now time.Time) run {
 	return run{due: now, from: now, until: now, next: times.Next(now)}
 }
@@ -96,10 +100,10 @@ func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {
 		return due, true
 	}
-	return headerTime(d, headerSpanFrom) // earlier relays begin each span at the due time
+	return headerTime(d, headerSpanFrom) // older relays omit headerDue; their spans begin at the due time
 }
 
-// headerTime returns a time of a run, in the schedule's zone.
+// headerTime parses the time in a header, and returns it in the schedule's zone.
 func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 	text, _ := d.Headers[name].(string)
 	at, err := time.Parse(time.RFC3339, text)
@@ -107,7 +111,7 @@ func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 		return time.Time{}, false
 	}
 	zoneName, _ := d.Headers[headerZone].(string)
-	if zone, err := cron.Zone(zoneName); err == nil { // otherwise the offset must do
+	if zone, err := cron.Zone(zoneName); err == nil { // for an unknown zone, keep the parsed UTC offset
 		at = at.In(zone)
 	}
 	return at, true
@@ -115,14 +119,14 @@ func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 
 // Superseded reports whether a message is a run of a schedule, and the next run is already due.
 // That happens when runs have waited in the queue, or for a retry. The newest run's [Span] does not
-// include theirs, so a handler that needs every span must not skip them.
+// include the spans of superseded runs, so a handler that needs every span must not skip any run.
 //
 // If messages wait in the queue for longer than the time between two runs, every run is superseded.
 // A handler should therefore skip a run only if it has also done the work since the run's [DueTime].
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
-// schedule has been changed, paused or ended since. A run with an empty span is never superseded:
-// one of [Timers.RunNow], or one in time that was covered before Cron or Zone changed.
+// schedule has been changed, paused or ended since. A run with an empty span, such as a run of
+// [Timers.RunNow], is never superseded.
 func Superseded(d *ladder.Delivery) bool {
 	from, until, ok := Span(d)
 	return ok && from.Before(until) && !time.Now().Before(until)

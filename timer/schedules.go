@@ -22,15 +22,17 @@ type ScheduleEntry struct {
 	// Next has the times of the next three runs. The first is in the past if that run is overdue, or
 	// waits for the end of a pause.
 	Next []time.Time `json:"next"`
-	// Error says why this program cannot read Cron or Zone, which a newer one has written. Next then
-	// has only one time.
+	// Error says why this program cannot parse a Cron or Zone that a newer release has written.
+	// Next then has only one time.
 	Error string `json:"error,omitempty"`
 }
 
-// stoppedSQL is the condition of ListOptions.Stopped. Like a search, it lets later keys end the scan.
+// stoppedSQL is the condition for ListOptions.Stopped. Keys beyond the prefix also satisfy it, so
+// that they fill the page and stop the index scan early.
 const stoppedSQL = ` AND (paused OR next < clock_timestamp() - interval '1 minute' OR NOT starts_with(key, $3::text))`
 
-// schedulesFormat works like listFormat. It limits next to times that JSON can hold.
+// schedulesFormat selects a page of Schedules, and handles the prefix as listFormat does. It clamps
+// the column "next" to times that Go can decode from JSON.
 const schedulesFormat = `
 SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
     SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused,
@@ -71,7 +73,7 @@ func (p postgres) SchedulePage(ctx context.Context, db DB, destination string, o
 	return entries, now, err
 }
 
-// setComputedFields sets Overdue, and adds the runs that follow the stored one.
+// setComputedFields sets Overdue and Error, and adds two more runs to the stored time in Next.
 func (e *ScheduleEntry) setComputedFields(now time.Time) {
 	e.Overdue = !e.Paused && now.Sub(e.Next[0]) > time.Minute
 	times, err := parseSchedule(e.Cron, e.Zone)

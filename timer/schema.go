@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// A schemaStep leads from one version of the tables to the next.
+// A schemaStep upgrades the tables by one version.
 type schemaStep struct {
 	sql    string // statements, each with its semicolon
 	alters string // the existing table that sql changes, if any: one of lockOrder
@@ -21,8 +21,8 @@ var recurringSchema string
 //go:embed spans.sql
 var spansSchema string
 
-// schemaSteps lead to the versions 1, 2 and so on. Programs of all releases share the tables, which
-// sets the rules for a change:
+// schemaSteps create version 1 of the tables, version 2, and so on. Programs of all releases share
+// the tables, so a change must follow these rules:
 //
 //   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit one.
 //   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
@@ -39,17 +39,19 @@ var schemaSteps = []schemaStep{
 	{sql: spansSchema, alters: "ladder.recurring"},
 }
 
-// spansVersion is the first version in which a changed schedule remembers its last span.
+// spansVersion is the version that adds the columns span_from and span_for, which [Span] needs
+// after a schedule has changed.
 const spansVersion = 3
 
 // lockOrder is the order in which handlers and relays use the tables.
 var lockOrder = []string{"ladder.handled", "ladder.recurring", "ladder.timers", "ladder.outbox"}
 
-// versionRelation returns the relation that exists if the tables have at least the given version. After
-// version 1, it is an empty view.
+// versionRelation returns the name of a relation that exists only if the tables have at least the
+// given version. After version 1, that relation is an empty view.
 //
-// Looking up a name needs no grant on a table and takes no lock. Unlike a row or a comment, a name
-// is also up to date in a REPEATABLE READ transaction.
+// The version is stored as a name because looking up a name needs no grant on a table and takes no
+// lock. Unlike reading a row or a comment, the lookup also sees the latest state in a REPEATABLE
+// READ transaction.
 func versionRelation(version int) string {
 	if version == 1 {
 		return "ladder.handled"
@@ -62,8 +64,8 @@ func isBelowVersionSQL(version int) string {
 	return "to_regclass('" + versionRelation(version) + "') IS NULL"
 }
 
-// recordVersionSQL returns the statement that records a version. The view depends on a table, so that it
-// cannot outlive the tables.
+// recordVersionSQL returns the statement that records a version. The view depends on a table, so
+// that it cannot outlive the tables.
 func recordVersionSQL(version int) string {
 	if version == 1 {
 		return ""
@@ -71,15 +73,15 @@ func recordVersionSQL(version int) string {
 	return "\nCREATE OR REPLACE VIEW " + versionRelation(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
 }
 
-// access is what a user can do with the table of schedules. Version 1 lacks it, and old grants do
-// not cover it.
+// access describes the database user's rights on the table of schedules. Version 1 lacks that
+// table, and grants from before the upgrade do not cover it.
 type access struct {
 	canRead   bool // the table exists, and the user may read it
-	canUpdate bool // the user may also update it
-	hasData   bool // a schedule has been stored
+	canUpdate bool // the user may both read and update the table
+	hasData   bool // the table's file is not empty, so a schedule was stored at some time
 }
 
-// accessSQL needs no grant on the table, and does not fail without it.
+// accessSQL works even if the table is missing, or the user has no grant on it.
 const accessSQL = `
 SELECT coalesce(has_table_privilege(r, 'SELECT'), false),
     coalesce(has_table_privilege(r, 'SELECT') AND has_table_privilege(r, 'UPDATE'), false), coalesce(pg_relation_size(r) > 0, false)

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// Status says whether timers and schedules flow. Its zero value means that they do.
+// Status says whether timers and schedules are being sent on time. Its zero value means that they
+// are.
 type Status struct {
-	// Overdue is how late the oldest unsent timer or run is, apart from those counted below. Up to
-	// a few seconds are normal.
+	// Overdue is how late the oldest unsent timer or run is. It ignores unsendable timers and
+	// paused schedules. Up to a few seconds are normal.
 	Overdue time.Duration `json:"overdue_ns"`
 	// Unsendable counts the timers that relays have given up on.
 	Unsendable int64 `json:"unsendable"`
@@ -23,11 +24,12 @@ type Status struct {
 type measurement struct {
 	Status
 	access
-	stoppedLateness time.Duration // how late the oldest of Unsendable and Paused is
+	stoppedLateness time.Duration // how late the oldest unsendable timer or paused schedule is
 }
 
-// Each statement returns the time, when the oldest message that should flow is due, when the oldest
-// stopped one was due, and how many are stopped. Times are seconds since 1970.
+// Both statements select the current time, the earliest due time of the active rows, the earliest
+// due time of the stopped (unsendable or paused) rows, and the number of stopped rows. Times are
+// Unix seconds.
 const (
 	timersStatusSQL = `
 SELECT extract(epoch FROM clock_timestamp())::float8,

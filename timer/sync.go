@@ -79,12 +79,13 @@ func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recu
 	return records, nil
 }
 
-// syncFormat takes the schedules as $1 and the prefix as $2. %s is upsertSchedulesFormat. Its parts:
+// syncFormat is the statement of SyncSchedules. It takes the schedules as $1 and the prefix as $2.
+// %s is upsertSchedulesFormat. Among its CTEs:
 //
-//   - turn makes calls with the same prefix wait for each other, before they lock a row. An order of
-//     row locks would not do: one call inserts the rows that another deletes.
-//   - destinations steps through the primary key, so that the number of other schedules does not
-//     matter. OFFSET 0 keeps PostgreSQL from joining the whole table instead.
+//   - "turn" takes an advisory lock on the prefix before any row is locked. Locking rows in key
+//     order would not prevent deadlocks, because one call inserts the rows that another deletes.
+//   - "destinations" jumps through the primary key index, so that the number of other schedules
+//     does not matter. OFFSET 0 keeps PostgreSQL from joining the whole table instead.
 var syncFormat = `
 WITH RECURSIVE turn AS MATERIALIZED (
     SELECT pg_advisory_xact_lock('ladder.recurring'::regclass::oid::int, hashtext($2::text))

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// Conditions for rows of the outbox. With an equality, PostgreSQL could choose the index of
-// retry_at, and read all such rows to find one key.
+// Conditions for rows of the outbox table. They avoid "retry_at = '-infinity'", because PostgreSQL
+// could then choose the index on retry_at, and read all unsendable rows to find one key.
 const (
 	// isUnsendableSQL is true if relays have given up on a timer: its retry_at is '-infinity'. If
 	// attempts is 1, no attempt can have reached the broker.
@@ -15,12 +15,14 @@ const (
 	isDeletableSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
 )
 
-// setRetryNowSQL revives an unsendable timer. An attempt that cannot have reached the broker no
-// longer counts, so that Cancel can still promise that the message never comes.
+// setRetryNowSQL makes an unsendable timer due again. If the timer had only one attempt, it never
+// reached the broker. The count then returns to 0, so that Cancel can still promise that the
+// message will not arrive.
 const setRetryNowSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
 
-// lockOutboxPrefixSQL returns the condition for the rows of the outbox with a prefix and a state. It first
-// locks them in the order of their keys.
+// lockOutboxPrefixSQL returns a condition for the outbox rows that have the destination $1 and the
+// key prefix $2, and satisfy the condition state. It first locks these rows in key order, to avoid
+// deadlocks.
 func lockOutboxPrefixSQL(state string) string {
 	rows := hasPrefixSQL("outbox") + ` AND ` + state
 	return `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + rows + ` ORDER BY key, message_id FOR UPDATE) AS locked) > 0 AND ` + rows

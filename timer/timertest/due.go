@@ -30,7 +30,6 @@ func filterByName(x *index, f timer.Filter) (rows []*row) {
 
 func (r *row) dueBefore(until time.Time) bool { return until.IsZero() || r.due.Before(until) }
 
-// filterTimers returns the timers that a filter selects.
 func (m *memory) filterTimers(f timer.Filter) []*row {
 	return slices.DeleteFunc(filterByName(&m.timers, f), func(r *row) bool {
 		return r.due.Before(f.Since) || !r.dueBefore(f.Until) || f.Unsendable && !r.unsendable

@@ -14,7 +14,7 @@ type index struct {
 
 type node struct {
 	row         *row
-	priority    uint64 // at least that of the children
+	priority    uint64 // random, and never lower than a child's priority
 	left, right *node
 }
 
@@ -74,7 +74,7 @@ func (x *index) split(n *node, r *row) (before, after *node) {
 	return before, n
 }
 
-// join reverts split.
+// join merges two trees. All rows of the first must sort before all rows of the second.
 func join(before, after *node) *node {
 	switch {
 	case before == nil:

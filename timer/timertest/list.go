@@ -65,8 +65,8 @@ func page(x *index, destination string, o timer.ListOptions) iter.Seq[*row] {
 	}
 }
 
-// containsFold reports whether a key contains a text in any letter case. As with PostgreSQL, a text in
-// ASCII matches only ASCII.
+// containsFold reports whether key contains text in any letter case. As in the PostgreSQL store, an
+// ASCII text matches only ASCII characters: "k" does not match the Kelvin sign.
 func containsFold(key, text string) bool {
 	ascii := utf8.RuneCountInString(text) == len(text)
 	fold := func(r rune) rune {
@@ -117,7 +117,7 @@ func (m *memory) ReadStatus(ctx context.Context, _ timer.DB) (timer.Status, erro
 	})
 }
 
-// nextDestination returns the first row after those of a destination, or nil.
+// nextDestination returns the first row of the next destination in the index, or nil.
 func nextDestination(x *index, destination string) *row {
 	for r := range x.from(&row{destination: destination + "\x00"}) {
 		return r

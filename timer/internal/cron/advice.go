@@ -8,17 +8,18 @@ import (
 	"strings"
 )
 
-// People do what a refusal says. So an error names the cause, and gives advice only if following it
-// keeps what the expression was meant to do.
+// Users follow the advice in an error message. So the errors in this file name the cause, and
+// suggest a fix only if the fix preserves the intended schedule.
 
 var (
 	invalidCharPattern = regexp.MustCompile(`[^0-9A-Za-z*?#,/()~-]`)
 	randomValuePattern = regexp.MustCompile(`(?i)^[HR](\(.*\))?$|~`)
-	// lastDayPattern matches other spellings of L, such as -1, last, 29-L and L5.
+	// lastDayPattern matches unsupported spellings of L (the last day): -1, last, 29-L, L5 and so
+	// on.
 	lastDayPattern = regexp.MustCompile(`(?i)^-\d|^L(AST|\d*)$|-L$`)
 )
 
-// valueError says why text is no value or range of the field.
+// valueError explains why text is not a valid value or range for the field.
 func (f field) valueError(text string) error {
 	first, last, _ := strings.Cut(text, "-")
 	_, isWeekday := weekdayField.parseName(first)
@@ -49,7 +50,7 @@ func (f field) valueError(text string) error {
 	return fmt.Errorf("must be from %d to %d", f.min, f.max)
 }
 
-// stepError says why text is no step of the field.
+// stepError explains why text is not a valid step, such as the 5 in */5, for the field.
 func (f field) stepError(text string) error {
 	rule := fmt.Sprintf("step must be from 1 to %d", f.cycle)
 	step, tooLong := parseNumber(text, f.cycle+1, math.MaxUint16)

@@ -1,7 +1,7 @@
 // Package cron parses cron expressions and intervals, and finds their instants in a time zone.
 //
 // It exists because robfig, gronx, cronexpr and go-cron each lost or repeated a run when clocks
-// changed. Seeded tests compare it with a clock that is read each minute.
+// changed. Randomized tests compare it with a simple model that checks the clock every minute.
 package cron
 
 import (
@@ -14,9 +14,10 @@ const secondsPerDay = 24 * 60 * 60
 
 // A Schedule is a fixed set of instants. It is safe for concurrent use.
 //
-// A time that the clocks skip runs later by as much: 02:30 runs at 03:30. A time that occurs twice
-// runs the first time. Schedules for all 24 hours follow real time instead: they run whenever the
-// clocks show a matching time. So do intervals in hours, minutes and seconds.
+// When clocks go forward, a skipped time runs later by the size of the jump: 02:30 runs at 03:30.
+// When clocks go back, a repeated time runs only the first time. A schedule that allows all 24
+// hours runs whenever the clock shows a matching time, even in a repeated hour. Intervals in hours,
+// minutes and seconds measure elapsed time, and ignore clock changes.
 type Schedule struct {
 	seconds, minutes, hours, months bitSet
 
@@ -24,7 +25,7 @@ type Schedule struct {
 	weekdays  weekdays
 	eitherDay bool // a date needs its day or its weekday to match, not both
 
-	interval interval // of an interval, which has none of the fields above
+	interval interval // set for "@every", which uses none of the fields above
 	zone     *time.Location
 }
 
@@ -35,7 +36,8 @@ const allHours bitSet = 1<<24 - 1
 
 func (s bitSet) has(value int) bool { return s>>value&1 == 1 }
 
-// nextMember returns the least member that is at least value, or limit if there is none below limit.
+// nextMember returns the least member that is at least value, or limit if there is none below
+// limit.
 func (s bitSet) nextMember(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
@@ -54,7 +56,8 @@ func (s Schedule) Next(after time.Time) time.Time {
 		if at <= from+secondsPerDay {
 			return time.Unix(at, 0).In(s.zone)
 		}
-		// Later clock changes move the instant, but by less than two days.
+		// An estimate so far ahead can miss a clock change, but is wrong by less than two days.
+		// Estimate again from closer by.
 		from = max(from+secondsPerDay, at-2*secondsPerDay)
 	}
 }
@@ -62,7 +65,8 @@ func (s Schedule) Next(after time.Time) time.Time {
 // estimateNext returns the first instant at or after from, both in Unix seconds. It ignores clock
 // changes that are more than a day away. No zone changes twice in two days, or by more than a day.
 //
-// It compares offsets because Time.ZoneBounds is unreliable where a zone's rule replaces its table.
+// It finds a change by comparing UTC offsets, because Time.ZoneBounds is unreliable where a zone's
+// list of transitions ends and its recurring rule takes over.
 func (s Schedule) estimateNext(from int64) int64 {
 	begin := from - secondsPerDay
 	before, after := s.offset(begin), s.offset(from+secondsPerDay)
@@ -91,8 +95,8 @@ func (s Schedule) offset(at int64) int64 {
 	return int64(offset)
 }
 
-// nextAtOffset returns the first Unix time at or after from that matches on a clock with a fixed offset.
-// The loop ends because Parse refuses expressions that never match.
+// nextAtOffset returns the first Unix time at or after from that matches on a clock with a fixed
+// offset. The loop ends because Parse refuses expressions that never match.
 func (s Schedule) nextAtOffset(from, offset int64) int64 {
 	if s.interval.isWallClock {
 		return s.interval.atOrAfter(from+offset) - offset

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// A date has what decides whether a day matches, apart from the month.
+// A date describes a day within its month, for matching the day-of-month and weekday fields.
 type date struct {
 	day, weekday int
-	lastDay      int // the last day of its month
+	lastDay      int // the number of days in the month
 }
 
 func monthLength(year int, month time.Month) int {
@@ -24,8 +24,8 @@ func (s Schedule) matchesDate(d date) bool {
 	return s.days.match(d) && s.weekdays.match(d)
 }
 
-// matchesAnyDate reports whether any date matches. Within 40 years, each month begins on each weekday, in
-// a leap year and in another one.
+// matchesAnyDate reports whether the schedule ever runs. It tries each month with each starting
+// weekday, in a leap year and in a common year. All these combinations occur within 40 years.
 func (s Schedule) matchesAnyDate() bool {
 	for month := time.January; month <= time.December; month++ {
 		if s.months.has(int(month)) && (s.matchesAnyDay(monthLength(2000, month)) || s.matchesAnyDay(monthLength(2001, month))) {
@@ -53,10 +53,12 @@ func (s daySet) has(day, last int) bool {
 	return 1 <= day && day <= last && (s.fromStart.has(day) || s.fromEnd.has(last-day))
 }
 
-// days is the field for the day of month.
+// days is the parsed day-of-month field.
 type days struct {
 	daySet
-	nearestWorkday daySet // the items with W, which mean the nearest day from Monday to Friday in the same month
+	// nearestWorkday has items such as 15W: the nearest day from Monday to Friday in the same
+	// month.
+	nearestWorkday daySet
 }
 
 func (s days) match(d date) bool {
@@ -73,7 +75,8 @@ func (s days) match(d date) bool {
 	}
 }
 
-// add adds an item, which can also be L, L-2, 15W, LW or L-2W.
+// add parses and adds a list item. Besides values and ranges, it accepts L (the last day), L-2,
+// 15W, LW and L-2W.
 func (s *days) add(item string) error {
 	text, near := strings.CutSuffix(strings.ToUpper(item), "W")
 	into := &s.daySet
@@ -102,20 +105,21 @@ func (s *days) add(item string) error {
 	return nil
 }
 
-// weekdays is the field for the weekday. It has seven bits, from Sunday on, for the first such day
-// in a month, seven for the second, and so on to the fifth. Seven more are for the last.
+// weekdays is the parsed weekday field. Bit 7*n+d stands for weekday d, where Sunday is 0. An n
+// from 0 to 4 means the first to fifth such weekday of a month, and lastWeek means the last.
 type weekdays bitSet
 
 const (
 	lastWeek = 5
-	allWeeks = 1 | 1<<7 | 1<<14 | 1<<21 | 1<<28 // each Sunday
+	allWeeks = 1 | 1<<7 | 1<<14 | 1<<21 | 1<<28 // the bits of all Sundays; shift left for other days
 )
 
 func (s weekdays) match(d date) bool {
 	return bitSet(s).has((d.day-1)/7*7+d.weekday) || d.day+7 > d.lastDay && bitSet(s).has(lastWeek*7+d.weekday)
 }
 
-// adder returns a function that adds an item, which can also be FRIL or MON#2. In f, Sunday is min.
+// adder returns a function that parses and adds a list item. Besides values and ranges, it accepts
+// FRIL (the last Friday) and MON#2 (the second Monday). f.min is the number for Sunday.
 func (s *weekdays) adder(f field) func(item string) error {
 	return func(item string) error {
 		name, ordinal, nth := strings.Cut(item, "#")
@@ -143,7 +147,7 @@ func (s *weekdays) adder(f field) func(item string) error {
 	}
 }
 
-// String returns a list with names, which means the same in all programs.
+// String lists the weekdays by name, because names mean the same in all cron dialects.
 func (s weekdays) String() string {
 	var items []string
 	for i := range 7 {

@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// The weekdays of other programs. Spring's week runs from Monday to Sunday. In Quartz and AWS,
-// Sunday is 1.
+// The weekday field in other cron dialects. Spring's week runs from Monday to Sunday. In Quartz and
+// AWS, Sunday is 1.
 var (
 	springWeekdays = field{max: 7, starMin: 1, starMax: 7, cycle: 7, names: weekdayField.names}
 	quartzWeekdays = field{min: 1, max: 7, starMin: 1, starMax: 7, cycle: 7, names: weekdayField.names}
 )
 
-// checkAmbiguity refuses the valid fields of s if well-known programs read them in different ways.
-// It refuses nothing that is valid in crontab(5), which decides for those.
+// checkAmbiguity rejects a valid expression if well-known cron dialects disagree on its meaning. An
+// expression that is valid in crontab(5) always passes, and has crontab's meaning. prefixed says
+// whether the expression began with a zone, such as CRON_TZ=UTC.
 func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
 	differs := func(f field, theirs, ours string) error {
@@ -25,7 +26,7 @@ func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 		}
 		return invalidError(weekdayField.name, weekday, fmt.Errorf("means %v in %s, but %v in %s; write the names that you mean", other, theirs, s.weekdays, ours))
 	}
-	if day == "?" { // Quartz and AWS need it beside a weekday
+	if day == "?" { // typical of Quartz and AWS, which require "?" as the day if a weekday is given
 		if err := differs(quartzWeekdays, "Quartz and AWS, where Sunday is 1", "robfig/cron"); err != nil {
 			return err
 		}
@@ -50,7 +51,7 @@ func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 	both := "Spring"
 	switch {
 	case seconds || strings.ContainsAny(day, "LlWw") || strings.ContainsAny(weekday, "#Ll"):
-	case prefixed && !s.eitherDay: // the prefix is robfig/cron's
+	case prefixed && !s.eitherDay: // a zone prefix suggests an expression for robfig/cron
 		both = "crontab"
 	default:
 		return nil
@@ -66,7 +67,7 @@ var (
 
 func isRestricted(word string) bool { return word != "*" && word != "?" && word != "*/1" }
 
-// checkTrailingZone returns an error if a zone follows the times, as it does in some programs.
+// checkTrailingZone returns an error if the expression ends in a time zone, as some dialects allow.
 func checkTrailingZone(words []string) error {
 	if len(words) < 2 {
 		return nil
@@ -79,8 +80,8 @@ func checkTrailingZone(words []string) error {
 
 var yearPattern = regexp.MustCompile(`^[\d*,/-]*\d{4}[\d*,/-]*$`)
 
-// withDialectHint explains err, which refuses the words, if the last words may be something that
-// other programs have there.
+// withDialectHint improves the parse error err if the expression seems to end in a field of another
+// cron dialect: a year, a second or a command.
 func withDialectHint(words []string, err error) error {
 	if len(words) < 6 {
 		return err

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// A field describes one word of an expression.
+// A field describes one position of a cron expression, such as the minute.
 type field struct {
 	name             string
 	min, max         int
-	starMin, starMax int      // * reaches from star to end, and so does a step after a single value
+	starMin, starMax int      // the range of "*"; an item such as "5/2" also ends at starMax
 	cycle            int      // the number of distinct values
-	names            []string // of the values, from min on
+	names            []string // the names of the values, starting at min
 	period           string   // the period in which the values repeat
-	unit             string   // of an interval that has the length of one value
+	unit             string   // the "@every" unit to suggest if a step is too large
 }
 
 var (
@@ -74,7 +74,8 @@ func (f field) parseItem(item string) (bitSet, error) {
 	return values, nil
 }
 
-// parseRange returns a high beyond f.max for a range that wraps around, such as the hours 22-6.
+// parseRange parses "*", "5" or "1-5". If the range wraps around, high is in the next cycle: the
+// hours 22-6 give 22 and 30.
 func (f field) parseRange(text string) (low, high int, err error) {
 	if text == "*" {
 		return f.starMin, f.starMax, nil

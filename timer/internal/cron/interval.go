@@ -13,16 +13,16 @@ const (
 	maxIntervalSeconds = maxWeeks * 7 * secondsPerDay
 )
 
-// defaultOrigin is on the grid of each interval that names no first run, read on the clock of its zone. It
-// is a Sunday, so that "@every 1w" is "@weekly". Stored schedules depend on it: never change it.
+// defaultOrigin is the wall-clock time from which an interval without "from" is counted. It is a
+// Sunday, so that "@every 1w" equals "@weekly". Stored schedules depend on it: never change it.
 var defaultOrigin = time.Date(2023, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// A interval has the instants of an interval, in seconds since 1970. They depend on the expression and
-// the zone alone, so nothing that happens later can shift them.
+// An interval is a parsed "@every" expression. Its instants are first + n*step, in seconds since
+// 1970. They depend only on the expression and the zone, so they never drift.
 type interval struct {
 	first, step int64
-	hasStart    bool // there is no instant before first
-	isWallClock bool // the instants are readings of the zone's clock, not Unix times
+	hasStart    bool // the expression has "from", so no instant precedes first
+	isWallClock bool // the instants are local wall-clock times, not Unix times
 }
 
 // atOrAfter returns the first instant at or after at.
@@ -48,7 +48,9 @@ func parseInterval(words []string, zone *time.Location) (g interval, err error) 
 		}
 	}
 	g.first = first.Unix()
-	if !g.isWallClock { // the first run of a daily interval is the Unix time of that reading
+	// Convert first from wall-clock time to Unix time. A daily schedule that starts there does that
+	// with the usual rules for skipped and repeated times.
+	if !g.isWallClock {
 		daily := Schedule{interval: interval{first: g.first, step: secondsPerDay, hasStart: true, isWallClock: true}, zone: zone}
 		g.first = daily.Next(first.AddDate(0, 0, -2)).Unix()
 	}
@@ -93,7 +95,7 @@ func parseLength(word string) (seconds int64, calendar bool, err error) {
 	return int64(length / time.Second), parts != nil, nil
 }
 
-// parseFirstRun returns the reading of the clock at an interval's first run, as a time in UTC.
+// parseFirstRun parses the wall-clock time after "from", and returns it as if it were in UTC.
 func parseFirstRun(text string) (time.Time, error) {
 	spaced := strings.Replace(strings.ToUpper(text), "T", " ", 1)
 	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime} {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	maxExpressionBytes = 1000 // bytes
-	maxQuoted          = 80   // characters of a value in an error
+	maxExpressionBytes = 1000
+	maxQuoted          = 80 // errors quote at most this many characters of a value
 )
 
 var shorthands = map[string]string{
@@ -136,7 +136,7 @@ func parseFields(words []string) (s Schedule, err error) {
 	switch {
 	case s.matchesAnyDate():
 		return s, nil
-	case s.days.fromStart.has(1): // which each month has
+	case s.days.fromStart.has(1): // every month has a day 1, so the weekday must be the cause
 		return s, invalidError(weekdayField.name, weekday, fmt.Errorf("never falls on day %s", quote(day)))
 	}
 	return s, invalidError(dayField.name, day, fmt.Errorf("never occurs in month %s; the last day of a month is L", quote(month)))

@@ -10,18 +10,19 @@ import (
 	_ "time/tzdata" // for machines without a zone database
 )
 
-// zoneCache maps names to locations. Each zone has one accepted spelling, so the zone database bounds
-// the size: about 600 entries.
+// zoneCache maps names to locations. Each zone has one accepted spelling, so the zone database
+// bounds the size: about 600 entries.
 var zoneCache sync.Map
 
 var (
 	zoneNamePattern = regexp.MustCompile(`^[\w+-]{1,32}(/[\w+-]{1,32}){0,2}$`)
 	zoneWordPattern = regexp.MustCompile(`[A-Za-z]+`)
 
-	// localNames begin names that exist on some machines only, or differ between machines.
+	// localNames are the first path elements of zone names that are missing or different on some
+	// machines.
 	localNames = strings.Fields("Local Localtime Posix Posixrules Right Systemv Factory")
 
-	// irregularWords are the words in zone names that are not a capital and then small letters.
+	// irregularWords are the words in zone names that are not capitalized like "Berlin".
 	irregularWords = strings.Fields(`
 		ACT CDT CET CHAT CST EDT EET EST GB GMT HST IN LHI MDT MET MST NSW NZ PDT PRC PST ROC ROK
 		SU UCT US UTC WET BajaNorte BajaSur ComodRivadavia DeNoronha DumontDUrville EasterIsland
