@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -127,4 +128,100 @@ func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, d
 	err := p.queryRow(ctx, db, statement, destination, key).Scan(&inOutbox)
 	c.TooLate += inOutbox
 	return c, err
+}
+
+// Changes is the result of [Timers.CancelAll] and [Timers.MoveAll].
+type Changes struct {
+	// Changed counts the timers that were cancelled or moved.
+	Changed int `json:"changed"`
+	// TooLate counts the timers that are being sent, and may have been delivered already. Timers
+	// that were sent before are not counted.
+	TooLate int `json:"too_late"`
+}
+
+// hasPrefixSQL returns the condition that a row has the destination $1 and a key with the prefix
+// $2. To limit the index scan, it looks up an upper bound: the first key beyond the prefix, or else
+// the destination's last key. A constant bound would need the highest character, which depends on
+// the database's encoding.
+func hasPrefixSQL(table string) string { return hasPrefixInSQL(table, "$1::text") }
+
+// hasPrefixInSQL is hasPrefixSQL with another expression for the destination.
+func hasPrefixInSQL(table, destination string) string {
+	return fmt.Sprintf(`destination = %[2]s AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
+    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
+    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s ORDER BY key DESC LIMIT 1))`, table, destination)
+}
+
+// DELETE and UPDATE lock rows in any order, which can deadlock. So lockPrefixSQL first locks the
+// rows in key order, and the DELETE or UPDATE then selects them by prefix again. It cannot reuse a
+// list of the locked rows: a list of ctids would miss rows that were updated concurrently, and an
+// array of keys would be searched once for each such row.
+var (
+	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + ` ORDER BY key FOR UPDATE) AS locked`
+
+	cancelAllSQL = `
+WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL("timers") + ` RETURNING true),
+dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
+
+	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. It
+	// also selects that delay. All three values are microseconds. No timer moves to before the year
+	// 2000.
+	moveAllSQL = `
+WITH longest AS (
+    SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
+), moved AS (
+    UPDATE ladder.timers SET due = greatest(due + $3::bigint * interval '1 microsecond', '2000-01-01Z')
+    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefixSQL("timers") + ` RETURNING true
+)
+SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
+
+	countOutboxPrefixSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefixSQL("outbox")
+	countSQL             = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + `) + (` + countOutboxPrefixSQL + `)`
+)
+
+// CancelAll is [Timers.Cancel] for all timers whose keys begin with prefix. It deletes all of them
+// or none. The prefix is literal text, so end it with a separator: "order:4" also selects
+// "order:42". For an empty prefix, the error wraps [ErrInvalidKey].
+//
+// An unsendable timer is deleted too. It counts as TooLate if an earlier attempt may have delivered
+// the message.
+func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
+	if err := checkSelection(destination, prefix); err != nil {
+		return Changes{}, err
+	}
+	return t.store.DeletePrefix(ctx, db, destination, prefix)
+}
+
+func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
+	return p.execChange(ctx, db, cancelAllSQL, countOutboxPrefixSQL, destination, prefix)
+}
+
+// MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves
+// them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
+// count as TooLate.
+//
+// If a timer would pass the Horizon, none moves, and the error wraps [ladder.ErrDelayTooLong].
+// After an error from the database, the timers may have moved, and a retry would move them again.
+// Use a transaction to rule that out.
+func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string, by time.Duration) (Changes, error) {
+	if err := checkSelection(destination, prefix); err != nil {
+		return Changes{}, err
+	}
+	horizon := t.config.Horizon.Microseconds()
+	c, longest, err := t.store.MovePrefix(ctx, db, destination, prefix, ceilMicros(by), horizon)
+	if longest > horizon {
+		delay := time.Duration(min(longest, math.MaxInt64/int64(time.Microsecond))) * time.Microsecond
+		return Changes{}, &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
+	}
+	return c, err
+}
+
+func (p postgres) MovePrefix(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error) {
+	if err := p.queryRow(ctx, db, moveAllSQL, destination, prefix, by, horizon).Scan(&c.Changed, &longest); err != nil {
+		return Changes{}, 0, err
+	}
+	if longest <= horizon {
+		c, err = p.addTooLate(ctx, db, c, countOutboxPrefixSQL, destination, prefix)
+	}
+	return c, longest, err
 }

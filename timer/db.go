@@ -3,9 +3,11 @@ package timer
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -140,4 +142,28 @@ func sqlState(err error) string {
 		return fields.Field('C')
 	}
 	return ""
+}
+
+// withSizeComment appends an SQL comment with the number of digits of n, so that small and large
+// batches get separate cached plans. A plan that was cached while the table was tiny would read the
+// whole table for each timer of a large import.
+func withSizeComment(statement string, n int) string {
+	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
+}
+
+// jsonUnescaper replaces \u2028 and \u2029, the only non-ASCII escapes that json.Marshal writes,
+// with their characters. A database with the encoding SQL_ASCII rejects such escapes.
+var jsonUnescaper = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
+
+// queryJSON runs a statement whose parameter and result are JSON.
+func (t *Timers) queryJSON(ctx context.Context, db DB, statement string, parameter, result any) error {
+	encoded, err := json.Marshal(parameter)
+	if err != nil {
+		return err
+	}
+	var answer []byte
+	if err := t.queryRow(ctx, db, statement, jsonUnescaper.Replace(string(encoded))).Scan(&answer); err != nil {
+		return err
+	}
+	return json.Unmarshal(answer, result)
 }

@@ -481,3 +481,22 @@ func TestSuperseded(t *testing.T) {
 	require.True(t, ok)
 	require.Equal(t, 8, from.Hour(), "an unknown zone leaves the offset")
 }
+
+func TestNextRunsRefuses(t *testing.T) {
+	t.Parallel()
+	_, err := timer.Recurring{Cron: "0 9 ? * 2-6"}.NextRuns(time.Now(), 1)
+	require.ErrorIs(t, err, timer.ErrInvalidSchedule)
+	for _, n := range []int{0, 10_001} {
+		_, err = timer.Recurring{Cron: "@daily"}.NextRuns(time.Now(), n)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+	}
+}
+
+func TestAPrefixSetsTheZoneOfASchedule(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	s.repeat(timer.Recurring{Key: "a", Cron: "CRON_TZ=Asia/Tokyo 0 9 * * *"})
+	stored := s.schedules(timer.ListOptions{})[0]
+	require.Equal(t, "Asia/Tokyo", stored.Zone)
+	require.Equal(t, "2021-06-02T09:00:00+09:00", stored.Next[0].Format(time.RFC3339))
+}

@@ -1,12 +1,16 @@
 package timer_test
 
 import (
+	"context"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -121,4 +125,103 @@ func TestResendKeepsTheMessageID(t *testing.T) {
 	inbox := newMailbox(t, url)
 	s.relay(newPublisher(t, url), timer.RelayConfig{})
 	require.Equal(t, scheduled.MessageID, inbox.wait(t, 1)[0].MessageId)
+}
+
+func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
+	t.Parallel()
+	s, url := newSite(t), brokertest.VHost(t)
+	inbox := newMailbox(t, url)
+	strict, err := ladder.NewPublisher(newLadder(t), ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}, MaxMessageBytes: 5})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, strict.Close(context.Background())) }()
+	logged := make(brokertest.Log, 100)
+	relay, err := s.timers.NewRelay(s.pool, strict, timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- relay.Run(ctx) }()
+	s.schedule(timer.Timer{Destination: "mail"})
+	inbox.wait(t, 1)
+
+	ids := map[string]string{}
+	for _, key := range []string{"cancelled", "corrected", "raised"} {
+		ids[key] = s.schedule(timer.Timer{Destination: "mail", Key: key, At: time.Now().Add(-time.Hour), Body: []byte("too large")}).MessageID
+	}
+	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, testwait.Limit, 10*time.Millisecond)
+	require.Contains(t, logged.WaitFor(t, "unsendable"), "level=ERROR")
+	observer := s.measured()
+	require.EqualValues(t, 3, observer.unsendable.Load())
+	require.Less(t, observer.lastOverdue(), 30*time.Minute)
+	plain := newWatcher()
+	s.relay(newPublisher(t, "amqp://127.0.0.1:1"), timer.RelayConfig{Observer: plain})
+	require.Eventually(t, func() bool { return plain.lastOverdue() > 59*time.Minute }, testwait.Limit, 10*time.Millisecond, "nothing else tells this observer")
+
+	n, err := s.timers.Resend(t.Context(), s.pool, "mail", "")
+	require.NoError(t, err)
+	require.Equal(t, 3, n)
+	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, testwait.Limit, 10*time.Millisecond)
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "cancelled"), "neither attempt has reached the broker")
+	corrected := s.schedule(timer.Timer{Destination: "mail", Key: "corrected", Body: []byte("small")})
+	require.Equal(t, corrected.MessageID, inbox.wait(t, 2)[1].MessageId)
+	stop()
+	require.NoError(t, <-done)
+	left := unsendable()
+	require.Len(t, left, 1)
+	require.Equal(t, 1, left[0].Attempts)
+	require.Contains(t, left[0].Error, "MaxMessageBytes is 5")
+
+	s.relay(newPublisher(t, url), timer.RelayConfig{}) // a deployment with a higher limit
+	s.expect(inbox, map[string]fate{ids["raised"]: delivered, ids["cancelled"]: undelivered, ids["corrected"]: undelivered}, nil)
+}
+
+func TestOnlyPermanentErrorsEndTheAttempts(t *testing.T) {
+	t.Parallel()
+	const never = 1<<31 - 1
+	for want, errs := range map[int32][]*ladder.PublishError{
+		1:     {{Err: ladder.ErrMessageTooLarge}, {Err: ladder.ErrInvalidMessage}, {Err: ladder.ErrInvalidDestination}},
+		13:    {{Err: ladder.ErrInvalidMessage, MaybeSent: true}},
+		never: {{Err: ladder.ErrAccessRefused}, {Err: ladder.ErrNacked}, {Err: ladder.ErrNotConnected}, {Err: ladder.ErrUnroutable}},
+	} {
+		for _, err := range errs {
+			require.Equal(t, want, timer.LastAttempt(err), err)
+		}
+	}
+}
+
+func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	for _, key := range []string{"headers", "healthy", "never", "past"} {
+		s.repeat(timer.Recurring{Key: key, Cron: "0 8 * * *"})
+	}
+	s.run(`UPDATE ladder.recurring SET headers = '{"n": 1}' WHERE key = 'headers';
+		UPDATE ladder.recurring SET next = 'infinity' WHERE key = 'never'; UPDATE ladder.recurring SET next = '-infinity' WHERE key = 'past'`)
+	s.setClock("2021-06-01T08:00Z")
+	require.Equal(t, "healthy", string(s.start(timer.RelayConfig{}).wait(t, 1)[0].Body))
+	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
+	require.Eventually(t, func() bool { return len(unsendable()) == 1 }, testwait.Limit, 10*time.Millisecond)
+	require.Contains(t, unsendable()[0].Error, "headers")
+	require.Len(t, s.schedules(timer.ListOptions{}), 4)
+	require.Equal(t, "past", s.schedules(timer.ListOptions{Stopped: true})[0].Key)
+	require.Greater(t, s.measured().lastOverdue(), time.Hour)
+}
+
+// Each refused run takes ten seconds. Without a limit for each destination, they would take all
+// slots of the dispatcher.
+func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
+	t.Parallel()
+	s, url := newClockSite(t, "2021-06-01T07:00Z"), brokertest.VHost(t)
+	inbox, publisher := newMailbox(t, url), newPublisher(t, url)
+	ch := bindFullQueue(t, url)
+	s.run(`INSERT INTO ladder.recurring (destination, key, cron, zone, skip_late, next, content_type, headers, body)
+		SELECT 'full', i::text, '@daily', 'UTC', '0', now(), '', '{}', '' FROM generate_series(1, 20000) AS i`)
+	s.repeat(timer.Recurring{Key: "healthy", Cron: "0 8 * * *"})
+	s.setClock("2021-06-01T08:00Z")
+	s.relay(publisher, timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
+	inbox.wait(t, 1)
+	require.Less(t, s.count("outbox"), 10_000, "the healthy run has waited for the refused ones")
+	_, err := ch.QueueDelete("full", false, false, false) // so that the relay ends soon
+	require.NoError(t, err)
 }
