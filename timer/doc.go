@@ -1,22 +1,22 @@
-// Package timer keeps messages in PostgreSQL until they are due. Until then they can be cancelled,
-// moved and listed, and they commit together with your data. A [Relay] publishes them with ladder.
+// Package timer keeps messages in PostgreSQL until they are due, and then publishes them to
+// RabbitMQ. Until then they can be cancelled, moved and listed, and they commit together with your
+// data.
 //
-//	timers, err := timer.New(timer.Config{})
-//	err = timers.Migrate(ctx, pool)
-//	_, err = timers.Schedule(ctx, tx, timer.Timer{
-//		Destination: "reminders", Key: "trial-ending:42", Delay: 72 * time.Hour, Body: body})
-//	verdict, err := timers.Cancel(ctx, tx, "reminders", "trial-ending:42")
+// Most programs need only these names:
+//
+//   - [New] returns the [Timers], and [Timers.Migrate] creates their tables.
+//   - [Timers.Schedule] stores a [Timer], through a pool or in your transaction.
+//   - [Timers.Cancel] and [Timers.Move] change a timer by its key.
+//   - [Timers.Repeat] stores a [Recurring] schedule, with a cron expression and a time zone.
+//   - [Timers.NewRelay] returns a [Relay], which publishes the due messages. Nothing is sent unless
+//     a program calls [Relay.Run].
 //
 // A timer without a delay is a transactional outbox: the message is published if and only if the
 // transaction commits.
 //
-// [Timers.Repeat] sends a message again and again, by a cron expression in a time zone:
-//
-//	_, err = timers.Repeat(ctx, tx, timer.Recurring{
-//		Destination: "digest", Key: "customer-42", Cron: "30 8 * * MON", Zone: "Europe/Berlin"})
-//
 // By the database's clock, a timer is never sent early. It is sent at least once, always with the
 // same MessageId. Use [Timers.FirstTime] to apply its effect exactly once.
 //
-// Package timertest has Timers for tests, on a virtual clock and without servers.
+// Package [github.com/rabbitladder/ladder/timer/timertest] has Timers for tests, on a virtual clock
+// and without servers.
 package timer
