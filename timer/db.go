@@ -155,15 +155,12 @@ func withSizeComment(statement string, n int) string {
 // with their characters. A database with the encoding SQL_ASCII rejects such escapes.
 var jsonUnescaper = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
 
-// queryJSON runs a statement whose parameter and result are JSON.
-func (t *Timers) queryJSON(ctx context.Context, db DB, statement string, parameter, result any) error {
-	encoded, err := json.Marshal(parameter)
-	if err != nil {
-		return err
+// scanJSON decodes a row whose only column is JSON text.
+func scanJSON[T any](row pgx.Row) (result T, err error) {
+	var text []byte
+	if err := row.Scan(&text); err != nil {
+		return result, err
 	}
-	var answer []byte
-	if err := t.queryRow(ctx, db, statement, jsonUnescaper.Replace(string(encoded))).Scan(&answer); err != nil {
-		return err
-	}
-	return json.Unmarshal(answer, result)
+	err = json.Unmarshal(text, &result)
+	return result, err
 }

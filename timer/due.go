@@ -3,7 +3,6 @@ package timer
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -148,9 +147,9 @@ func (t *Timers) ListDue(ctx context.Context, db DB, filter Filter, options DueO
 	return t.store.DuePage(ctx, db, filter, options)
 }
 
-func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options DueOptions) (entries []DueEntry, err error) {
+func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options DueOptions) ([]DueEntry, error) {
 	var args queryArgs
-	var later, content, page string
+	var later, content string
 	timers, outbox := filter.conditions(&args)
 	if e := options.After; !e.Due.IsZero() {
 		later = fmt.Sprintf(` AND due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > (%s, %s, %s))`,
@@ -160,11 +159,7 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
 	statement := fmt.Sprintf(listDueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
-	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
-		return nil, err
-	}
-	err = json.Unmarshal([]byte(page), &entries)
-	return entries, err
+	return scanJSON[[]DueEntry](p.queryRow(ctx, db, statement, args...))
 }
 
 // countDueFormat counts timers by period. Its format arguments are the conditions for the two
@@ -190,7 +185,7 @@ func (t *Timers) CountDue(ctx context.Context, db DB, filter Filter, splits ...t
 func (p postgres) DueCounts(ctx context.Context, db DB, filter Filter, splits []time.Time) ([]int, error) {
 	var args queryArgs
 	timers, outbox := filter.conditions(&args)
-	period, answer := "0", ""
+	period := "0"
 	if len(splits) > 0 {
 		texts := make([]string, len(splits)) // not all drivers take arrays
 		for i, at := range splits {
@@ -199,11 +194,8 @@ func (p postgres) DueCounts(ctx context.Context, db DB, filter Filter, splits []
 		// The subquery makes PostgreSQL parse the array once instead of once for each row.
 		period = `width_bucket(due, (SELECT ` + args.add("{"+strings.Join(texts, ",")+"}", "text") + `::timestamptz[]))`
 	}
-	if err := p.queryRow(ctx, db, fmt.Sprintf(countDueFormat, timers, outbox, period), args...).Scan(&answer); err != nil {
-		return nil, err
-	}
-	var byPeriod map[int]int
-	if err := json.Unmarshal([]byte(answer), &byPeriod); err != nil {
+	byPeriod, err := scanJSON[map[int]int](p.queryRow(ctx, db, fmt.Sprintf(countDueFormat, timers, outbox, period), args...))
+	if err != nil {
 		return nil, err
 	}
 	counts := make([]int, len(splits)+1)

@@ -145,14 +145,8 @@ func (t *Timers) List(ctx context.Context, db DB, destination string, options Li
 }
 
 func (p postgres) TimerPage(ctx context.Context, db DB, destination string, options ListOptions) ([]Entry, error) {
-	var page string
 	statement, args := options.query(destination)
-	if err := p.queryRow(ctx, db, statement, args...).Scan(&page); err != nil {
-		return nil, err
-	}
-	var entries []Entry
-	err := json.Unmarshal([]byte(page), &entries)
-	return entries, err
+	return scanJSON[[]Entry](p.queryRow(ctx, db, statement, args...))
 }
 
 // Count returns the number of timers whose keys begin with prefix, which may be empty. It includes
@@ -276,11 +270,5 @@ func (p postgres) UsedDestinations(ctx context.Context, db DB) ([]string, error)
 	if access.canRead {
 		next = append(next, fmt.Sprintf(nextDestinationFormat, "recurring"))
 	}
-	var page string
-	if err := p.queryRow(ctx, db, fmt.Sprintf(destinationsFormat, strings.Join(next, ", "))).Scan(&page); err != nil {
-		return nil, err
-	}
-	var destinations []string
-	err = json.Unmarshal([]byte(page), &destinations)
-	return destinations, err
+	return scanJSON[[]string](p.queryRow(ctx, db, fmt.Sprintf(destinationsFormat, strings.Join(next, ", "))))
 }

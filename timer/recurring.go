@@ -403,10 +403,5 @@ func (p postgres) ReplaceSchedules(ctx context.Context, db DB, prefix string, sc
 	if err != nil {
 		return synced, err
 	}
-	var answer []byte
-	if err := p.queryRow(ctx, db, withSizeComment(fmt.Sprintf(syncFormat, upsertSQL), len(schedules)), given, prefix).Scan(&answer); err != nil {
-		return synced, err
-	}
-	err = json.Unmarshal(answer, &synced)
-	return synced, err
+	return scanJSON[Synced](p.queryRow(ctx, db, withSizeComment(fmt.Sprintf(syncFormat, upsertSQL), len(schedules)), given, prefix))
 }
