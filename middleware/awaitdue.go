@@ -7,7 +7,6 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// maxWait is the longest time that AwaitDue blocks.
 const maxWait = time.Second
 
 // AwaitDue is a middleware that calls the handler only when the message is due by this machine's

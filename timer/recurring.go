@@ -101,7 +101,6 @@ func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, 
 	return t.store.PutSchedule(ctx, db, record)
 }
 
-// checkRecurring validates a schedule and returns its record.
 func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	if r.Zone == "" {
 		r.Zone = cron.ZoneIn(r.Cron)
@@ -336,7 +335,6 @@ func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedu
 	return t.store.ReplaceSchedules(ctx, db, prefix, records)
 }
 
-// checkSync validates the arguments of SyncSchedules, and returns the records of the schedules.
 func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recurring, error) {
 	if prefix == "" || len(prefix) > maxScheduleKeyBytes || !isText(prefix) {
 		return nil, fmt.Errorf("%w: %.300q: the prefix must have 1 to %d bytes of %s", ErrInvalidKey, prefix, maxScheduleKeyBytes, textRule)

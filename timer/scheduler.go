@@ -55,7 +55,6 @@ INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
 FROM advanced WHERE due < next RETURNING message_id::text`
 
-// claimedRunsSQL reads the runs that claimRunsSQL has claimed.
 const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox
 WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
 

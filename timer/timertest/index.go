@@ -23,7 +23,6 @@ func (x *index) add(r *row) {
 	x.root = join(join(before, &node{row: r, priority: rand.Uint64()}), after)
 }
 
-// remove removes a row, if the index has it.
 func (x *index) remove(r *row) {
 	for link := &x.root; *link != nil; {
 		switch n := *link; {

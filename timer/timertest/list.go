@@ -130,7 +130,6 @@ func nextDestination(x *index, destination string) *row {
 	return nil
 }
 
-// filterByName returns the rows whose destinations and keys a filter selects.
 func filterByName(x *index, f timer.Filter) (rows []*row) {
 	all := x.from(new(row))
 	if f.Destination != "" {

@@ -31,7 +31,6 @@ var (
 		"SUNDAY MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY")}
 )
 
-// forEachItem calls add for each item of a list.
 func (f field) forEachItem(list string, add func(item string) error) error {
 	if strings.Contains(","+list+",", ",,") {
 		return invalidError(f.name, list, errors.New("must have no empty list item, and no space beside a comma"))

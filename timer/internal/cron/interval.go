@@ -25,7 +25,6 @@ type interval struct {
 	isWallClock bool // the instants are local wall-clock times, not Unix times
 }
 
-// atOrAfter returns the first instant at or after at.
 func (g interval) atOrAfter(at int64) int64 {
 	if g.hasStart && at < g.first {
 		return g.first
