@@ -22,7 +22,7 @@ with = $(sort $(dir $(shell grep -rlE --include='*_test.go' '$(1)' .)))
 INTEGRATION := $(addprefix ./internal/test/integration/,operating/ publishing/ consuming/)
 
 # The modules that need PostgreSQL or a browser. A few tests of cmd/ladder need PostgreSQL, too.
-MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./bench/%
+MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./internal/test/docs/timers/% ./bench/%
 
 # All packages with tests, except that of make compat. Those that wait longest come first.
 LONGEST := $(INTEGRATION) ./cmd/ladder/ ./ladderui/ ./timer/

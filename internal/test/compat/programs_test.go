@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -68,12 +69,17 @@ func keeps(about func(*testing.T, tree) facts) check {
 	}
 }
 
-// goldenFiles returns the hashes of all files in testdata, except the programs of this package.
+// testPrograms matches the testdata directories that hold programs instead of stored data: the
+// programs of this package, and the drivers for docs/languages.md, which some releases have in
+// examples.
+var testPrograms = regexp.MustCompile(`/compat/testdata/|^(examples|internal/test/docs)/languages/testdata/`)
+
+// goldenFiles returns the hashes of all files in testdata directories, except testPrograms.
 func goldenFiles(t *testing.T, tr tree) facts {
 	t.Helper()
 	found := facts{}
 	for _, file := range tr.files(t, func(file string) bool {
-		return strings.Contains("/"+file, "/testdata/") && !strings.Contains(file, "/compat/testdata/")
+		return strings.Contains("/"+file, "/testdata/") && !testPrograms.MatchString(file)
 	}) {
 		text, err := tr.read(tr.path(file))
 		require.NoError(t, err)

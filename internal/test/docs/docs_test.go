@@ -1,6 +1,6 @@
-// Package readme keeps the documents true: the README's code is compiled and run, its tables are
-// computed, and the permissions that it names are tried on a broker.
-package readme
+// Package docs tests the README and the manual. It compiles and runs their code, computes their
+// tables, and follows their links.
+package docs
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-const root = "../.."
+const root = "../../.."
 
 func read(t *testing.T, name string) string {
 	t.Helper()

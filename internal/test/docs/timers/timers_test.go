@@ -1,4 +1,4 @@
-package main
+package timers
 
 import (
 	"context"
@@ -18,7 +18,8 @@ import (
 	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
-// The code of docs/timers.md, docs/reference/timers.md and docs/testing.md that main.go lacks.
+// The code of docs/timers.md, docs/reference/timers.md and docs/testing.md that is not part of
+// examples/timers.
 
 // docs: begin
 func runReminders(ctx context.Context, pool *pgxpool.Pool, url string, handle ladder.Handler) error {

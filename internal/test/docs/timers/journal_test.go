@@ -1,4 +1,4 @@
-package main
+package timers
 
 import (
 	"context"

@@ -1,5 +1,5 @@
 //nolint:thelper // the document shows a test, and laddertest.Run is given one
-package readme
+package docs
 
 import (
 	"context"

@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-const page = "../../docs/languages.md"
+const page = "../../../../docs/languages.md"
 
 func newLadder(t *testing.T, config ladder.Config) *ladder.Ladder {
 	t.Helper()
@@ -55,7 +55,7 @@ type row struct {
 // invalid configuration and an invalid destination. TestBroker shows what happens to the latter.
 func goldenRows(t *testing.T) (rows []row) {
 	t.Helper()
-	for line := range strings.Lines(read(t, "../../testdata/routes.golden.tsv")) {
+	for line := range strings.Lines(read(t, "../../../../testdata/routes.golden.tsv")) {
 		if line[0] == '#' || strings.Contains(line, "\tladder: invalid ") {
 			continue
 		}

@@ -1,5 +1,6 @@
-// Package cookbook tests the recipes of docs/cookbook.md that use timers or a database.
-package cookbook
+// Package timers tests the code in the documents that uses timers or a database, such as recipes of
+// docs/cookbook.md. It is a separate module, so that the root module does not depend on pgx.
+package timers
 
 import (
 	"context"
