@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/url"
 	"os"
@@ -30,11 +31,16 @@ func (tr tree) goFlags(t *testing.T) []string {
 	if tr.unoptimized {
 		unoptimized = module + "/..."
 	}
-	return []string{"-buildvcs=false", "-overlay=" + file, "-ldflags=-s -w", "-gcflags=" + unoptimized + "=-N -l -dwarf=false"}
+	return []string{"-buildvcs=false", "-overlay=" + file, "-ldflags=-s -w", withoutOptimization(unoptimized)}
 }
 
+// withoutOptimization returns the flag that turns off optimization for the packages of a pattern.
+func withoutOptimization(pattern string) string { return "-gcflags=" + pattern + "=-N -l -dwarf=false" }
+
 // goEnv returns the variables for the go command. GOGC saves the compiler and the linker time.
-func (tr tree) goEnv() []string { return []string{"GOWORK=" + tr.path("go.work"), "GOGC=400"} }
+func (tr tree) goEnv() []string {
+	return []string{"GOWORK=" + cmp.Or(tr.workspace, tr.path("go.work")), "GOGC=400"}
+}
 
 // runGo runs a subcommand of go in the tree, and returns its output.
 func (tr tree) runGo(t *testing.T, verb string, args ...string) (string, error) {

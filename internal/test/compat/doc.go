@@ -5,6 +5,10 @@
 // kept in ladder-compat in the user's cache directory, with the programs that the tests have built.
 // That directory can be deleted between runs.
 //
+// Users can upgrade the root module alone. The other published modules are therefore compiled with
+// the root module of the working tree, for each release from 9874131 on and for the commit of main
+// that the present work began with.
+//
 // Defaults are compared if they are exported constants, belong to flags, or are written as
 // cmp.Or(c.Field, constant). Other defaults need a test in their package.
 //

@@ -28,6 +28,12 @@ var mutations = []mutation{
 		check: programChecks["API"], cause: `\(\*Operator\)\.Verify: removed`,
 	},
 	{
+		// All callers are renamed too, so only the released modules miss the name.
+		name:  "a renamed function of a frozen package",
+		files: `\.go$`, pattern: `\bInWords\b`, replacement: `WithDays`,
+		check: fromRelease(withFrozenInternals, checkModules), cause: `undefined: commandline\.InWords`,
+	},
+	{
 		name:  "a renamed flag",
 		files: `^cmd/ladder/.*\.go$`, pattern: `\bBodyFile\b`, replacement: `BodyPath`,
 		check: programChecks["command line"], cause: `ladder publish: --body-file`,
@@ -95,10 +101,13 @@ var mutations = []mutation{
 }
 
 // checkLaterData is like checkData, but begins with the first release that has the part.
-func checkLaterData(part string) check {
+func checkLaterData(part string) check { return fromRelease(withLaterFeatures, checkData(part)) }
+
+// fromRelease returns a check that always compares with the given release.
+func fromRelease(commit string, c check) check {
 	return func(t *testing.T, _, next tree) error {
 		t.Helper()
-		return checkData(part)(t, treeOf(t, withLaterFeatures), next)
+		return c(t, treeOf(t, commit), next)
 	}
 }
 

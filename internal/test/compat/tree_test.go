@@ -19,6 +19,8 @@ type tree struct {
 	dir  string
 	// overlay maps absolute paths in dir to the files that take their place, as for go build.
 	overlay map[string]string
+	// workspace is the path of a go.work file to use instead of the one in dir, or empty.
+	workspace string
 	// unoptimized saves the compiler a third of its time, in a tree that shares few compiled packages
 	// with other builds.
 	unoptimized bool
