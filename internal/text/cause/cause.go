@@ -30,8 +30,8 @@ func WithoutHosts(cause string) (pattern string, hosts []string) {
 		if !found {
 			return b.String(), hosts
 		}
-		url := strings.TrimRight(upTo(rest, endOfURL), ":.")
-		if host := upTo(url, "/?#"); host != "" {
+		url := strings.TrimRight(beforeAny(rest, urlTerminators), ":.")
+		if host := beforeAny(url, "/?#"); host != "" {
 			hosts = append(hosts, host)
 		}
 		b.WriteString("://…")
@@ -39,10 +39,10 @@ func WithoutHosts(cause string) (pattern string, hosts []string) {
 	}
 }
 
-const endOfURL = " \t\n\"'<>(),;"
+const urlTerminators = " \t\n\"'<>(),;"
 
-// upTo returns a text up to the first of some characters.
-func upTo(text, characters string) string {
+// beforeAny returns a text up to the first of some characters.
+func beforeAny(text, characters string) string {
 	if end := strings.IndexAny(text, characters); end >= 0 {
 		return text[:end]
 	}
@@ -53,7 +53,7 @@ func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 	start := len(to)
 	for i := 0; i < len(reason); {
 		if strings.HasSuffix(reason[:i], "://") {
-			authority := upTo(reason[i:], "/?#"+endOfURL)
+			authority := beforeAny(reason[i:], "/?#"+urlTerminators)
 			to = append(to, authority[strings.LastIndexByte(authority, '@')+1:]...)
 			if i += len(authority); i == len(reason) {
 				break
@@ -68,7 +68,7 @@ func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 		}
 		end = max(end, i+1)
 		before, word, after := reason[:i], reason[i:end], reason[end:]
-		if digits && !isStatus(before, word, after) {
+		if digits && !isStatusCode(before, word, after) {
 			replaced(word)
 			word = "…"
 		}
@@ -83,18 +83,18 @@ func inWord(text string, i int) bool {
 	between := func(is func(byte) bool) bool { return i > 0 && i+1 < len(text) && is(text[i-1]) && is(text[i+1]) }
 	switch text[i] {
 	case '-', '.':
-		return between(isPlain)
+		return between(isWordChar)
 	case ':':
 		return between(isDigit)
 	}
-	return isPlain(text[i])
+	return isWordChar(text[i])
 }
 
-func isPlain(c byte) bool { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' || c == '_' }
-func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+func isWordChar(c byte) bool { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' || c == '_' }
+func isDigit(c byte) bool    { return '0' <= c && c <= '9' }
 
-// isStatus reports whether a word is a status code: its name follows, or what comes before says so.
-func isStatus(before, word, after string) bool {
+// isStatusCode reports whether a word is a status code: its name follows, or what comes before says so.
+func isStatusCode(before, word, after string) bool {
 	if len(word) != 3 || strings.Trim(word, "0123456789") != "" || word < "100" || word > "599" {
 		return false
 	}

@@ -17,17 +17,17 @@ import (
 const Pattern = "\\B`(?:ladder|rabbitmq[a-z-]+) (?:'[^']*'|\\\\'|[^`'\\\\])*(?:`\\B|$)"
 
 var (
-	commands = regexp.MustCompile(Pattern)
-	prefixes = regexp.MustCompile(`(` + Pattern + `)|ladder: `)
+	commandPattern  = regexp.MustCompile(Pattern)
+	commandOrPrefix = regexp.MustCompile(`(` + Pattern + `)|ladder: `)
 )
 
 // WithoutPrefixes removes the prefix of the library's errors from a text, except in its commands.
-func WithoutPrefixes(text string) string { return prefixes.ReplaceAllString(text, "$1") }
+func WithoutPrefixes(text string) string { return commandOrPrefix.ReplaceAllString(text, "$1") }
 
 // Complete adds the flags that select ladder l to each `ladder ...` in a text. It leaves out flags
 // with default values.
 func Complete(text string, l *ladder.Ladder) string {
-	return commands.ReplaceAllStringFunc(text, func(command string) string {
+	return commandPattern.ReplaceAllStringFunc(text, func(command string) string {
 		if rest, ok := strings.CutPrefix(command, "`ladder "); ok {
 			return "`ladder " + Flags(l) + rest
 		}

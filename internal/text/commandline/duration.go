@@ -16,8 +16,8 @@ var (
 		"ns": time.Nanosecond, "us": time.Microsecond, "\u00b5s": time.Microsecond, "\u03bcs": time.Microsecond, "ms": time.Millisecond,
 		"s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day,
 	}
-	// firstPart matches the start of any text. Its groups are a whole number, a fraction and a unit.
-	firstPart = regexp.MustCompile(`^(\d*)\.?(\d*)([^\d.]*)`)
+	// componentPattern matches the start of any text. Its groups are a whole number, a fraction and a unit.
+	componentPattern = regexp.MustCompile(`^(\d*)\.?(\d*)([^\d.]*)`)
 )
 
 // ParseDuration is [time.ParseDuration] with days and weeks: "7d12h", "2w". It is exact to the
@@ -32,7 +32,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 	var sum time.Duration
 	for more := true; more; more = rest != "" {
-		part := firstPart.FindStringSubmatch(rest)
+		part := componentPattern.FindStringSubmatch(rest)
 		whole, fraction, unit := part[1], part[2], units[part[3]]
 		if whole+fraction == "" || unit == 0 {
 			return 0, fmt.Errorf("%.100q is not a duration such as 42s, 1h30m, 7d or 2w", text)

@@ -14,11 +14,11 @@ import (
 // date alone is the start of that day. The time is in zone, unless it ends with an offset such as
 // Z, +01:00 or GMT+1. A time that a clock change skips or repeats is an error.
 func ParseTime(text string, zone *time.Location) (time.Time, error) {
-	typed, err := scanTime(text, zone)
+	civil, err := scanTime(text, zone)
 	if err != nil {
 		return time.Time{}, err
 	}
-	return typed.instant()
+	return civil.instant()
 }
 
 // ParsePeriod parses the limits of the period from <= t < to. Each is empty for no limit, a time as
@@ -33,11 +33,11 @@ func ParseComingPeriod(since, until string, zone *time.Location, now time.Time) 
 	return parsePeriod(since, until, zone, now, true)
 }
 
-func parsePeriod(since, until string, zone *time.Location, now time.Time, coming bool) (from, to time.Time, err error) {
-	if from, err = parseLimit(since, zone, now, coming, false); err != nil {
+func parsePeriod(since, until string, zone *time.Location, now time.Time, future bool) (from, to time.Time, err error) {
+	if from, err = parseBound(since, zone, now, future, false); err != nil {
 		return time.Time{}, time.Time{}, fmt.Errorf("since %w", err)
 	}
-	if to, err = parseLimit(until, zone, now, coming, true); err != nil {
+	if to, err = parseBound(until, zone, now, future, true); err != nil {
 		return time.Time{}, time.Time{}, fmt.Errorf("until %w", err)
 	}
 	if !from.IsZero() && !to.IsZero() && !to.After(from) {
@@ -46,37 +46,37 @@ func parsePeriod(since, until string, zone *time.Location, now time.Time, coming
 	return from, to, nil
 }
 
-func parseLimit(text string, zone *time.Location, now time.Time, coming, isEnd bool) (time.Time, error) {
-	if tidy(text) == "" {
+func parseBound(text string, zone *time.Location, now time.Time, future, isEnd bool) (time.Time, error) {
+	if normalizeSpace(text) == "" {
 		return time.Time{}, nil
 	}
-	duration, ago := strings.CutSuffix(tidy(text), " ago")
+	duration, ago := strings.CutSuffix(normalizeSpace(text), " ago")
 	if d, err := ParseDuration(duration); err == nil {
 		switch {
-		case d < 0 && coming:
+		case d < 0 && future:
 			return time.Time{}, fmt.Errorf(`%.100q is negative: write "2h ago" for a time in the past`, text)
 		case d < 0:
 			return time.Time{}, fmt.Errorf("%.100q is negative: write 2h for two hours ago", text)
-		case coming && !ago:
+		case future && !ago:
 			return now.Add(d), nil
 		}
 		return now.Add(-d), nil
 	}
-	typed, err := scanTime(text, zone)
-	if errors.Is(err, errNoTime) {
+	civil, err := scanTime(text, zone)
+	if errors.Is(err, errInvalidTime) {
 		return time.Time{}, fmt.Errorf("%w, or a duration such as 2h or 7d", err)
 	}
 	if err != nil {
 		return time.Time{}, err
 	}
-	if isEnd && typed.dateAlone {
-		typed.wall = typed.wall.AddDate(0, 0, 1)
+	if isEnd && civil.dateOnly {
+		civil.wall = civil.wall.AddDate(0, 0, 1)
 	}
-	return typed.instant()
+	return civil.instant()
 }
 
-// tidy leaves one plain space between words, and drops the invisible characters of copied text.
-func tidy(text string) string {
+// normalizeSpace leaves one plain space between words, and drops the invisible characters of copied text.
+func normalizeSpace(text string) string {
 	return strings.Join(strings.Fields(strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Cf, r) {
 			return -1
@@ -87,55 +87,55 @@ func tidy(text string) string {
 
 const timeExample = "2026-12-24 09:00"
 
-var errNoTime = errors.New("is not a time such as " + timeExample)
+var errInvalidTime = errors.New("is not a time such as " + timeExample)
 
 // The patterns match tidy text in upper case.
 var (
-	yearFirst     = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
-	dayFirst      = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
-	eitherFirst   = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b`)
+	yearFirstDate = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
+	dayFirstDate  = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
+	ambiguousDate = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b`)
 	clockPattern  = regexp.MustCompile(`^(?:T|,? )(\d\d?)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([AP])\.?M\.?)?(.*)$`)
 	offsetPattern = regexp.MustCompile(`^(?:Z|UTC|GMT|(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?)$`)
 )
 
-// A typedTime is a time before its zone is applied.
-type typedTime struct {
-	text      string
-	wall      time.Time // what calendar and clock show, as UTC
-	zone      *time.Location
-	dateAlone bool
+// A civilTime is a time before its zone is applied.
+type civilTime struct {
+	text     string
+	wall     time.Time // what calendar and clock show, as UTC
+	zone     *time.Location
+	dateOnly bool
 }
 
-func scanTime(text string, zone *time.Location) (typedTime, error) {
-	date, rest, err := scanDate(strings.ToUpper(tidy(text)))
-	typed := typedTime{text: text, wall: date, zone: zone, dateAlone: true}
+func scanTime(text string, zone *time.Location) (civilTime, error) {
+	date, rest, err := scanDate(strings.ToUpper(normalizeSpace(text)))
+	civil := civilTime{text: text, wall: date, zone: zone, dateOnly: true}
 	clock := clockPattern.FindStringSubmatch(rest)
 	if err == nil && clock != nil {
 		var sinceMidnight time.Duration
 		sinceMidnight, err = scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
-		typed.wall, typed.dateAlone, rest = date.Add(sinceMidnight), false, clock[6]
+		civil.wall, civil.dateOnly, rest = date.Add(sinceMidnight), false, clock[6]
 	} else if strings.HasPrefix(strings.TrimSpace(rest), "-") {
-		err = errNoTime // 2026-12-24-09:00 is more likely a time than an offset
+		err = errInvalidTime // 2026-12-24-09:00 is more likely a time than an offset
 	}
 	if err == nil && rest != "" {
-		typed.zone, err = scanOffset(strings.TrimSpace(rest), len(clock) > 0 && clock[3] != "")
+		civil.zone, err = scanOffset(strings.TrimSpace(rest), len(clock) > 0 && clock[3] != "")
 	}
 	if err != nil {
-		return typedTime{}, fmt.Errorf("%.100q %w", text, err)
+		return civilTime{}, fmt.Errorf("%.100q %w", text, err)
 	}
-	return typed, nil
+	return civil, nil
 }
 
 func scanDate(text string) (date time.Time, rest string, err error) {
-	found := yearFirst.FindStringSubmatch(text)
-	if other := dayFirst.FindStringSubmatch(text); other != nil {
+	found := yearFirstDate.FindStringSubmatch(text)
+	if other := dayFirstDate.FindStringSubmatch(text); other != nil {
 		found = []string{other[0], other[3], other[2], other[1], other[4]}
 	}
 	switch {
-	case found == nil && eitherFirst.MatchString(text):
+	case found == nil && ambiguousDate.MatchString(text):
 		return date, "", errors.New("is ambiguous: write year, month and day, as in " + timeExample)
 	case found == nil:
-		return date, "", errNoTime
+		return date, "", errInvalidTime
 	}
 	if date, err = time.Parse("2006-1-2", strings.Join(found[1:4], "-")); err != nil {
 		return date, "", errors.New("is not in the calendar: write year, month and day, as in " + timeExample)
@@ -144,18 +144,18 @@ func scanDate(text string) (date time.Time, rest string, err error) {
 }
 
 // scanClock returns the time since midnight. half is "A" or "P" for a clock with 12 hours.
-func scanClock(hour, minute, second, fraction, half string) (time.Duration, error) {
-	h, m, s := number(hour), number(minute), number(second)
-	if minute == "" && half == "" || h > 23 || m > 59 || s > 59 || half != "" && (h < 1 || h > 12) {
-		return 0, errNoTime
+func scanClock(hour, minute, second, fraction, meridiem string) (time.Duration, error) {
+	h, m, s := atoiOrZero(hour), atoiOrZero(minute), atoiOrZero(second)
+	if minute == "" && meridiem == "" || h > 23 || m > 59 || s > 59 || meridiem != "" && (h < 1 || h > 12) {
+		return 0, errInvalidTime
 	}
-	if half != "" {
+	if meridiem != "" {
 		h %= 12
 	}
-	if half == "P" {
+	if meridiem == "P" {
 		h += 12
 	}
-	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(number((fraction + "000000000")[:9])), nil
+	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(atoiOrZero((fraction + "000000000")[:9])), nil
 }
 
 // scanOffset refuses an offset that is further west than any zone, as in 9:00-17:00. After a time
@@ -163,9 +163,9 @@ func scanClock(hour, minute, second, fraction, half string) (time.Duration, erro
 func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	found := offsetPattern.FindStringSubmatch(text)
 	if found == nil {
-		return nil, fmt.Errorf("%w or %s +01:00", errNoTime, timeExample)
+		return nil, fmt.Errorf("%w or %s +01:00", errInvalidTime, timeExample)
 	}
-	seconds := number(found[2])*3600 + number(found[3])*60
+	seconds := atoiOrZero(found[2])*3600 + atoiOrZero(found[3])*60
 	if seconds == 0 {
 		return time.UTC, nil
 	}
@@ -178,19 +178,19 @@ func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	return time.FixedZone("", seconds), nil
 }
 
-// number converts up to nine digits. It returns 0 for none.
-func number(digits string) int {
+// atoiOrZero converts up to nine digits. It returns 0 for none.
+func atoiOrZero(digits string) int {
 	n, _ := strconv.Atoi(digits)
 	return n
 }
 
 // instant returns when the clocks of the zone show the time. [time.Date] would guess at a clock
 // change, so instant tries the offsets of the day before and the day after.
-func (t typedTime) instant() (time.Time, error) {
+func (t civilTime) instant() (time.Time, error) {
 	before, fitsBefore := t.withOffsetAt(t.wall.Add(-day))
 	after, fitsAfter := t.withOffsetAt(t.wall.Add(day))
 	switch {
-	case fitsBefore && fitsAfter && !before.Equal(after) && !t.dateAlone:
+	case fitsBefore && fitsAfter && !before.Equal(after) && !t.dateOnly:
 		const layout = "2006-01-02 15:04:05 -07:00"
 		return time.Time{}, fmt.Errorf("%.100q occurs twice because the clocks go back: add the offset, as in %s or %s",
 			t.text, before.Format(layout), after.Format(layout))
@@ -198,7 +198,7 @@ func (t typedTime) instant() (time.Time, error) {
 		return before, nil
 	case fitsAfter:
 		return after, nil
-	case t.dateAlone: // the clocks skip midnight, so the day starts with the change
+	case t.dateOnly: // the clocks skip midnight, so the day starts with the change
 		start, _ := before.ZoneBounds()
 		return start, nil
 	}
@@ -207,8 +207,8 @@ func (t typedTime) instant() (time.Time, error) {
 
 // withOffsetAt applies the offset that the zone has at probe. fits reports whether the zone has the
 // same offset at the result.
-func (t typedTime) withOffsetAt(probe time.Time) (result time.Time, fits bool) {
-	_, offset := probe.In(t.zone).Zone()
+func (t civilTime) withOffsetAt(reference time.Time) (result time.Time, fits bool) {
+	_, offset := reference.In(t.zone).Zone()
 	result = t.wall.Add(-time.Duration(offset) * time.Second).In(t.zone)
 	_, actual := result.Zone()
 	return result, actual == offset

@@ -19,7 +19,7 @@ func Text(contentType, encoding string, body []byte) ([]byte, error) {
 	if err != nil {
 		return body, err
 	}
-	if text, err := inUTF8(contentType, encoding, body); err == nil {
+	if text, err := toUTF8(contentType, encoding, body); err == nil {
 		return text, nil
 	}
 	return body, nil
@@ -32,25 +32,25 @@ func charsetOf(contentType string) string {
 	return strings.Trim(charset, `="' `)
 }
 
-// inUTF8 converts a body without compression to UTF-8, or says why it cannot. A body that shows no
+// toUTF8 converts a body without compression to UTF-8, or says why it cannot. A body that shows no
 // sign of a character set stays as it is.
-func inUTF8(contentType, encoding string, body []byte) ([]byte, error) {
+func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
-	byType, byEncoding := parseLabel(charset), parseLabel(encoding)
+	byType, byEncoding := parseEncoding(charset), parseEncoding(encoding)
 	switch {
 	case len(body) == 0:
 		return body, nil
-	case hasMark(body) && !bytes.HasPrefix(body, []byte("\ufeff")), looksWide(body):
+	case hasBOM(body) && !bytes.HasPrefix(body, []byte("\ufeff")), looksLikeUTF16Or32(body):
 		return fromUTF16(body)
-	case byType.mark != "":
-		return fromUTF16(append([]byte(byType.mark), body...))
-	case byEncoding.mark != "":
-		return fromUTF16(append([]byte(byEncoding.mark), body...))
+	case byType.bom != "":
+		return fromUTF16(append([]byte(byType.bom), body...))
+	case byEncoding.bom != "":
+		return fromUTF16(append([]byte(byEncoding.bom), body...))
 	case byType.utf16 || byEncoding.utf16:
 		return nil, errors.New("it is labeled as UTF-16, but its byte order is unknown")
-	case byType.unknown, byType.legacy && !utf8.Valid(body):
+	case byType.unknown, byType.legacyCharset && !utf8.Valid(body):
 		return nil, fmt.Errorf("its character set is %q, and only UTF-8 and UTF-16 can be searched", charset)
-	case byEncoding.legacy && !utf8.Valid(body):
+	case byEncoding.legacyCharset && !utf8.Valid(body):
 		return nil, fmt.Errorf("its content encoding is %q, and only UTF-8 and UTF-16 can be searched", encoding)
 	}
 	return body, nil
@@ -64,8 +64,8 @@ func fromUTF16(body []byte) ([]byte, error) {
 	return text, nil
 }
 
-// looksWide reports whether a body begins with some ASCII characters in UTF-16 or UTF-32.
-func looksWide(body []byte) bool {
+// looksLikeUTF16Or32 reports whether a body begins with some ASCII characters in UTF-16 or UTF-32.
+func looksLikeUTF16Or32(body []byte) bool {
 	const characters = 2
 	for _, form := range []struct{ width, at int }{{2, 0}, {2, 1}, {4, 0}, {4, 3}} {
 		matches := len(body) >= characters*form.width && len(body)%form.width == 0

@@ -56,7 +56,7 @@ func TestReplaceKeepsTheCompression(t *testing.T) {
 		for _, body := range [][]byte{[]byte("\ufeff" + document), packed(t, compression, []byte(document))} {
 			got, err := Replace("application/json", encoding, old, body)
 			require.NoError(t, err)
-			assert.Equal(t, sniff(old), sniff(got))
+			assert.Equal(t, sniffCompression(old), sniffCompression(got))
 			got, err = Decode(encoding, got)
 			require.NoError(t, err)
 			assert.JSONEq(t, document, string(got))

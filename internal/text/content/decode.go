@@ -18,49 +18,49 @@ const MaxBytes = 16 << 20
 
 var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>>20)
 
-// A label is what a content encoding says. Many programs put a character set there, and Spring
+// A contentEncoding is what a content encoding says. Many programs put a character set there, and Spring
 // writes both, as in "gzip:UTF-8".
-type label struct {
-	compression string // "gzip", "deflate" or ""
-	legacy      bool   // a character set that agrees with UTF-8 only in ASCII
-	utf16       bool
-	mark        string // the byte-order mark of UTF-16, if the label names the order
-	unknown     bool
+type contentEncoding struct {
+	compression   string // "gzip", "deflate" or ""
+	legacyCharset bool   // a character set that agrees with UTF-8 only in ASCII
+	utf16         bool
+	bom           string // the byte-order mark of UTF-16, if the label names the order
+	unknown       bool
 }
 
-func parseLabel(encoding string) (l label) {
+func parseEncoding(encoding string) (enc contentEncoding) {
 	for _, word := range strings.FieldsFunc(strings.ToLower(encoding), func(r rune) bool { return strings.ContainsRune(",:; ", r) }) {
 		switch word = strings.TrimPrefix(word, "x-"); {
 		case slices.Contains([]string{"identity", "utf-8", "utf8", "ascii", "us-ascii", "binary", "7bit", "8bit"}, word):
 		case strings.HasPrefix(word, "iso-8859-") || strings.HasPrefix(word, "windows-125") || word == "latin1":
-			l.legacy = true
+			enc.legacyCharset = true
 		case word == "utf-16" || word == "utf16":
-			l.utf16 = true
+			enc.utf16 = true
 		case word == "utf-16le" || word == "utf16le":
-			l.utf16, l.mark = true, "\xff\xfe"
+			enc.utf16, enc.bom = true, "\xff\xfe"
 		case word == "utf-16be" || word == "utf16be":
-			l.utf16, l.mark = true, "\xfe\xff"
-		case word == "gzip" && l.compression == "":
-			l.compression = "gzip"
-		case (word == "deflate" || word == "zlib") && l.compression == "":
-			l.compression = "deflate"
+			enc.utf16, enc.bom = true, "\xfe\xff"
+		case word == "gzip" && enc.compression == "":
+			enc.compression = "gzip"
+		case (word == "deflate" || word == "zlib") && enc.compression == "":
+			enc.compression = "deflate"
 		default:
-			l.unknown = true
+			enc.unknown = true
 		}
 	}
-	return l
+	return enc
 }
 
 // Decode returns a body without its compression. With an error, it returns the body as it is.
 func Decode(encoding string, body []byte) ([]byte, error) {
-	l := parseLabel(encoding)
-	if l.unknown {
+	enc := parseEncoding(encoding)
+	if enc.unknown {
 		return body, fmt.Errorf("its content encoding is %q, and only gzip and deflate can be decoded", encoding)
 	}
-	if l.compression == "" || len(body) == 0 {
+	if enc.compression == "" || len(body) == 0 {
 		return body, nil
 	}
-	decoded, err := decompress(l.compression, body)
+	decoded, err := decompress(enc.compression, body)
 	if err != nil {
 		return body, fmt.Errorf("its content encoding is %q, but %w", encoding, err)
 	}
@@ -74,7 +74,7 @@ func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err 
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err
 	}
-	if compression := sniff(body); compression != "" {
+	if compression := sniffCompression(body); compression != "" {
 		decoded, err := decompress(compression, body)
 		if err == nil {
 			body = decoded
@@ -82,15 +82,15 @@ func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err 
 			return [][]byte{body}, fmt.Errorf("it is compressed with %s, but %w", compression, err)
 		}
 	}
-	text, err := inUTF8(contentType, encoding, body)
+	text, err := toUTF8(contentType, encoding, body)
 	if err != nil || bytes.Equal(text, body) {
 		return [][]byte{body}, err
 	}
 	return [][]byte{text, body}, nil
 }
 
-// sniff returns the compression whose header a body begins with, or "".
-func sniff(body []byte) string {
+// sniffCompression returns the compression whose header a body begins with, or "".
+func sniffCompression(body []byte) string {
 	switch {
 	case bytes.HasPrefix(body, []byte{0x1f, 0x8b, 8}):
 		return "gzip"
@@ -107,7 +107,7 @@ func decompress(compression string, body []byte) (decoded []byte, err error) {
 	switch {
 	case compression == "gzip":
 		r, err = gzip.NewReader(in)
-	case sniff(body) == "deflate":
+	case sniffCompression(body) == "deflate":
 		r, err = zlib.NewReader(in)
 	default:
 		r = flate.NewReader(in)

@@ -18,42 +18,42 @@ import (
 // Replace returns body in the form in which it can replace old, in a message with this content type
 // and encoding. body may already be compressed.
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
-	l := parseLabel(encoding)
-	if l.unknown || l.utf16 {
+	enc := parseEncoding(encoding)
+	if enc.unknown || enc.utf16 {
 		if IsText(body) && !IsText(old) || json.Valid(body) && !json.Valid(old) {
 			return nil, fmt.Errorf("its content encoding is %q, but the new body is plain text: encode that first", encoding)
 		}
 		return body, nil
 	}
-	if l.compression != "" {
-		decoded, err := decompress(l.compression, body)
+	if enc.compression != "" {
+		decoded, err := decompress(enc.compression, body)
 		if err == nil {
 			body = decoded
-		} else if sniff(body) != "" && !IsText(body) {
-			return nil, fmt.Errorf("the new body must be plain or %s, but %w", l.compression, err)
+		} else if sniffCompression(body) != "" && !IsText(body) {
+			return nil, fmt.Errorf("the new body must be plain or %s, but %w", enc.compression, err)
 		}
 	}
 	decoded, _ := Decode(encoding, old)
-	body, err := tidy(contentType, l, decoded, body)
-	if err != nil || l.compression == "" {
+	body, err := normalizeBody(contentType, enc, decoded, body)
+	if err != nil || enc.compression == "" {
 		return body, err
 	}
-	return compress(l.compression, old, body)
+	return compress(enc.compression, old, body)
 }
 
-// tidy converts a body that an editor has saved to plain UTF-8, if the message has that. It checks
+// normalizeBody converts a body that an editor has saved to plain UTF-8, if the message has that. It checks
 // JSON, unless the old body has shown that the content type is not to be trusted.
-func tidy(contentType string, l label, old, body []byte) ([]byte, error) {
+func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([]byte, error) {
 	declared := declaresJSON(contentType)
-	if charset := parseLabel(charsetOf(contentType)); l.legacy || charset.legacy || charset.utf16 || charset.unknown {
+	if charset := parseEncoding(charsetOf(contentType)); enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {
 		return body, nil
 	}
-	checked := declared && (json.Valid(old) || hasMark(body))
+	checked := declared && (json.Valid(old) || hasBOM(body))
 	var err error
 	switch {
-	case declared && !IsText(old) && !IsText(body) && !hasMark(body): // for example encrypted
+	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // for example encrypted
 		return body, nil
-	case declared, hasMark(body) && IsText(old), IsText(old) && isUTF16Document(body):
+	case declared, hasBOM(body) && IsText(old), IsText(old) && isUTF16JSON(body):
 		if body, err = textfile.Decode(body); err != nil {
 			return nil, fmt.Errorf("the new body: %w", err)
 		}
@@ -76,7 +76,7 @@ func declaresJSON(contentType string) bool {
 // CheckJSON returns an error if the content type or the old body says that a message is JSON, and
 // its new body is not.
 func CheckJSON(contentType string, old, body []byte) error {
-	if !declaresJSON(contentType) && !isDocument(old) {
+	if !declaresJSON(contentType) && !isJSONDocument(old) {
 		return nil
 	}
 	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
@@ -85,17 +85,17 @@ func CheckJSON(contentType string, old, body []byte) error {
 	return nil
 }
 
-// hasMark reports whether a body begins with a byte-order mark.
-func hasMark(body []byte) bool {
+// hasBOM reports whether a body begins with a byte-order mark.
+func hasBOM(body []byte) bool {
 	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
 
-// isDocument reports whether a body is an object or a list in JSON.
-func isDocument(body []byte) bool { return json.Valid(body) && bytes.ContainsAny(body, "{[") }
+// isJSONDocument reports whether a body is an object or a list in JSON.
+func isJSONDocument(body []byte) bool { return json.Valid(body) && bytes.ContainsAny(body, "{[") }
 
-func isUTF16Document(body []byte) bool {
+func isUTF16JSON(body []byte) bool {
 	text, err := textfile.Decode(body)
-	return err == nil && !IsText(body) && isDocument(text)
+	return err == nil && !IsText(body) && isJSONDocument(text)
 }
 
 // compress encodes a body. Deflate gets the header of zlib, unless old is valid without it.
@@ -105,7 +105,7 @@ func compress(compression string, old, body []byte) ([]byte, error) {
 	switch _, err := decompress(compression, old); {
 	case compression == "gzip":
 		w = gzip.NewWriter(&out)
-	case sniff(old) == "" && (err == nil || errors.Is(err, errTooLarge)):
+	case sniffCompression(old) == "" && (err == nil || errors.Is(err, errTooLarge)):
 		w, _ = flate.NewWriter(&out, flate.DefaultCompression) // only a wrong level fails
 	default:
 		w = zlib.NewWriter(&out)

@@ -8,24 +8,24 @@ import (
 )
 
 const (
-	// cellLimit is the most UTF-16 code units in a cell of Excel.
-	cellLimit = 32767
-	// cutMark ends a cell that was too long.
-	cutMark = "[... cut]"
+	// maxCellLength is the most UTF-16 code units in a cell of Excel.
+	maxCellLength = 32767
+	// truncatedSuffix ends a cell that was too long.
+	truncatedSuffix = "[... cut]"
 	// formulaSigns start a formula. East Asian versions of Excel also accept the wide forms.
 	formulaSigns = "=+-@＝＋－＠"
 )
 
-// harmless returns a cell that a spreadsheet shows as text, within its limit.
-func harmless(text string) string {
+// sanitizeCell returns a cell that a spreadsheet shows as text, within its limit.
+func sanitizeCell(text string) string {
 	// No character has more than four bytes, so this keeps more than fits.
-	text = text[:min(len(text), 4*(cellLimit+1))]
-	return cut(withoutFormulas(withoutControls(text)))
+	text = text[:min(len(text), 4*(maxCellLength+1))]
+	return truncateCell(escapeFormulas(escapeControls(text)))
 }
 
-// withoutControls escapes control characters as JSON does, and replaces invalid bytes by U+FFFD.
+// escapeControls escapes control characters as JSON does, and replaces invalid bytes by U+FFFD.
 // Tabs and line breaks stay.
-func withoutControls(text string) string {
+func escapeControls(text string) string {
 	var b strings.Builder
 	b.Grow(len(text))
 	for _, r := range strings.ReplaceAll(text, "\r\n", "\n") {
@@ -38,9 +38,9 @@ func withoutControls(text string) string {
 	return b.String()
 }
 
-// withoutFormulas puts an apostrophe before each formula. Where Excel splits lines at semicolons,
+// escapeFormulas puts an apostrophe before each formula. Where Excel splits lines at semicolons,
 // it ignores our quotes. A cell can then also start after a semicolon, a tab or a line break.
-func withoutFormulas(text string) string {
+func escapeFormulas(text string) string {
 	var b strings.Builder
 	b.Grow(len(text))
 	if strings.HasPrefix(text, "\t") {
@@ -57,18 +57,18 @@ func withoutFormulas(text string) string {
 	return b.String()
 }
 
-func cut(text string) string {
+func truncateCell(text string) string {
 	units, end := 0, 0
 	for i, r := range text {
-		if units <= cellLimit-len(cutMark) {
+		if units <= maxCellLength-len(truncatedSuffix) {
 			end = i
 		}
 		units += utf16.RuneLen(r)
 		if r == '\n' {
 			units++ // it is written as CRLF
 		}
-		if units > cellLimit {
-			return text[:end] + cutMark
+		if units > maxCellLength {
+			return text[:end] + truncatedSuffix
 		}
 	}
 	return text

@@ -61,12 +61,12 @@ var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
 
 // contentCells returns the cells of contentHeading. Text is decoded, and other bodies are not.
 func contentCells(headers amqp.Table, contentType, encoding string, body []byte) []string {
-	const most = 4 * (cellLimit + 1) // more than fits into a cell
+	const maxBytes = 4 * (maxCellLength + 1) // more than fits into a cell
 	cells := []string{strconv.Itoa(len(body)), headersCell(headers)}
 	if text, _ := content.Text(contentType, encoding, body); utf8.Valid(text) && !bytes.ContainsFunc(text, isBinary) {
-		return append(cells, "text", string(text[:min(len(text), most)]))
+		return append(cells, "text", string(text[:min(len(text), maxBytes)]))
 	}
-	return append(cells, "base64", base64.StdEncoding.EncodeToString(body[:min(len(body), most)]))
+	return append(cells, "base64", base64.StdEncoding.EncodeToString(body[:min(len(body), maxBytes)]))
 }
 
 func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' }

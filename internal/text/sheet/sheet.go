@@ -26,26 +26,26 @@ func New[T any](w io.Writer, heading []string, row func(T) []string) *Writer[T] 
 
 // Write adds a row.
 func (w *Writer[T]) Write(value T) error {
-	if err := w.begin(); err != nil {
+	if err := w.ensureHeading(); err != nil {
 		return err
 	}
 	cells := w.row(value)
 	for i, cell := range cells {
-		cells[i] = harmless(cell)
+		cells[i] = sanitizeCell(cell)
 	}
 	return w.csv.Write(cells)
 }
 
 // Close flushes the rows. An empty list gets its heading. Close does not close the [io.Writer].
 func (w *Writer[T]) Close() error {
-	if err := w.begin(); err != nil {
+	if err := w.ensureHeading(); err != nil {
 		return err
 	}
 	w.csv.Flush()
 	return w.csv.Error()
 }
 
-func (w *Writer[T]) begin() error {
+func (w *Writer[T]) ensureHeading() error {
 	if w.csv != nil {
 		return nil
 	}

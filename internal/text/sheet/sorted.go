@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// sortedBytes is how much of a list a sorter keeps in memory.
-const sortedBytes = 8 << 20
+// spillThreshold is how much of a list a sorter keeps in memory.
+const spillThreshold = 8 << 20
 
 // A line is a row as it will be in the file, with its time in ms since 1970.
 type line struct {
@@ -33,10 +33,10 @@ func (l line) compare(other line) int {
 // A sorter orders lines by their time, and then by their text. Lines without a time come last. It
 // moves long lists to a temporary file, in sorted runs that it merges at the end.
 type sorter struct {
-	lines []line
-	size  int // of lines
-	file  *os.File
-	ends  []int64 // of the runs in file
+	lines   []line
+	size    int // of lines
+	file    *os.File
+	runEnds []int64 // of the runs in file
 }
 
 func (s *sorter) add(at time.Time, text []byte) error {
@@ -45,11 +45,11 @@ func (s *sorter) add(at time.Time, text []byte) error {
 		l.At = math.MaxInt64
 	}
 	s.lines, s.size = append(s.lines, l), s.size+len(text)
-	if s.size < sortedBytes {
+	if s.size < spillThreshold {
 		return nil
 	}
 	if err := s.spill(); err != nil {
-		return fmt.Errorf("sorting a list of over %d MiB needs a temporary file: %w", sortedBytes>>20, err)
+		return fmt.Errorf("sorting a list of over %d MiB needs a temporary file: %w", spillThreshold>>20, err)
 	}
 	return nil
 }
@@ -75,20 +75,20 @@ func (s *sorter) spill() (err error) {
 		return err
 	}
 	end, err := s.file.Seek(0, io.SeekCurrent)
-	s.lines, s.size, s.ends = nil, 0, append(s.ends, end)
+	s.lines, s.size, s.runEnds = nil, 0, append(s.runEnds, end)
 	return err
 }
 
-// A run is a sorted part of a list. next returns io.EOF at its end.
-type run struct {
-	first line
-	next  func() (line, error)
+// A sortedRun is a sorted part of a list. next returns io.EOF at its end.
+type sortedRun struct {
+	head line
+	next func() (line, error)
 }
 
 // runs returns the lines in memory and each part of the file.
-func (s *sorter) runs() []run {
+func (s *sorter) runs() []sortedRun {
 	slices.SortFunc(s.lines, line.compare)
-	runs := []run{{next: func() (l line, err error) {
+	runs := []sortedRun{{next: func() (l line, err error) {
 		if len(s.lines) == 0 {
 			return l, io.EOF
 		}
@@ -96,9 +96,9 @@ func (s *sorter) runs() []run {
 		return l, nil
 	}}}
 	var start int64
-	for _, end := range s.ends {
+	for _, end := range s.runEnds {
 		decoder := gob.NewDecoder(io.NewSectionReader(s.file, start, end-start))
-		runs, start = append(runs, run{next: func() (l line, err error) {
+		runs, start = append(runs, sortedRun{next: func() (l line, err error) {
 			err = decoder.Decode(&l)
 			return l, err
 		}}), end
@@ -108,12 +108,12 @@ func (s *sorter) runs() []run {
 
 // writeTo writes all lines in order.
 func (s *sorter) writeTo(out io.Writer) error {
-	var waiting []run // sorted by their first lines, the next one last
-	advance := func(r run) (err error) {
-		if r.first, err = r.next(); errors.Is(err, io.EOF) {
+	var waiting []sortedRun // sorted by their first lines, the next one last
+	advance := func(r sortedRun) (err error) {
+		if r.head, err = r.next(); errors.Is(err, io.EOF) {
 			return nil
 		}
-		at, _ := slices.BinarySearchFunc(waiting, r, func(a, b run) int { return b.first.compare(a.first) })
+		at, _ := slices.BinarySearchFunc(waiting, r, func(a, b sortedRun) int { return b.head.compare(a.head) })
 		waiting = slices.Insert(waiting, at, r)
 		return err
 	}
@@ -125,7 +125,7 @@ func (s *sorter) writeTo(out io.Writer) error {
 	for len(waiting) > 0 {
 		r := waiting[len(waiting)-1]
 		waiting = waiting[:len(waiting)-1]
-		if _, err := out.Write(r.first.Text); err != nil {
+		if _, err := out.Write(r.head.Text); err != nil {
 			return err
 		}
 		if err := advance(r); err != nil {
@@ -149,13 +149,13 @@ type Sorted[T any] struct {
 	rows    *Writer[T] // writes to encoded
 	encoded bytes.Buffer
 	out     io.Writer
-	time    func(T) time.Time
+	timeOf  func(T) time.Time
 	sorter  sorter
 	heading []byte
 }
 
 func newSorted[T any](w io.Writer, heading []string, at func(T) time.Time, row func(T) []string) *Sorted[T] {
-	s := &Sorted[T]{out: w, time: at}
+	s := &Sorted[T]{out: w, timeOf: at}
 	s.rows = New(&s.encoded, heading, row)
 	_ = s.rows.Close() // it only flushes, and a buffer cannot fail
 	s.heading = bytes.Clone(s.encoded.Bytes())
@@ -168,7 +168,7 @@ func (s *Sorted[T]) Write(value T) error {
 	if err := cmp.Or(s.rows.Write(value), s.rows.Close()); err != nil {
 		return err
 	}
-	if err := s.sorter.add(s.time(value), s.encoded.Bytes()); err != nil {
+	if err := s.sorter.add(s.timeOf(value), s.encoded.Bytes()); err != nil {
 		s.Discard()
 		return err
 	}

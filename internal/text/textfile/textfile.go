@@ -19,7 +19,7 @@ var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16: save the fil
 // Decode returns a file in UTF-8, without a byte-order mark. An error wraps [ErrEncoding] and names
 // the line.
 func Decode(file []byte) ([]byte, error) {
-	if orderOf(file) != nil {
+	if detectByteOrder(file) != nil {
 		r, _ := NewReader(bytes.NewReader(file)) // reading from memory cannot fail
 		file, _ = io.ReadAll(r)
 	}
@@ -45,14 +45,14 @@ func NewReader(in io.Reader) (io.Reader, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	if order := orderOf(start); order != nil {
-		return &converter{in: buffered, order: order}, nil
+	if order := detectByteOrder(start); order != nil {
+		return &utf16Reader{in: buffered, order: order}, nil
 	}
 	return buffered, nil
 }
 
-// orderOf returns the byte order of UTF-16, or nil. JSON begins with a mark or with ASCII.
-func orderOf(start []byte) binary.ByteOrder {
+// detectByteOrder returns the byte order of UTF-16, or nil. JSON begins with a mark or with ASCII.
+func detectByteOrder(start []byte) binary.ByteOrder {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(start) >= 2 && (order.Uint16(start) == '\ufeff' || order.Uint16(start) < utf8.RuneSelf) {
 			return order
@@ -61,48 +61,48 @@ func orderOf(start []byte) binary.ByteOrder {
 	return nil
 }
 
-// A converter reads UTF-16 as UTF-8.
-type converter struct {
+// A utf16Reader reads UTF-16 as UTF-8.
+type utf16Reader struct {
 	in    *bufio.Reader
 	order binary.ByteOrder
 	out   bytes.Buffer
 }
 
-// pair is the most bytes of a character in UTF-16.
-const pair = 4
+// surrogatePairBytes is the most bytes of a character in UTF-16.
+const surrogatePairBytes = 4
 
 // Read waits for one character, and adds those that have already arrived.
-func (c *converter) Read(into []byte) (int, error) {
-	for c.out.Len() == 0 || c.out.Len() < len(into) && c.in.Buffered() >= pair {
-		if err := c.convert(); err != nil {
+func (u *utf16Reader) Read(into []byte) (int, error) {
+	for u.out.Len() == 0 || u.out.Len() < len(into) && u.in.Buffered() >= surrogatePairBytes {
+		if err := u.convertRune(); err != nil {
 			return 0, err
 		}
 	}
-	return c.out.Read(into)
+	return u.out.Read(into)
 }
 
-// convert moves one character from in to out.
-func (c *converter) convert() error {
+// convertRune moves one character from in to out.
+func (u *utf16Reader) convertRune() error {
 	const invalid = 0xff
-	data, err := c.in.Peek(2)
+	data, err := u.in.Peek(2)
 	if len(data) == 1 && errors.Is(err, io.EOF) { // half a character
-		_, _ = c.in.Discard(1)
-		return c.out.WriteByte(invalid)
+		_, _ = u.in.Discard(1)
+		return u.out.WriteByte(invalid)
 	}
 	if err != nil {
 		return err
 	}
-	r := rune(c.order.Uint16(data))
-	_, _ = c.in.Discard(2)
+	r := rune(u.order.Uint16(data))
+	_, _ = u.in.Discard(2)
 	if utf16.IsSurrogate(r) {
-		if data, _ = c.in.Peek(2); len(data) < 2 {
-			return c.out.WriteByte(invalid)
+		if data, _ = u.in.Peek(2); len(data) < 2 {
+			return u.out.WriteByte(invalid)
 		}
-		if r = utf16.DecodeRune(r, rune(c.order.Uint16(data))); r == utf8.RuneError {
-			return c.out.WriteByte(invalid)
+		if r = utf16.DecodeRune(r, rune(u.order.Uint16(data))); r == utf8.RuneError {
+			return u.out.WriteByte(invalid)
 		}
-		_, _ = c.in.Discard(2)
+		_, _ = u.in.Discard(2)
 	}
-	_, err = c.out.WriteRune(r)
+	_, err = u.out.WriteRune(r)
 	return err
 }

@@ -11,27 +11,27 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// maxLine is the most bytes of a line in UTF-8. A timer fits, even with an escape for each
+// maxLineBytes is the most bytes of a line in UTF-8. A timer fits, even with an escape for each
 // character.
-const maxLine = 4 << 20
+const maxLineBytes = 4 << 20
 
 // eachLine calls do with each line of JSON lines that is not blank, in UTF-8. It stops reading at
 // the first error, which it returns with the line's number, or after most bytes of text.
-func eachLine(in io.Reader, most int, do func(number int, line []byte) error) error {
+func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error) error {
 	text, err := textfile.NewReader(in)
 	if err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(text)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLineBytes)
 	number, size := 1, 0
 	// After a read error, a scanner still returns the incomplete line.
 	for ; lines.Scan() && lines.Err() == nil; number++ {
 		size += len(lines.Bytes()) + 1
 		line := bytes.Trim(lines.Bytes(), "\ufeff \t\r") // joined files have a mark on later lines, too
 		switch {
-		case size > most:
-			return fmt.Errorf("line %d: the input must have at most %d MiB: split it", number, most>>20)
+		case size > maxBytes:
+			return fmt.Errorf("line %d: the input must have at most %d MiB: split it", number, maxBytes>>20)
 		case !utf8.Valid(line):
 			return fmt.Errorf("line %d: %w", number, textfile.ErrEncoding)
 		case len(line) > 0:
@@ -41,7 +41,7 @@ func eachLine(in io.Reader, most int, do func(number int, line []byte) error) er
 		}
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("line %d: must have at most %d MiB: write one timer on each line", number, maxLine>>20)
+		return fmt.Errorf("line %d: must have at most %d MiB: write one timer on each line", number, maxLineBytes>>20)
 	}
 	return lines.Err()
 }

@@ -33,9 +33,9 @@ type Timer struct {
 // Read calls do for each timer in up to most bytes of input. It stops at the first error, which it
 // returns with the line's number. Times must not be before now. Those without an offset are in the
 // zone of now.
-func Read(in io.Reader, most int, now time.Time, do func(Timer) error) error {
+func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error {
 	lineOf := map[string]int{}
-	err := eachLine(in, most, func(number int, line []byte) error {
+	err := eachLine(in, maxBytes, func(number int, line []byte) error {
 		t, err := parseTimer(line, now)
 		switch {
 		case err != nil:
