@@ -1,5 +1,6 @@
-// Package cause removes what differs between messages from the reasons of failures, so that reasons
-// can be counted.
+// Package cause groups similar failures. A reason is the error text of one failed message, such as
+// "order 17 not found". Its cause is the same text without the parts that differ between messages:
+// "order … not found".
 package cause
 
 import (
@@ -10,18 +11,18 @@ import (
 )
 
 // Append appends the cause of a reason. "…" replaces each word with a digit, and the part of an
-// address before its @. The hosts of URLs stay, because they say who is affected, and so do HTTP
-// status codes.
+// email address before its @. HTTP status codes stay. So do the hosts of URLs, because they show
+// which service is affected.
 func Append(to []byte, reason string) []byte { return appendCause(to, reason, func(string) {}) }
 
-// Of returns the cause of a reason, and the words with a digit that it lacks.
+// Of returns the cause of a reason, and the words with a digit that "…" has replaced.
 func Of(reason string) (cause string, words []string) {
 	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
 	return string(text), words
 }
 
 // WithoutHosts replaces the host and path of each URL in a cause with "…", and returns the hosts.
-// Causes that differ only in who is affected then become equal.
+// Causes that differ only in their URLs then become equal.
 func WithoutHosts(cause string) (pattern string, hosts []string) {
 	var b strings.Builder
 	for {
@@ -41,7 +42,6 @@ func WithoutHosts(cause string) (pattern string, hosts []string) {
 
 const urlTerminators = " \t\n\"'<>(),;"
 
-// beforeAny returns a text up to the first of some characters.
 func beforeAny(text, characters string) string {
 	if end := strings.IndexAny(text, characters); end >= 0 {
 		return text[:end]
@@ -77,8 +77,8 @@ func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 	return to
 }
 
-// inWord reports whether a byte is part of a word. Between letters and digits, "-" and "." are. So is
-// ":" between digits, as in times and addresses.
+// inWord reports whether text[i] is part of a word. "-" and "." count if they stand between word
+// characters. ":" counts between digits, as in times and network addresses.
 func inWord(text string, i int) bool {
 	between := func(is func(byte) bool) bool { return i > 0 && i+1 < len(text) && is(text[i-1]) && is(text[i+1]) }
 	switch text[i] {
@@ -93,7 +93,8 @@ func inWord(text string, i int) bool {
 func isWordChar(c byte) bool { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' || c == '_' }
 func isDigit(c byte) bool    { return '0' <= c && c <= '9' }
 
-// isStatusCode reports whether a word is a status code: its name follows, or what comes before says so.
+// isStatusCode reports whether the text around a word shows that the word is a status code, as in
+// "404 Not Found" or "status 404".
 func isStatusCode(before, word, after string) bool {
 	if len(word) != 3 || strings.Trim(word, "0123456789") != "" || word < "100" || word > "599" {
 		return false

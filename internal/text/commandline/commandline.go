@@ -1,5 +1,5 @@
-// Package commandline writes commands of cmd/ladder into messages for people, and parses and
-// formats durations and times as that command does.
+// Package commandline formats the `ladder ...` commands that errors and reports suggest. It also
+// parses and formats durations and times as cmd/ladder does.
 package commandline
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// Pattern is a regular expression for a command between backticks in a text. Backticks within a
-// shell's quotes belong to a name. A backtick before a letter does not end a command.
+// Pattern is a regular expression for a command between backticks in a text. A backtick does not
+// end the command if it is inside a single-quoted argument, or if a letter follows it.
 const Pattern = "\\B`(?:ladder|rabbitmq[a-z-]+) (?:'[^']*'|\\\\'|[^`'\\\\])*(?:`\\B|$)"
 
 var (
@@ -21,7 +21,7 @@ var (
 	commandOrPrefix = regexp.MustCompile(`(` + Pattern + `)|ladder: `)
 )
 
-// WithoutPrefixes removes the prefix of the library's errors from a text, except in its commands.
+// WithoutPrefixes removes each error prefix "ladder: " from a text, except inside quoted commands.
 func WithoutPrefixes(text string) string { return commandOrPrefix.ReplaceAllString(text, "$1") }
 
 // Complete adds the flags that select ladder l to each `ladder ...` in a text. It leaves out flags
@@ -38,13 +38,14 @@ func Complete(text string, l *ladder.Ladder) string {
 // Flags returns the flags that select a ladder, each followed by a space.
 func Flags(l *ladder.Ladder) string { return inside.Of(l).CommandFlags(l) }
 
-// For returns a command with arguments that a shell takes literally. verb can include flags.
+// For returns `ladder verb arguments...`, with the arguments quoted for a shell. verb can include
+// flags.
 func For(verb string, arguments ...string) string {
 	return "`" + suggest.Program{}.Command(verb, arguments...) + "`"
 }
 
 // Migrate returns the command that replaces a ladder with another of the same name. [Complete] adds
-// the flags of the new ladder. ok is false if that has the shorter horizon.
+// the flags of the new ladder. ok is false if the new ladder has a shorter maximum delay.
 func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
 	c := from.Config()
 	command = fmt.Sprintf("ladder migrate --from-levels %d", c.Levels)

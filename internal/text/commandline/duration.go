@@ -16,7 +16,8 @@ var (
 		"ns": time.Nanosecond, "us": time.Microsecond, "\u00b5s": time.Microsecond, "\u03bcs": time.Microsecond, "ms": time.Millisecond,
 		"s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day,
 	}
-	// componentPattern matches the start of any text. Its groups are a whole number, a fraction and a unit.
+	// componentPattern captures the integer, fraction and unit of a leading component such as
+	// "1.5h". All three can be empty, so the pattern always matches.
 	componentPattern = regexp.MustCompile(`^(\d*)\.?(\d*)([^\d.]*)`)
 )
 
@@ -50,7 +51,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return sum, nil
 }
 
-// fractionOf multiplies unit by the digits behind a decimal point, and rounds down.
+// fractionOf returns unit * 0.digits, rounded down.
 func fractionOf(unit time.Duration, digits string) (d time.Duration) {
 	for i := len(digits) - 1; i >= 0; i-- {
 		d = (d + time.Duration(digits[i]-'0')*unit) / 10
@@ -61,7 +62,7 @@ func fractionOf(unit time.Duration, digits string) (d time.Duration) {
 // InWords formats a duration with days, such as "7d12h". ParseDuration reads this form.
 func InWords(d time.Duration) string {
 	if d < 0 {
-		return "-" + InWords(d.Abs()) // the lowest duration is its own negation
+		return "-" + InWords(d.Abs()) // -d would overflow for the lowest duration
 	}
 	days, rest := d/day, d%day
 	text := rest.String()

@@ -21,14 +21,15 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	return civil.instant()
 }
 
-// ParsePeriod parses the limits of the period from <= t < to. Each is empty for no limit, a time as
-// for [ParseTime], or a duration before now such as "2h". A date alone as until includes that day.
+// ParsePeriod parses the bounds of the period from <= t < to. Each bound is empty for no limit, a
+// time as for [ParseTime], or a duration before now such as "2h". If until is a date without a
+// time, the period includes that whole day.
 func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, false)
 }
 
-// ParseComingPeriod is [ParsePeriod] for things that are due: "2h" is two hours after now. Only
-// "2h ago" is in the past.
+// ParseComingPeriod is like [ParsePeriod], but "2h" means two hours after now. "2h ago" is still in
+// the past.
 func ParseComingPeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, true)
 }
@@ -89,7 +90,7 @@ const timeExample = "2026-12-24 09:00"
 
 var errInvalidTime = errors.New("is not a time such as " + timeExample)
 
-// The patterns match tidy text in upper case.
+// These patterns expect text that has passed through normalizeSpace and strings.ToUpper.
 var (
 	yearFirstDate = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
 	dayFirstDate  = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
@@ -98,10 +99,10 @@ var (
 	offsetPattern = regexp.MustCompile(`^(?:Z|UTC|GMT|(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?)$`)
 )
 
-// A civilTime is a time before its zone is applied.
+// A civilTime is a parsed date and time of day, before its zone is applied.
 type civilTime struct {
 	text     string
-	wall     time.Time // what calendar and clock show, as UTC
+	wall     time.Time // the date and time of day, stored as if they were UTC
 	zone     *time.Location
 	dateOnly bool
 }
@@ -143,7 +144,7 @@ func scanDate(text string) (date time.Time, rest string, err error) {
 	return date, found[4], nil
 }
 
-// scanClock returns the time since midnight. half is "A" or "P" for a clock with 12 hours.
+// scanClock returns the time since midnight. meridiem is "A" for AM, "P" for PM, or empty.
 func scanClock(hour, minute, second, fraction, meridiem string) (time.Duration, error) {
 	h, m, s := atoiOrZero(hour), atoiOrZero(minute), atoiOrZero(second)
 	if minute == "" && meridiem == "" || h > 23 || m > 59 || s > 59 || meridiem != "" && (h < 1 || h > 12) {
@@ -158,8 +159,8 @@ func scanClock(hour, minute, second, fraction, meridiem string) (time.Duration, 
 	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(atoiOrZero((fraction + "000000000")[:9])), nil
 }
 
-// scanOffset refuses an offset that is further west than any zone, as in 9:00-17:00. After a time
-// with seconds it accepts one, because RFC 3339 does.
+// scanOffset parses a UTC offset. It rejects offsets below -12:00, because "9:00-17:00" is probably
+// meant as a period. If the time has seconds, such offsets are accepted, as in RFC 3339.
 func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	found := offsetPattern.FindStringSubmatch(text)
 	if found == nil {
@@ -178,14 +179,13 @@ func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	return time.FixedZone("", seconds), nil
 }
 
-// atoiOrZero converts up to nine digits. It returns 0 for none.
 func atoiOrZero(digits string) int {
 	n, _ := strconv.Atoi(digits)
 	return n
 }
 
-// instant returns when the clocks of the zone show the time. [time.Date] would guess at a clock
-// change, so instant tries the offsets of the day before and the day after.
+// instant converts t to an absolute time. [time.Date] would guess if a clock change skips or
+// repeats t. To detect both cases, instant tries the UTC offsets of the previous and the next day.
 func (t civilTime) instant() (time.Time, error) {
 	before, fitsBefore := t.withOffsetAt(t.wall.Add(-day))
 	after, fitsAfter := t.withOffsetAt(t.wall.Add(day))
@@ -205,8 +205,8 @@ func (t civilTime) instant() (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%.100q does not exist because the clocks go forward: use an earlier or later time", t.text)
 }
 
-// withOffsetAt applies the offset that the zone has at probe. fits reports whether the zone has the
-// same offset at the result.
+// withOffsetAt converts t with the UTC offset that its zone has at the reference time. fits reports
+// whether that offset is also in effect at the resulting time.
 func (t civilTime) withOffsetAt(reference time.Time) (result time.Time, fits bool) {
 	_, offset := reference.In(t.zone).Zone()
 	result = t.wall.Add(-time.Duration(offset) * time.Second).In(t.zone)
@@ -214,6 +214,6 @@ func (t civilTime) withOffsetAt(reference time.Time) (result time.Time, fits boo
 	return result, actual == offset
 }
 
-// WithOffset is the layout of times in texts for people. [ParseTime] reads it, and the page shows
-// such times in the reader's zone.
+// WithOffset is the layout of times in errors and reports. [ParseTime] reads this layout, and the
+// web page converts such times to the reader's zone.
 const WithOffset = time.DateTime + " -07:00"

@@ -32,8 +32,8 @@ func charsetOf(contentType string) string {
 	return strings.Trim(charset, `="' `)
 }
 
-// toUTF8 converts a body without compression to UTF-8, or says why it cannot. A body that shows no
-// sign of a character set stays as it is.
+// toUTF8 converts a decompressed body from UTF-16 to UTF-8, and fails for character sets that it
+// cannot convert. If neither the arguments nor the bytes indicate one, the body is unchanged.
 func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
 	byType, byEncoding := parseEncoding(charset), parseEncoding(encoding)
@@ -64,7 +64,7 @@ func fromUTF16(body []byte) ([]byte, error) {
 	return text, nil
 }
 
-// looksLikeUTF16Or32 reports whether a body begins with some ASCII characters in UTF-16 or UTF-32.
+// looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in either encoding.
 func looksLikeUTF16Or32(body []byte) bool {
 	const characters = 2
 	for _, form := range []struct{ width, at int }{{2, 0}, {2, 1}, {4, 0}, {4, 3}} {

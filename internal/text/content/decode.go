@@ -18,13 +18,13 @@ const MaxBytes = 16 << 20
 
 var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>>20)
 
-// A contentEncoding is what a content encoding says. Many programs put a character set there, and Spring
-// writes both, as in "gzip:UTF-8".
+// A contentEncoding is the parsed content-encoding property of a message. The property can name a
+// compression or a character set. Spring writes both, as in "gzip:UTF-8".
 type contentEncoding struct {
 	compression   string // "gzip", "deflate" or ""
 	legacyCharset bool   // a character set that agrees with UTF-8 only in ASCII
 	utf16         bool
-	bom           string // the byte-order mark of UTF-16, if the label names the order
+	bom           string // the byte-order mark of UTF-16, if the property names the byte order
 	unknown       bool
 }
 
@@ -51,7 +51,7 @@ func parseEncoding(encoding string) (enc contentEncoding) {
 	return enc
 }
 
-// Decode returns a body without its compression. With an error, it returns the body as it is.
+// Decode decompresses a body. If that fails, it returns the original body with the error.
 func Decode(encoding string, body []byte) ([]byte, error) {
 	enc := parseEncoding(encoding)
 	if enc.unknown {
@@ -67,9 +67,9 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 	return decoded, nil
 }
 
-// Searchable is [Text] for a search. It also decodes a body that is compressed without saying so,
-// as Celery's are. It returns each form in which the body must be searched, also with an error: a
-// body that seems to be UTF-16 can be something else.
+// Searchable is like [Text], but also decompresses a body whose encoding names no compression, as
+// Celery sends it. A body that looks like UTF-16 can be something else, so forms then has both the
+// converted and the unconverted bytes. Even with an error, forms has a body to search.
 func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err
@@ -78,7 +78,7 @@ func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err 
 		decoded, err := decompress(compression, body)
 		if err == nil {
 			body = decoded
-		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // text can begin like zlib
+		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // plain text can look like a zlib header
 			return [][]byte{body}, fmt.Errorf("it is compressed with %s, but %w", compression, err)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// Replace returns body in the form in which it can replace old, in a message with this content type
+// Replace encodes body so that it can replace the body old in a message with the given content type
 // and encoding. body may already be compressed.
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	enc := parseEncoding(encoding)
@@ -41,8 +41,9 @@ func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	return compress(enc.compression, old, body)
 }
 
-// normalizeBody converts a body that an editor has saved to plain UTF-8, if the message has that. It checks
-// JSON, unless the old body has shown that the content type is not to be trusted.
+// normalizeBody converts an edited body to UTF-8 without a byte-order mark, if the message is UTF-8
+// text or JSON. If the content type says JSON, the new body must be valid JSON. That check is
+// skipped if the old body was not JSON either and the new body has no byte-order mark.
 func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([]byte, error) {
 	declared := declaresJSON(contentType)
 	if charset := parseEncoding(charsetOf(contentType)); enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {
@@ -51,7 +52,7 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 	checked := declared && (json.Valid(old) || hasBOM(body))
 	var err error
 	switch {
-	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // for example encrypted
+	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // binary in spite of its type, perhaps encrypted
 		return body, nil
 	case declared, hasBOM(body) && IsText(old), IsText(old) && isUTF16JSON(body):
 		if body, err = textfile.Decode(body); err != nil {
@@ -85,7 +86,6 @@ func CheckJSON(contentType string, old, body []byte) error {
 	return nil
 }
 
-// hasBOM reports whether a body begins with a byte-order mark.
 func hasBOM(body []byte) bool {
 	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
@@ -98,7 +98,7 @@ func isUTF16JSON(body []byte) bool {
 	return err == nil && !IsText(body) && isJSONDocument(text)
 }
 
-// compress encodes a body. Deflate gets the header of zlib, unless old is valid without it.
+// compress compresses body. Deflate data gets a zlib header, unless the old body was raw deflate.
 func compress(compression string, old, body []byte) ([]byte, error) {
 	var out bytes.Buffer
 	var w io.WriteCloser
@@ -106,7 +106,7 @@ func compress(compression string, old, body []byte) ([]byte, error) {
 	case compression == "gzip":
 		w = gzip.NewWriter(&out)
 	case sniffCompression(old) == "" && (err == nil || errors.Is(err, errTooLarge)):
-		w, _ = flate.NewWriter(&out, flate.DefaultCompression) // only a wrong level fails
+		w, _ = flate.NewWriter(&out, flate.DefaultCompression) // fails only for an invalid compression level
 	default:
 		w = zlib.NewWriter(&out)
 	}

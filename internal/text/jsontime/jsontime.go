@@ -4,7 +4,7 @@ package jsontime
 
 import "time"
 
-// OrNil returns t, or nil if JSON cannot have it.
+// OrNil returns t, or nil if t cannot be marshaled to JSON.
 func OrNil(t time.Time) *time.Time {
 	if _, err := t.MarshalJSON(); err != nil {
 		return nil
@@ -12,7 +12,7 @@ func OrNil(t time.Time) *time.Time {
 	return &t
 }
 
-// OrZero returns t, or the zero time if JSON cannot have it.
+// OrZero returns t, or the zero time if t cannot be marshaled to JSON.
 func OrZero(t time.Time) time.Time {
 	if OrNil(t) == nil {
 		return time.Time{}

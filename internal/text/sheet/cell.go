@@ -8,17 +8,16 @@ import (
 )
 
 const (
-	// maxCellLength is the most UTF-16 code units in a cell of Excel.
-	maxCellLength = 32767
-	// truncatedSuffix ends a cell that was too long.
+	// maxCellLength is Excel's limit for a cell, in UTF-16 code units.
+	maxCellLength   = 32767
 	truncatedSuffix = "[... cut]"
 	// formulaSigns start a formula. East Asian versions of Excel also accept the wide forms.
 	formulaSigns = "=+-@＝＋－＠"
 )
 
-// sanitizeCell returns a cell that a spreadsheet shows as text, within its limit.
+// sanitizeCell escapes and truncates text, so that a spreadsheet shows it as plain text.
 func sanitizeCell(text string) string {
-	// No character has more than four bytes, so this keeps more than fits.
+	// Avoid escaping a huge text. Even at four bytes per character, this keeps more than a cell holds.
 	text = text[:min(len(text), 4*(maxCellLength+1))]
 	return truncateCell(escapeFormulas(escapeControls(text)))
 }
@@ -38,8 +37,9 @@ func escapeControls(text string) string {
 	return b.String()
 }
 
-// escapeFormulas puts an apostrophe before each formula. Where Excel splits lines at semicolons,
-// it ignores our quotes. A cell can then also start after a semicolon, a tab or a line break.
+// escapeFormulas puts an apostrophe before each formula. In locales where Excel splits lines at
+// semicolons, it ignores our CSV quoting. A cell, and thus a formula, can then also start after a
+// semicolon, a tab or a line break.
 func escapeFormulas(text string) string {
 	var b strings.Builder
 	b.Grow(len(text))
@@ -65,7 +65,7 @@ func truncateCell(text string) string {
 		}
 		units += utf16.RuneLen(r)
 		if r == '\n' {
-			units++ // it is written as CRLF
+			units++ // a line break is written as CRLF
 		}
 		if units > maxCellLength {
 			return text[:end] + truncatedSuffix

@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// Retries returns a writer for the notes of [ops.Journal.Retries], with times in zone.
+// Retries returns a writer for the results of [ops.Journal.Retries], with times in zone.
 func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"message_id", "queue", "destination", "attempt", "kind", "time", "time_zone", "next", "next_zone", "overdue",
@@ -24,7 +24,7 @@ func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	})
 }
 
-// History returns a writer for the notes of [ops.Journal.History], with times in zone.
+// History returns a writer for the results of [ops.Journal.History], with times in zone.
 func History(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"time", "time_zone", "message_id", "queue", "destination", "attempt", "kind", "due", "due_zone", "next", "next_zone",
@@ -57,7 +57,8 @@ func Failures(w io.Writer, zone *time.Location) *Writer[ops.Failures] {
 	})
 }
 
-// Holds returns a writer for queues that hold back, with times in zone.
+// Holds returns a writer for the queues whose consumers hold back, which means that they wait for
+// an outage to end. Times are in zone.
 func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
 	return New(w, []string{"queue", "since", "since_zone", "consumers", "reason"}, func(h ops.Hold) []string {
 		since, sinceZone := Time(h.Since, zone)

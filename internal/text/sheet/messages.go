@@ -45,8 +45,7 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 	})
 }
 
-// Parked returns a writer for parked messages, in the order in which they were due. Times are in
-// zone.
+// Parked returns a writer for parked (unroutable) messages, sorted by due time. Times are in zone.
 func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
 	at := func(p ops.Parked) time.Time { return p.NotBefore }
@@ -59,7 +58,8 @@ func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 
 var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
 
-// contentCells returns the cells of contentHeading. Text is decoded, and other bodies are not.
+// contentCells returns the cells for the columns in contentHeading. A text body is decompressed and
+// shown as text. Any other body is shown as the base64 of its original bytes.
 func contentCells(headers amqp.Table, contentType, encoding string, body []byte) []string {
 	const maxBytes = 4 * (maxCellLength + 1) // more than fits into a cell
 	cells := []string{strconv.Itoa(len(body)), headersCell(headers)}
@@ -71,7 +71,7 @@ func contentCells(headers amqp.Table, contentType, encoding string, body []byte)
 
 func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' }
 
-// headersCell returns the user's headers as JSON. The ladder's headers have columns.
+// headersCell returns the headers as JSON, except the library's, which have their own columns.
 func headersCell(headers amqp.Table) string {
 	shown := table.ForJSON(headers)
 	maps.DeleteFunc(shown, func(name string, _ any) bool { return IsOurs(name) })

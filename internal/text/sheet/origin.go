@@ -11,10 +11,10 @@ import (
 
 // An Origin is where a failed message came from, as lists show it.
 type Origin struct {
-	// Exchange and RoutingKey are empty for a message that was published to a destination.
+	// Exchange and RoutingKey are empty if the message was published to a destination of the ladder.
 	Exchange   string `json:"exchange,omitempty"`
 	RoutingKey string `json:"routing_key,omitempty"`
-	// User may come from a header. Only a consumer can check that.
+	// User is the publisher's user ID. It may come from a header, which only a consumer can verify.
 	User   string  `json:"claimed_user,omitempty"`
 	Deaths []Death `json:"deaths,omitempty"`
 }
@@ -48,5 +48,5 @@ func (o Origin) Died() string {
 	return strings.Join(all, ", ")
 }
 
-// IsOurs reports whether a header is the ladder's. Lists show those in their own columns.
+// IsOurs reports whether a header name is reserved for this library.
 func IsOurs(header string) bool { return wire.IsReserved(header) }

@@ -1,7 +1,7 @@
 // Package sheet writes lists as CSV for spreadsheets. A list can be larger than the memory.
 //
 // A file is UTF-8 with a byte order mark, has commas between cells and ends its lines with CRLF.
-// Publishers control the text of messages, so no cell can be a formula or have control characters.
+// The text of messages is untrusted, so formulas and control characters in cells are escaped.
 package sheet
 
 import (
@@ -58,8 +58,9 @@ func (w *Writer[T]) ensureHeading() error {
 	return w.csv.Write(w.heading)
 }
 
-// Time returns the two cells of a time, which are empty for the zero time. Spreadsheets recognize
-// a date only without its offset. The offset tells apart the hours that a clock change repeats.
+// Time formats t as two cells, which are empty for the zero time. The UTC offset has its own cell,
+// because spreadsheets do not recognize a date that includes one. The offset is needed for the hour
+// that repeats when the clocks go back.
 func Time(t time.Time, zone *time.Location) (clock, offset string) {
 	if t.IsZero() {
 		return "", ""
@@ -68,8 +69,8 @@ func Time(t time.Time, zone *time.Location) (clock, offset string) {
 	return t.Format(time.DateTime), "UTC" + t.Format("-07:00")
 }
 
-// A Target takes the rows of a sheet. It escapes control characters itself, so give it a stream that
-// does not: that would also change the line endings.
+// A Target is a [Writer] or a [Sorted]. Both escape control characters. Their [io.Writer] must not
+// escape them again, because that would change the CRLF line endings.
 type Target[T any] interface {
 	Write(row T) error
 	Close() error

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// spillThreshold is how much of a list a sorter keeps in memory.
+// spillThreshold is the number of bytes at which a sorter moves its lines to a temporary file.
 const spillThreshold = 8 << 20
 
-// A line is a row as it will be in the file, with its time in ms since 1970.
+// A line is a row encoded as CSV, with its time in Unix milliseconds.
 type line struct {
 	At   int64
 	Text []byte
@@ -34,9 +34,9 @@ func (l line) compare(other line) int {
 // moves long lists to a temporary file, in sorted runs that it merges at the end.
 type sorter struct {
 	lines   []line
-	size    int // of lines
+	size    int // total bytes in lines
 	file    *os.File
-	runEnds []int64 // of the runs in file
+	runEnds []int64 // the offset in file at which each run ends
 }
 
 func (s *sorter) add(at time.Time, text []byte) error {
@@ -60,7 +60,8 @@ func (s *sorter) spill() (err error) {
 		if s.file, err = os.CreateTemp("", "ladder-*"); err != nil {
 			return err
 		}
-		// The bodies must not outlast a process that is killed. Windows refuses this; see discard.
+		// Unlink the open file, so that no message bodies stay on disk if the process is killed.
+		// Windows cannot remove an open file, so discard tries again.
 		_ = os.Remove(s.file.Name())
 	}
 	slices.SortFunc(s.lines, line.compare)
@@ -85,7 +86,7 @@ type sortedRun struct {
 	next func() (line, error)
 }
 
-// runs returns the lines in memory and each part of the file.
+// runs returns one run for the lines in memory, and one for each spill to the file.
 func (s *sorter) runs() []sortedRun {
 	slices.SortFunc(s.lines, line.compare)
 	runs := []sortedRun{{next: func() (l line, err error) {
@@ -108,7 +109,7 @@ func (s *sorter) runs() []sortedRun {
 
 // writeTo writes all lines in order.
 func (s *sorter) writeTo(out io.Writer) error {
-	var waiting []sortedRun // sorted by their first lines, the next one last
+	var waiting []sortedRun // sorted by head, with the smallest last
 	advance := func(r sortedRun) (err error) {
 		if r.head, err = r.next(); errors.Is(err, io.EOF) {
 			return nil
@@ -137,7 +138,7 @@ func (s *sorter) writeTo(out io.Writer) error {
 
 func (s *sorter) discard() {
 	if s.file != nil {
-		_ = s.file.Close() // nothing will read it
+		_ = s.file.Close() // the data is no longer needed
 		_ = os.Remove(s.file.Name())
 	}
 	*s = sorter{}
@@ -157,7 +158,7 @@ type Sorted[T any] struct {
 func newSorted[T any](w io.Writer, heading []string, at func(T) time.Time, row func(T) []string) *Sorted[T] {
 	s := &Sorted[T]{out: w, timeOf: at}
 	s.rows = New(&s.encoded, heading, row)
-	_ = s.rows.Close() // it only flushes, and a buffer cannot fail
+	_ = s.rows.Close() // only flushes the heading to a buffer, which cannot fail
 	s.heading = bytes.Clone(s.encoded.Bytes())
 	return s
 }

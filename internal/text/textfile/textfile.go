@@ -25,7 +25,7 @@ func Decode(file []byte) ([]byte, error) {
 	}
 	for i := 0; i < len(file); {
 		r, size := utf8.DecodeRune(file[i:])
-		if r == 0 || r == utf8.RuneError && size == 1 { // UTF-32 has zeros
+		if r == 0 || r == utf8.RuneError && size == 1 { // a NUL suggests UTF-32
 			return nil, fmt.Errorf("line %d: %w", Line(file, i), ErrEncoding)
 		}
 		i += size
@@ -51,7 +51,8 @@ func NewReader(in io.Reader) (io.Reader, error) {
 	return buffered, nil
 }
 
-// detectByteOrder returns the byte order of UTF-16, or nil. JSON begins with a mark or with ASCII.
+// detectByteOrder returns the byte order of UTF-16 text, or nil for other text. Two bytes are
+// enough, because JSON begins with a byte-order mark or an ASCII character.
 func detectByteOrder(start []byte) binary.ByteOrder {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(start) >= 2 && (order.Uint16(start) == '\ufeff' || order.Uint16(start) < utf8.RuneSelf) {
@@ -68,10 +69,9 @@ type utf16Reader struct {
 	out   bytes.Buffer
 }
 
-// surrogatePairBytes is the most bytes of a character in UTF-16.
 const surrogatePairBytes = 4
 
-// Read waits for one character, and adds those that have already arrived.
+// Read blocks for the first character only. After that, it converts only buffered input.
 func (u *utf16Reader) Read(into []byte) (int, error) {
 	for u.out.Len() == 0 || u.out.Len() < len(into) && u.in.Buffered() >= surrogatePairBytes {
 		if err := u.convertRune(); err != nil {

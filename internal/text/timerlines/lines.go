@@ -11,12 +11,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// maxLineBytes is the most bytes of a line in UTF-8. A timer fits, even with an escape for each
-// character.
+// maxLineBytes is enough for the largest timer, even if JSON escapes each of its characters.
 const maxLineBytes = 4 << 20
 
-// eachLine calls do with each line of JSON lines that is not blank, in UTF-8. It stops reading at
-// the first error, which it returns with the line's number, or after most bytes of text.
+// eachLine calls do with each non-blank line, converted to UTF-8. It stops at the first error, and
+// adds the line number. More than maxBytes of text is an error.
 func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error) error {
 	text, err := textfile.NewReader(in)
 	if err != nil {
@@ -28,7 +27,7 @@ func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error
 	// After a read error, a scanner still returns the incomplete line.
 	for ; lines.Scan() && lines.Err() == nil; number++ {
 		size += len(lines.Bytes()) + 1
-		line := bytes.Trim(lines.Bytes(), "\ufeff \t\r") // joined files have a mark on later lines, too
+		line := bytes.Trim(lines.Bytes(), "\ufeff \t\r") // concatenated files have byte-order marks on later lines, too
 		switch {
 		case size > maxBytes:
 			return fmt.Errorf("line %d: the input must have at most %d MiB: split it", number, maxBytes>>20)

@@ -1,4 +1,4 @@
-// Package timerlines reads timers from JSON lines, for the command and the page. It does not import
+// Package timerlines reads timers from JSON Lines, for cmd/ladder and ladderui. It does not import
 // package timer, which would make the root module depend on pgx.
 package timerlines
 
@@ -19,7 +19,7 @@ import (
 // Example is a valid line.
 const Example = `{"key": "trial-ending:42", "delay": "3d", "body": "hello"}`
 
-// A Timer is a line of the input. Except Line, its fields are those of timer.Timer.
+// A Timer is a parsed line of the input. All fields except Line mean the same as in timer.Timer.
 type Timer struct {
 	Line        int // counted from 1
 	Key         string
@@ -30,9 +30,9 @@ type Timer struct {
 	Body        []byte
 }
 
-// Read calls do for each timer in up to most bytes of input. It stops at the first error, which it
-// returns with the line's number. Times must not be before now. Those without an offset are in the
-// zone of now.
+// Read calls do for each timer in the input, which may have up to maxBytes. It stops at the first
+// error, and adds the line number. Times must not be before now. A time without a UTC offset is in
+// now.Location().
 func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error {
 	lineOf := map[string]int{}
 	err := eachLine(in, maxBytes, func(number int, line []byte) error {
@@ -46,13 +46,12 @@ func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error
 		t.Line, lineOf[t.Key] = number, number
 		return do(t)
 	})
-	if err == nil && len(lineOf) == 0 { // as after a failed command in a pipe
+	if err == nil && len(lineOf) == 0 { // for example, an earlier command in a shell pipeline failed
 		return errors.New("the input has no timers: write lines such as " + Example)
 	}
 	return err
 }
 
-// parseTimer parses a line of the input.
 func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 	var at, delay, body, bodyType string
 	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "body": &body, "content_type": &t.ContentType}
@@ -99,8 +98,9 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 
 var wholeNumber = regexp.MustCompile(`^-?\d+$`)
 
-// parseNumberKey returns the digits of a number. It refuses 42.0 and 1e+21, which exports write
-// after a conversion to a float: a program would not find such a key, and digits may be lost.
+// parseNumberKey returns the digits of a key that is a JSON number. It rejects 42.0 and 1e+21,
+// which tools write after converting an ID to a float. A program that looks for the key "42" would
+// not find "42.0", and the conversion may have lost digits.
 func parseNumberKey(value json.RawMessage) (string, error) {
 	if !wholeNumber.Match(value) {
 		return "", fmt.Errorf("key %.100s: must be text in double quotes, or a whole number without a point or an exponent", value)
@@ -126,8 +126,8 @@ func parseHeaders(object json.RawMessage) (map[string]string, error) {
 	})
 }
 
-// escapes matches the escapes of JSON. Its group is half a surrogate pair, which package json would
-// replace by U+FFFD.
+// escapes matches each escape sequence in a JSON string. Its group captures an unpaired surrogate,
+// which package json would silently replace by U+FFFD.
 var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
 
 func parseText(name string, value json.RawMessage) (text string, err error) {
@@ -155,7 +155,7 @@ func eachField(object []byte, do func(name string, value json.RawMessage) error)
 		return fmt.Errorf("%w: each line must be one complete JSON object", err)
 	}
 	d, seen := json.NewDecoder(bytes.NewReader(object)), map[string]bool{}
-	_, _ = d.Token() // the brace of a valid object
+	_, _ = d.Token() // skip the opening brace; the object is known to be valid
 	for d.More() {
 		token, _ := d.Token()
 		name, _ := token.(string)
