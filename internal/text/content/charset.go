@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -62,6 +63,10 @@ func fromUTF16(body []byte) ([]byte, error) {
 		return nil, errors.New("it is UTF-32 or damaged UTF-16")
 	}
 	return text, nil
+}
+
+func hasBOM(body []byte) bool {
+	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
 
 // looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in either encoding.

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/text/textfile"
@@ -84,10 +83,6 @@ func CheckJSON(contentType string, old, body []byte) error {
 		return fmt.Errorf("the body must be JSON, but line %d has an error: %w", textfile.Line(body, int(wrong.Offset)), wrong)
 	}
 	return nil
-}
-
-func hasBOM(body []byte) bool {
-	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
 
 // isJSONDocument reports whether a body is an object or a list in JSON.
