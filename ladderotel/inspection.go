@@ -65,23 +65,23 @@ type InspectionConfig struct {
 // management API. Quorum queues have no oldest.age. Without the API, ladder.waiting lacks the
 // delayed messages of holding queues.
 type Inspection struct {
-	inspector Inspector
-	config    InspectionConfig
-	base      []attribute.KeyValue
+	inspector      Inspector
+	config         InspectionConfig
+	baseAttributes []attribute.KeyValue
 
 	registration metric.Registration
-	closing      context.Context
-	close        context.CancelFunc
+	ctx          context.Context
+	cancel       context.CancelFunc
 	inspecting   sync.WaitGroup
 
 	messages, deadLettering, holding, waiting, stuck, parked, findings, up metric.Int64ObservableGauge
 	age, wait                                                              metric.Float64ObservableGauge
 
-	mu      sync.Mutex
-	closed  bool
-	began   time.Time     // start of the last inspection
-	running chan struct{} // closed at the end of the running inspection, or nil
-	report  *ops.Report   // of the last finished inspection, or nil if it failed
+	mu        sync.Mutex
+	closed    bool
+	lastStart time.Time     // start of the last inspection
+	running   chan struct{} // closed at the end of the running inspection, or nil
+	report    *ops.Report   // of the last finished inspection, or nil if it failed
 }
 
 // RegisterInspection registers metrics that inspect a ladder when they are collected. The inspector
@@ -111,17 +111,17 @@ func RegisterInspection(inspector Inspector, config InspectionConfig) (*Inspecti
 	case config.Wait < 0:
 		return nil, fmt.Errorf("%w: Wait %v: must be positive", ladder.ErrInvalidConfig, config.Wait)
 	}
-	i := &Inspection{inspector: inspector, config: config, base: baseOf(inspector.Ladder(), config.Attributes)}
-	i.closing, i.close = context.WithCancel(context.Background())
-	if err := i.register(meterOf(config.MeterProvider)); err != nil {
-		i.close()
+	i := &Inspection{inspector: inspector, config: config, baseAttributes: newBaseAttributes(inspector.Ladder(), config.Attributes)}
+	i.ctx, i.cancel = context.WithCancel(context.Background())
+	if err := i.register(newMeter(config.MeterProvider)); err != nil {
+		i.cancel()
 		return nil, err
 	}
 	return i, nil
 }
 
 func (i *Inspection) register(meter metric.Meter) error {
-	m := &maker{meter: meter}
+	m := &instrumentFactory{meter: meter}
 	i.messages = m.gauge("ladder.level.messages", "{message}", "Messages waiting in a level.")
 	i.deadLettering = m.gauge("ladder.level.dead_lettering", "{message}", "Due messages that the next queue has not confirmed yet.")
 	i.age = m.secondsGauge("ladder.level.oldest.age", "Time since the next message of a level was published.")
@@ -149,14 +149,14 @@ func (i *Inspection) Close() error {
 	i.mu.Lock()
 	i.closed = true
 	i.mu.Unlock()
-	i.close()
+	i.cancel()
 	i.inspecting.Wait()
 	return err
 }
 
 // collect is the callback that the MeterProvider calls for each collection.
 func (i *Inspection) collect(ctx context.Context, o metric.Observer) error {
-	if running := i.begin(); running != nil { //nolint:contextcheck // an inspection outlives the collection that began it
+	if running := i.startIfDue(); running != nil { //nolint:contextcheck // an inspection outlives the collection that began it
 		select {
 		case <-running:
 		case <-time.After(i.config.Wait):
@@ -167,23 +167,23 @@ func (i *Inspection) collect(ctx context.Context, o metric.Observer) error {
 	report := i.report
 	i.mu.Unlock()
 	if report == nil {
-		o.ObserveInt64(i.up, 0, i.with())
+		o.ObserveInt64(i.up, 0, i.withAttributes())
 		return nil
 	}
-	o.ObserveInt64(i.up, 1, i.with())
+	o.ObserveInt64(i.up, 1, i.withAttributes())
 	i.observe(o, report)
 	return nil
 }
 
-// begin starts an inspection if MinInterval has passed. It returns a channel that is closed at the
+// startIfDue starts an inspection if MinInterval has passed. It returns a channel that is closed at the
 // end of the running inspection, or nil if none is running.
-func (i *Inspection) begin() <-chan struct{} {
+func (i *Inspection) startIfDue() <-chan struct{} {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.closed || i.running != nil || !i.began.IsZero() && time.Since(i.began) < i.config.MinInterval {
+	if i.closed || i.running != nil || !i.lastStart.IsZero() && time.Since(i.lastStart) < i.config.MinInterval {
 		return i.running
 	}
-	i.began = time.Now()
+	i.lastStart = time.Now()
 	running := make(chan struct{})
 	i.running = running
 	i.inspecting.Go(func() {
@@ -198,11 +198,11 @@ func (i *Inspection) begin() <-chan struct{} {
 
 // inspect returns nil if the inspection failed.
 func (i *Inspection) inspect() *ops.Report {
-	ctx, cancel := context.WithTimeout(i.closing, i.config.Timeout)
+	ctx, cancel := context.WithTimeout(i.ctx, i.config.Timeout)
 	defer cancel()
 	report, err := i.inspector.Survey(ctx)
 	if err != nil {
-		if i.closing.Err() == nil {
+		if i.ctx.Err() == nil {
 			i.config.Logger.Warn("ladder: inspection failed", "error", err)
 		}
 		return nil
@@ -214,38 +214,38 @@ func (i *Inspection) observe(o metric.Observer, r *ops.Report) {
 	known := false
 	for k := range r.Levels {
 		level := &r.Levels[k]
-		with := i.with(keyLevel.Int(level.K))
-		o.ObserveFloat64(i.wait, level.Wait.Seconds(), with)
+		withAttributes := i.withAttributes(keyLevel.Int(level.K))
+		o.ObserveFloat64(i.wait, level.Wait.Seconds(), withAttributes)
 		if level.Ready != nil {
 			known = true
-			o.ObserveInt64(i.messages, *level.Ready, with)
+			o.ObserveInt64(i.messages, *level.Ready, withAttributes)
 		}
 		if level.DeadLettering != nil {
-			o.ObserveInt64(i.deadLettering, *level.DeadLettering, with)
-			o.ObserveInt64(i.stuck, level.Stuck, with)
+			o.ObserveInt64(i.deadLettering, *level.DeadLettering, withAttributes)
+			o.ObserveInt64(i.stuck, level.Stuck, withAttributes)
 		}
 		if level.Oldest != nil {
-			o.ObserveFloat64(i.age, max(r.Taken.Sub(*level.Oldest), 0).Seconds(), with)
+			o.ObserveFloat64(i.age, max(r.Taken.Sub(*level.Oldest), 0).Seconds(), withAttributes)
 		}
 	}
 	if known {
-		o.ObserveInt64(i.waiting, r.Waiting, i.with())
+		o.ObserveInt64(i.waiting, r.Waiting, i.withAttributes())
 	}
 	if held, counted := r.Held(); known && counted {
-		o.ObserveInt64(i.holding, held, i.with())
+		o.ObserveInt64(i.holding, held, i.withAttributes())
 	}
 	if r.Parking.Ready != nil {
-		o.ObserveInt64(i.parked, *r.Parking.Ready, i.with())
+		o.ObserveInt64(i.parked, *r.Parking.Ready, i.withAttributes())
 	}
 	findings := map[ops.Finding]int64{}
 	for n := range r.Findings {
 		findings[ops.Finding{Severity: r.Findings[n].Severity, Code: r.Findings[n].Code}]++
 	}
 	for f, count := range findings {
-		o.ObserveInt64(i.findings, count, i.with(keySeverity.String(string(f.Severity)), keyCode.String(string(f.Code))))
+		o.ObserveInt64(i.findings, count, i.withAttributes(keySeverity.String(string(f.Severity)), keyCode.String(string(f.Code))))
 	}
 }
 
-func (i *Inspection) with(attributes ...attribute.KeyValue) metric.MeasurementOption {
-	return setOf(i.base, attributes)
+func (i *Inspection) withAttributes(attributes ...attribute.KeyValue) metric.MeasurementOption {
+	return attributeOption(i.baseAttributes, attributes)
 }

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	scope     = "github.com/rabbitladder/ladder/ladderotel"
-	schemaURL = "https://opentelemetry.io/schemas/1.44.0"
+	instrumentationScope = "github.com/rabbitladder/ladder/ladderotel"
+	schemaURL            = "https://opentelemetry.io/schemas/1.44.0"
 )
 
 // Attributes of the semantic conventions, then those of ladder.
@@ -66,22 +66,22 @@ type Config struct {
 // An Observer exports metrics and traces of a ladder's publishers and consumers, and of relays of
 // package timer. It is safe for concurrent use. It never blocks, unless a provider does.
 type Observer struct {
-	ladder     *ladder.Ladder
-	tracer     trace.Tracer
-	propagator propagation.TextMapPropagator
-	base       []attribute.KeyValue
+	ladder         *ladder.Ladder
+	tracer         trace.Tracer
+	propagator     propagation.TextMapPropagator
+	baseAttributes []attribute.KeyValue
 
-	sent      metric.Int64Counter
-	operation metric.Float64Histogram
-	hops      metric.Int64Histogram
-	resent    metric.Int64Counter
-	consumed  metric.Int64Counter
-	process   metric.Float64Histogram
-	lateness  metric.Float64Histogram
-	sessions  metric.Int64UpDownCounter
-	losses    metric.Int64Counter
-	blocked   metric.Int64UpDownCounter
-	timers    timerMetrics
+	sent             metric.Int64Counter
+	publishDuration  metric.Float64Histogram
+	hops             metric.Int64Histogram
+	resent           metric.Int64Counter
+	consumed         metric.Int64Counter
+	handlerDuration  metric.Float64Histogram
+	lateness         metric.Float64Histogram
+	connections      metric.Int64UpDownCounter
+	connectionLosses metric.Int64Counter
+	blocked          metric.Int64UpDownCounter
+	timers           timerMetrics
 
 	holdingBack  metric.Int64UpDownCounter
 	droppedNotes metric.Int64Counter
@@ -118,101 +118,101 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 		config.Propagator = otel.GetTextMapPropagator()
 	}
 	o := &Observer{
-		ladder:     l,
-		tracer:     config.TracerProvider.Tracer(scope, trace.WithSchemaURL(schemaURL)),
-		propagator: config.Propagator,
-		base:       baseOf(l, config.Attributes),
+		ladder:         l,
+		tracer:         config.TracerProvider.Tracer(instrumentationScope, trace.WithSchemaURL(schemaURL)),
+		propagator:     config.Propagator,
+		baseAttributes: newBaseAttributes(l, config.Attributes),
 	}
-	m := &maker{meter: meterOf(config.MeterProvider)}
+	m := &instrumentFactory{meter: newMeter(config.MeterProvider)}
 	o.sent = m.counter("messaging.client.sent.messages", "{message}", "Published messages, confirmed or failed.")
-	o.operation = m.histogram("messaging.client.operation.duration", "Time from the call of a publish to its outcome.", operationBounds)
+	o.publishDuration = m.histogram("messaging.client.operation.duration", "Time from the call of a publish to its outcome.", operationBounds)
 	o.hops = m.intHistogram("ladder.publish.hops", "{hop}", "Queues on the way of a confirmed message.", hopBounds)
 	o.resent = m.counter("ladder.publish.resent", "{message}", "Attempts to publish beyond the first.")
 	o.consumed = m.counter("messaging.client.consumed.messages", "{message}", "Received messages by outcome.")
-	o.process = m.histogram("messaging.process.duration", "Duration of handlers.", processBounds)
+	o.handlerDuration = m.histogram("messaging.process.duration", "Duration of handlers.", processBounds)
 	o.lateness = m.histogram("ladder.lateness", "Time from when a message was due to its first attempt.", latenessBounds)
 	o.holdingBack = m.upDown("ladder.holding_back", "{consumer}", "Consumers that hold back because a dependency is unavailable.")
 	o.droppedNotes = m.counter("ladder.journal.dropped", "{note}", "Notes that consumers have given up because the journal did not take them.")
-	o.sessions = m.upDown("ladder.connections", "{connection}", "Connections that are up.")
-	o.losses = m.counter("ladder.connection.losses", "{connection}", "Connections that were lost.")
+	o.connections = m.upDown("ladder.connections", "{connection}", "Connections that are up.")
+	o.connectionLosses = m.counter("ladder.connection.losses", "{connection}", "Connections that were lost.")
 	o.blocked = m.upDown("ladder.blocked", "{connection}", "Connections that the broker blocks.")
-	return o, o.timers.register(m, o.base)
+	return o, o.timers.register(m, o.baseAttributes)
 }
 
 var errNoLadder = fmt.Errorf("%w: the ladder is nil", ladder.ErrInvalidConfig)
 
-func meterOf(provider metric.MeterProvider) metric.Meter {
-	return provider.Meter(scope, metric.WithSchemaURL(schemaURL))
+func newMeter(provider metric.MeterProvider) metric.Meter {
+	return provider.Meter(instrumentationScope, metric.WithSchemaURL(schemaURL))
 }
 
-// baseOf returns the attributes of all metrics and spans.
-func baseOf(l *ladder.Ladder, more []attribute.KeyValue) []attribute.KeyValue {
+// newBaseAttributes returns the attributes of all metrics and spans.
+func newBaseAttributes(l *ladder.Ladder, more []attribute.KeyValue) []attribute.KeyValue {
 	return append([]attribute.KeyValue{keySystem.String("rabbitmq"), keyLadder.String(l.String())}, more...)
 }
 
-// with returns the attributes of a measurement.
-func (o *Observer) with(attributes ...attribute.KeyValue) metric.MeasurementOption {
-	return setOf(o.base, attributes)
+// withAttributes returns the attributes of a measurement.
+func (o *Observer) withAttributes(attributes ...attribute.KeyValue) metric.MeasurementOption {
+	return attributeOption(o.baseAttributes, attributes)
 }
 
-// setOf copies the attributes, because NewSet sorts its argument.
-func setOf(base, more []attribute.KeyValue) metric.MeasurementOption {
-	return metric.WithAttributeSet(attribute.NewSet(slices.Concat(base, more)...))
+// attributeOption copies the attributes, because NewSet sorts its argument.
+func attributeOption(baseAttributes, more []attribute.KeyValue) metric.MeasurementOption {
+	return metric.WithAttributeSet(attribute.NewSet(slices.Concat(baseAttributes, more)...))
 }
 
-// A maker creates instruments and collects the errors.
-type maker struct {
+// A instrumentFactory creates instruments and collects the errors.
+type instrumentFactory struct {
 	meter metric.Meter
 	err   error
 }
 
-func (m *maker) counter(name, unit, description string) metric.Int64Counter {
+func (m *instrumentFactory) counter(name, unit, description string) metric.Int64Counter {
 	c, err := m.meter.Int64Counter(name, metric.WithUnit(unit), metric.WithDescription(description))
 	m.err = errors.Join(m.err, err)
 	return c
 }
 
-func (m *maker) upDown(name, unit, description string) metric.Int64UpDownCounter {
+func (m *instrumentFactory) upDown(name, unit, description string) metric.Int64UpDownCounter {
 	c, err := m.meter.Int64UpDownCounter(name, metric.WithUnit(unit), metric.WithDescription(description))
 	m.err = errors.Join(m.err, err)
 	return c
 }
 
-func (m *maker) histogram(name, description string, bounds []float64) metric.Float64Histogram {
+func (m *instrumentFactory) histogram(name, description string, bounds []float64) metric.Float64Histogram {
 	h, err := m.meter.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(description), metric.WithExplicitBucketBoundaries(bounds...))
 	m.err = errors.Join(m.err, err)
 	return h
 }
 
-func (m *maker) intHistogram(name, unit, description string, bounds []float64) metric.Int64Histogram {
+func (m *instrumentFactory) intHistogram(name, unit, description string, bounds []float64) metric.Int64Histogram {
 	h, err := m.meter.Int64Histogram(name, metric.WithUnit(unit), metric.WithDescription(description), metric.WithExplicitBucketBoundaries(bounds...))
 	m.err = errors.Join(m.err, err)
 	return h
 }
 
-func (m *maker) gauge(name, unit, description string) metric.Int64ObservableGauge {
+func (m *instrumentFactory) gauge(name, unit, description string) metric.Int64ObservableGauge {
 	g, err := m.meter.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(description))
 	m.err = errors.Join(m.err, err)
 	return g
 }
 
-func (m *maker) secondsGauge(name, description string) metric.Float64ObservableGauge {
+func (m *instrumentFactory) secondsGauge(name, description string) metric.Float64ObservableGauge {
 	g, err := m.meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(description))
 	m.err = errors.Join(m.err, err)
 	return g
 }
 
-// headers adapts a message's headers to a propagation.TextMapCarrier.
-type headers map[string]any
+// headerCarrier adapts a message's headers to a propagation.TextMapCarrier.
+type headerCarrier map[string]any
 
-func (h headers) Get(key string) string {
+func (h headerCarrier) Get(key string) string {
 	value, _ := h[key].(string)
 	return value
 }
 
-func (h headers) Set(key, value string) { h[key] = value }
+func (h headerCarrier) Set(key, value string) { h[key] = value }
 
-func (h headers) Keys() []string {
+func (h headerCarrier) Keys() []string {
 	keys := make([]string, 0, len(h))
 	for key := range h {
 		keys = append(keys, key)
@@ -220,14 +220,14 @@ func (h headers) Keys() []string {
 	return keys
 }
 
-type publishKey struct{}
+type publishSpanKey struct{}
 
 // Publishing starts the span of a publish, and writes its context to the message's headers. If
 // the headers already have a trace, as those of a timer can, the span continues it. If ctx has a span
 // too, that span is the parent, and the trace of the headers gets a link.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
 	var links []trace.Link
-	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headers(m.Headers)))
+	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headerCarrier(m.Headers)))
 	switch {
 	case !stored.IsValid():
 	case !current.IsValid():
@@ -235,14 +235,14 @@ func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) con
 	case stored.TraceID() != current.TraceID():
 		links = append(links, trace.Link{SpanContext: stored})
 	}
-	spanned, span := o.startPublish(ctx, m.Destination, m.MessageID, trace.WithLinks(links...),
+	spanned, span := o.startPublishSpan(ctx, m.Destination, m.MessageID, trace.WithLinks(links...),
 		trace.WithAttributes(keyBodySize.Int(m.BodyBytes), keyNotBefore.String(m.NotBefore.UTC().Format(time.RFC3339Nano))))
-	o.propagator.Inject(spanned, headers(m.Headers))
-	return context.WithValue(spanned, publishKey{}, span)
+	o.propagator.Inject(spanned, headerCarrier(m.Headers))
+	return context.WithValue(spanned, publishSpanKey{}, span)
 }
 
-func (o *Observer) startPublish(ctx context.Context, destination, id string, options ...trace.SpanStartOption) (context.Context, trace.Span) {
-	options = append(options, trace.WithSpanKind(trace.SpanKindProducer), trace.WithAttributes(o.base...), trace.WithAttributes(
+func (o *Observer) startPublishSpan(ctx context.Context, destination, id string, options ...trace.SpanStartOption) (context.Context, trace.Span) {
+	options = append(options, trace.WithSpanKind(trace.SpanKindProducer), trace.WithAttributes(o.baseAttributes...), trace.WithAttributes(
 		keyOperationName.String("publish"), keyOperationType.String("send"),
 		keyDestination.String(destination), keyLadderDestination.String(destination),
 	))
@@ -254,10 +254,10 @@ func (o *Observer) startPublish(ctx context.Context, destination, id string, opt
 
 // Published records a publish and ends its span.
 func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
-	span, ok := ctx.Value(publishKey{}).(trace.Span)
+	span, ok := ctx.Value(publishSpanKey{}).(trace.Span)
 	if !ok {
 		// The message was refused before Publishing was called, or a consumer sent it.
-		_, span = o.startPublish(ctx, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
+		_, span = o.startPublishSpan(ctx, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
 	}
 	defer span.End()
 	span.SetAttributes(keyLevel.Int(e.Level), keyHops.Int(e.Hops), keyAttempts.Int(e.Attempts))
@@ -268,16 +268,16 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 		span.SetAttributes(failed)
 		span.SetStatus(codes.Error, e.Err.Error())
 	}
-	o.operation.Record(ctx, e.Duration.Seconds(), o.with(operation...))
+	o.publishDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
 	if e.Held { // other publishes keep their series
 		operation = append(operation, keyHeld.Bool(true))
 		span.SetAttributes(keyHeld.Bool(true))
 	}
-	o.sent.Add(ctx, 1, o.with(append(operation, keyLevel.Int(e.Level))...))
+	o.sent.Add(ctx, 1, o.withAttributes(append(operation, keyLevel.Int(e.Level))...))
 	if e.Err == nil {
-		o.hops.Record(ctx, int64(e.Hops), o.with())
+		o.hops.Record(ctx, int64(e.Hops), o.withAttributes())
 	}
-	o.resent.Add(ctx, int64(max(e.Attempts-1, 0)), o.with())
+	o.resent.Add(ctx, int64(max(e.Attempts-1, 0)), o.withAttributes())
 }
 
 // publishErrorType returns the error.type of a failed publish. If an error wraps several of these,
@@ -315,7 +315,7 @@ func publishErrorType(err error) string {
 func (o *Observer) Middleware(handler ladder.Handler) ladder.Handler {
 	handler = ladder.Recover(handler)
 	return func(ctx context.Context, d *ladder.Delivery) error {
-		ctx, span := o.startProcess(ctx, d)
+		ctx, span := o.startProcessSpan(ctx, d)
 		defer span.End()
 		err := handler(ctx, d)
 		if kind := handlerErrorType(err); kind != "" {
@@ -326,10 +326,10 @@ func (o *Observer) Middleware(handler ladder.Handler) ladder.Handler {
 	}
 }
 
-func (o *Observer) startProcess(ctx context.Context, d *ladder.Delivery) (context.Context, trace.Span) {
-	published := o.propagator.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), headers(d.Headers))
+func (o *Observer) startProcessSpan(ctx context.Context, d *ladder.Delivery) (context.Context, trace.Span) {
+	published := o.propagator.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), headerCarrier(d.Headers))
 	options := []trace.SpanStartOption{
-		trace.WithNewRoot(), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(o.base...),
+		trace.WithNewRoot(), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(o.baseAttributes...),
 		trace.WithAttributes(
 			keyOperationName.String("process"), keyOperationType.String("process"),
 			keyDestination.String(d.Queue), keyLadderDestination.String(d.Destination),
@@ -351,8 +351,8 @@ func (o *Observer) startProcess(ctx context.Context, d *ladder.Delivery) (contex
 // The values of error.type that the counter of consumed messages has, too. It lacks the others,
 // because they would split series that programs already export.
 const (
-	typeUnavailable = "unavailable"
-	typeTooOld      = "too_old"
+	errorTypeUnavailable = "unavailable"
+	errorTypeTooOld      = "too_old"
 )
 
 // handlerErrorType returns the error.type of a handler's error, or "" if the handler has not
@@ -363,7 +363,7 @@ func handlerErrorType(err error) (kind string) {
 		return ""
 	}
 	if _, ok := ladder.AsUnavailable(err); ok {
-		return typeUnavailable // whatever it wraps, because the consumer holds back for it
+		return errorTypeUnavailable // whatever it wraps, because the consumer holds back for it
 	}
 	if _, ok := ladder.AsRetryAfter(err); ok {
 		return ""
@@ -374,7 +374,7 @@ func handlerErrorType(err error) (kind string) {
 	case panicked:
 		kind = "panic"
 	case errors.Is(err, ladder.ErrTooOld):
-		kind = typeTooOld
+		kind = errorTypeTooOld
 	case errors.Is(err, context.DeadlineExceeded):
 		kind = "timeout"
 	}
@@ -388,68 +388,70 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	if e.Postponed { // other attempts keep their series
 		result = append(result, keyPostponed.Bool(true))
 	}
-	if kind == typeUnavailable || kind == typeTooOld {
+	if kind == errorTypeUnavailable || kind == errorTypeTooOld {
 		result = append(result, keyErrorType.String(kind))
 	}
-	o.consumed.Add(ctx, 1, o.with(result...))
+	o.consumed.Add(ctx, 1, o.withAttributes(result...))
 
-	if kind != typeTooOld { // otherwise no handler has run
+	if kind != errorTypeTooOld { // otherwise no handler has run
 		operation := []attribute.KeyValue{queue, keyOperationName.String("process")}
 		if kind != "" {
 			operation = append(operation, keyErrorType.String(kind))
 		}
-		o.process.Record(ctx, e.Duration.Seconds(), o.with(operation...))
+		o.handlerDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
 	}
 
 	// The message of a probe comes back as a first attempt, and would count once for each probe.
-	probe := e.Postponed && kind == typeUnavailable
+	probe := e.Postponed && kind == errorTypeUnavailable
 	if e.Attempt == 1 && !e.NotBefore.IsZero() && !probe {
 		// Negative if this machine's clock is behind the publisher's.
-		o.lateness.Record(ctx, max(e.Lateness, 0).Seconds(), o.with(queue))
+		o.lateness.Record(ctx, max(e.Lateness, 0).Seconds(), o.withAttributes(queue))
 	}
 }
 
 // HoldBackBegan counts a consumer that holds back.
 func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) {
-	o.holdingBack.Add(context.Background(), 1, o.with(keyDestination.String(e.Queue)))
+	o.holdingBack.Add(context.Background(), 1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
 // HoldBackEnded removes a consumer that held back from the count.
 func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
-	o.holdingBack.Add(context.Background(), -1, o.with(keyDestination.String(e.Queue)))
+	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
 // NotesDropped counts notes that the journal lacks.
 func (o *Observer) NotesDropped(e ladder.JournalEvent) {
-	o.droppedNotes.Add(context.Background(), int64(e.Notes), o.with())
+	o.droppedNotes.Add(context.Background(), int64(e.Notes), o.withAttributes())
 }
 
 // ConnectionUp counts a connection. It also exports the other counters as 0, so that their first
 // increase is visible.
 func (o *Observer) ConnectionUp(ladder.ConnectionEvent) {
-	o.sessions.Add(context.Background(), 1, o.with())
-	o.losses.Add(context.Background(), 0, o.with())
-	o.blocked.Add(context.Background(), 0, o.with())
+	o.connections.Add(context.Background(), 1, o.withAttributes())
+	o.connectionLosses.Add(context.Background(), 0, o.withAttributes())
+	o.blocked.Add(context.Background(), 0, o.withAttributes())
 	if o.ladder.Config().Journal {
-		o.droppedNotes.Add(context.Background(), 0, o.with())
+		o.droppedNotes.Add(context.Background(), 0, o.withAttributes())
 	}
 }
 
 // ConnectionLost counts a lost connection.
 func (o *Observer) ConnectionLost(ladder.ConnectionEvent) {
-	o.sessions.Add(context.Background(), -1, o.with())
-	o.losses.Add(context.Background(), 1, o.with())
+	o.connections.Add(context.Background(), -1, o.withAttributes())
+	o.connectionLosses.Add(context.Background(), 1, o.withAttributes())
 }
 
 // ConnectionClosed removes a connection from the count.
 func (o *Observer) ConnectionClosed(ladder.ConnectionEvent) {
-	o.sessions.Add(context.Background(), -1, o.with())
+	o.connections.Add(context.Background(), -1, o.withAttributes())
 }
 
 // Blocked counts a blocked connection.
-func (o *Observer) Blocked(ladder.ConnectionEvent) { o.blocked.Add(context.Background(), 1, o.with()) }
+func (o *Observer) Blocked(ladder.ConnectionEvent) {
+	o.blocked.Add(context.Background(), 1, o.withAttributes())
+}
 
 // Unblocked removes a blocked connection from the count.
 func (o *Observer) Unblocked(ladder.ConnectionEvent) {
-	o.blocked.Add(context.Background(), -1, o.with())
+	o.blocked.Add(context.Background(), -1, o.withAttributes())
 }

@@ -24,29 +24,29 @@ type timerMetrics struct {
 	unsendable metric.Int64ObservableGauge
 	paused     metric.Int64ObservableGauge
 
-	last    atomic.Pointer[timersWaiting]
-	stopped atomic.Pointer[timersStopped]
+	lastWaiting atomic.Pointer[waitingReport]
+	lastStopped atomic.Pointer[stoppedReport]
 }
 
-// timersWaiting is a report of a relay.
-type timersWaiting struct {
+// waitingReport is a report of a relay.
+type waitingReport struct {
 	at      time.Time
 	pending int64
 	overdue time.Duration
 }
 
-// timersStopped is a relay's report of the messages that wait for an operator.
-type timersStopped struct {
+// stoppedReport is a relay's report of the messages that wait for an operator.
+type stoppedReport struct {
 	at                 time.Time
 	unsendable, paused int64
 }
 
-// reportLife is how long a report is exported. A relay reports every 15 seconds, so after this time
+// maxReportAge is how long a report is exported. A relay reports every 15 seconds, so after this time
 // it has stopped.
-const reportLife = time.Minute
+const maxReportAge = time.Minute
 
 // register creates the instruments. They are exported once they have a value.
-func (t *timerMetrics) register(m *maker, base []attribute.KeyValue) error {
+func (t *timerMetrics) register(m *instrumentFactory, baseAttributes []attribute.KeyValue) error {
 	t.sent = m.counter("ladder.timers.sent", "{timer}", "Timers whose message the broker has confirmed.")
 	t.failed = m.counter("ladder.timers.failed", "{attempt}", "Failed attempts to send a timer.")
 	t.lateness = m.histogram("ladder.timers.lateness", "Time from when a timer was due until the broker confirmed its message.", latenessBounds)
@@ -59,13 +59,13 @@ func (t *timerMetrics) register(m *maker, base []attribute.KeyValue) error {
 		return m.err
 	}
 	_, err := m.meter.RegisterCallback(func(_ context.Context, to metric.Observer) error {
-		if last := t.last.Load(); last != nil && time.Since(last.at) < reportLife {
-			to.ObserveInt64(t.pending, last.pending, setOf(base, nil))
-			to.ObserveFloat64(t.overdue, last.overdue.Seconds(), setOf(base, nil))
+		if last := t.lastWaiting.Load(); last != nil && time.Since(last.at) < maxReportAge {
+			to.ObserveInt64(t.pending, last.pending, attributeOption(baseAttributes, nil))
+			to.ObserveFloat64(t.overdue, last.overdue.Seconds(), attributeOption(baseAttributes, nil))
 		}
-		if last := t.stopped.Load(); last != nil && time.Since(last.at) < reportLife {
-			to.ObserveInt64(t.unsendable, last.unsendable, setOf(base, nil))
-			to.ObserveInt64(t.paused, last.paused, setOf(base, nil))
+		if last := t.lastStopped.Load(); last != nil && time.Since(last.at) < maxReportAge {
+			to.ObserveInt64(t.unsendable, last.unsendable, attributeOption(baseAttributes, nil))
+			to.ObserveInt64(t.paused, last.paused, attributeOption(baseAttributes, nil))
 		}
 		return nil
 	}, t.pending, t.overdue, t.unsendable, t.paused)
@@ -74,28 +74,28 @@ func (t *timerMetrics) register(m *maker, base []attribute.KeyValue) error {
 
 // TimerSent records a sent timer.
 func (o *Observer) TimerSent(_ string, late time.Duration) {
-	o.timers.sent.Add(context.Background(), 1, o.with())
-	o.timers.lateness.Record(context.Background(), max(late, 0).Seconds(), o.with())
+	o.timers.sent.Add(context.Background(), 1, o.withAttributes())
+	o.timers.lateness.Record(context.Background(), max(late, 0).Seconds(), o.withAttributes())
 }
 
 // TimerFailed counts a failed attempt to send a timer.
 func (o *Observer) TimerFailed(_ string, err error) {
-	o.timers.failed.Add(context.Background(), 1, o.with(keyErrorType.String(publishErrorType(err))))
+	o.timers.failed.Add(context.Background(), 1, o.withAttributes(keyErrorType.String(publishErrorType(err))))
 }
 
 // TimersWaiting records how many timers are waiting, and how late the oldest unsent one is.
 func (o *Observer) TimersWaiting(pending int64, overdue time.Duration) {
-	o.timers.last.Store(&timersWaiting{time.Now(), pending, overdue})
+	o.timers.lastWaiting.Store(&waitingReport{time.Now(), pending, overdue})
 }
 
 // TimersStopped records how many timers are unsendable, and how many paused schedules have missed a
 // run.
 func (o *Observer) TimersStopped(unsendable, paused int64) {
-	o.timers.stopped.Store(&timersStopped{time.Now(), unsendable, paused})
-	o.timers.skipped.Add(context.Background(), 0, o.with()) // without a 0, rate and increase miss the first skip
+	o.timers.lastStopped.Store(&stoppedReport{time.Now(), unsendable, paused})
+	o.timers.skipped.Add(context.Background(), 0, o.withAttributes()) // without a 0, rate and increase miss the first skip
 }
 
 // RunsSkipped counts that a schedule has dropped one or more late runs.
 func (o *Observer) RunsSkipped(string) {
-	o.timers.skipped.Add(context.Background(), 1, o.with())
+	o.timers.skipped.Add(context.Background(), 1, o.withAttributes())
 }

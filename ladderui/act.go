@@ -18,59 +18,59 @@ import (
 
 // The actions on failed and parked messages have the names of the commands.
 const (
-	replay = "replay"
-	drop   = "drop"
+	verbReplay = "replay"
+	verbDrop   = "drop"
 )
 
-// verbs has the actions by their names in forms. Pages of earlier versions use the other names.
-var verbs = map[string]string{replay: replay, drop: drop, "retry": replay, "send": replay, "delete": drop}
+// verbsByFormValue has the actions by their names in forms. Pages of earlier versions use the other names.
+var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbDrop, "retry": verbReplay, "send": verbReplay, "delete": verbDrop}
 
-// An order says what to do with the messages that have certain keys.
-type order struct {
+// An messageAction says what to do with the messages that have certain keys.
+type messageAction struct {
 	verb string
-	keys []key
+	keys []messageKey
 	// to replaces the destination of parked messages, or the queue of failed ones. It can be "".
 	to           string
 	rate         float64 // messages a second; 0: no limit
 	filter, note string  // for the journal
 }
 
-// pressed returns the action of a list's button, and its object: "all", "selected" for the ticked
+// pressedButton returns the action of a list's button, and its object: "all", "selected" for the ticked
 // messages, or a key.
-func pressed(r *request) (verb, which string) {
+func pressedButton(r *request) (verb, which string) {
 	verb, which, _ = strings.Cut(r.PostForm.Get("do"), " ")
-	return verbs[verb], which
+	return verbsByFormValue[verb], which
 }
 
-// askFirst returns the address of the confirmation, if the button of a list needs one.
-func (*handler) askFirst(r *request) (template.URL, error) {
-	verb, which := pressed(r)
+// redirectToConfirm returns the address of the confirmation, if the button of a list needs one.
+func (*handler) redirectToConfirm(r *request) (template.URL, error) {
+	verb, which := pressedButton(r)
 	s, err := parseSelection(r)
 	if err != nil || verb == "" {
 		return "", nil //nolint:nilerr // the list reports it
 	}
-	link, ticked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
+	link, checked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
 	switch {
 	case which == "all":
 		return link, nil
-	case which != "selected" || len(ticked) == 0:
+	case which != "selected" || len(checked) == 0:
 		return "", nil
-	case len(ticked) == 1 && verb == replay && !r.PostForm.Has("stranded"):
+	case len(checked) == 1 && verb == verbReplay && !r.PostForm.Has("stranded"):
 		return "", nil
 	}
-	return withTicked(link, ticked), nil
+	return withCheckedKeys(link, checked), nil
 }
 
-func withTicked(link template.URL, ids []string) template.URL {
+func withCheckedKeys(link template.URL, ids []string) template.URL {
 	if len(ids) == 0 {
 		return link
 	}
 	return link + template.URL("&"+url.Values{"id": ids}.Encode()) //nolint:gosec // G203: it is escaped
 }
 
-// actOnOne replays or drops the one message that the button of a list means.
-func (h *handler) actOnOne(r *request, q queue, s selection) (done string, err error) {
-	verb, which := pressed(r)
+// replayOrDropOne replays or drops the one message that the button of a list means.
+func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string, err error) {
+	verb, which := pressedButton(r)
 	if which == "selected" {
 		if which = r.PostForm.Get("id"); which == "" {
 			return "", errors.New("select at least one message first")
@@ -78,46 +78,46 @@ func (h *handler) actOnOne(r *request, q queue, s selection) (done string, err e
 	}
 	k, ok := parseKey(which)
 	if verb == "" || !ok {
-		return "", errUnknown(r)
+		return "", errUnknownAction(r)
 	}
-	o := order{verb: verb, keys: []key{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describe(r, q, k)}
-	return h.act(r, q, s, o)
+	o := messageAction{verb: verb, keys: []messageKey{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
+	return h.replayOrDrop(r, q, s, o)
 }
 
-// act carries out an order.
-func (h *handler) act(r *request, q queue, s selection, o order) (done string, err error) {
-	ctx, cancel := r.lasting()
+// replayOrDrop carries out an order.
+func (h *handler) replayOrDrop(r *request, q queue, s selection, o messageAction) (done string, err error) {
+	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.forget()
-	progress := r.counter("Checked")
+	defer h.glances.invalidate()
+	progress := r.progressCounter("Checked")
 	if o.rate > 0 {
 		progress = func(int) {} // messages are checked long before their turn
-		stop := r.countDown(o)
+		stop := r.startCountdown(o)
 		defer stop()
 	}
-	if o.verb == replay && o.to != "" {
+	if o.verb == verbReplay && o.to != "" {
 		o.filter = "to " + o.to + ": " + o.filter
 	}
-	note := r.origin()
+	note := r.describeClient()
 	if o.note != "" {
 		note = o.note + " (" + note + ")"
 	}
-	c, read := choose(o.keys), 0
+	c, read := newPendingKeys(o.keys), 0
 	takes := func(m message, selected bool) bool {
 		read++
 		progress(read)
-		return selected && c.takes(m.Key)
+		return selected && c.take(m.Key)
 	}
-	operator := h.Operator.With(h.intent(r, o.filter, note)).Until(c.done).Rate(o.rate)
-	takeFailed := func(d *ladder.Delivery) bool { return takes(s.failed(d)) }
-	takeParked := func(p ops.Parked) bool { return takes(s.parked(p)) }
+	operator := h.Operator.With(h.newIntent(r, o.filter, note)).Until(c.isEmpty).Rate(o.rate)
+	takeFailed := func(d *ladder.Delivery) bool { return takes(s.matchFailed(d)) }
+	takeParked := func(p ops.Parked) bool { return takes(s.matchParked(p)) }
 	var result ops.Result
 	switch {
-	case o.verb == drop && q.Parks == nil:
+	case o.verb == verbDrop && q.ParkingLadder == nil:
 		result, err = operator.DropFailed(ctx, q.Name, note, takeFailed)
-	case o.verb == drop:
+	case o.verb == verbDrop:
 		result, err = operator.DropParked(ctx, note, takeParked)
-	case q.Parks == nil:
+	case q.ParkingLadder == nil:
 		result, err = operator.To(o.to).ReplayFailed(ctx, q.Name, takeFailed)
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
@@ -127,12 +127,12 @@ func (h *handler) act(r *request, q queue, s selection, o order) (done string, e
 			return cmp.Or(o.to, p.Destination)
 		}, nil)
 	}
-	return outcome(result, map[string]string{replay: "replayed", drop: "dropped"}[o.verb], err)
+	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[o.verb], err)
 }
 
-// countDown says each second how long a slow replay still takes. Until stop returns, the caller must
+// startCountdown says each second how long a slow replay still takes. Until stop returns, the caller must
 // not write to the page.
-func (r *request) countDown(o order) (stop func()) {
+func (r *request) startCountdown(o messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	end := time.Now().Add(time.Duration(float64(len(o.keys)) / o.rate * float64(time.Second)))
 	var wg sync.WaitGroup
@@ -142,7 +142,7 @@ func (r *request) countDown(o order) (stop func()) {
 			if left := time.Until(end).Round(time.Second); left > 0 {
 				rest = "That takes about " + commandline.InWords(left) + " more."
 			}
-			r.tell(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", count(len(o.keys), "message"), o.rate, rest))
+			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", pluralize(len(o.keys), "message"), o.rate, rest))
 			select {
 			case <-ticks:
 			case <-ctx.Done():
@@ -155,21 +155,21 @@ func (r *request) countDown(o order) (stop func()) {
 	}
 }
 
-// A choice has the keys of the messages that are still to be found. Identical messages share a key,
+// A pendingKeys has the keys of the messages that are still to be found. Identical messages share a key,
 // so it counts them.
-type choice map[key]int
+type pendingKeys map[messageKey]int
 
-func choose(keys []key) choice {
-	c := choice{}
+func newPendingKeys(keys []messageKey) pendingKeys {
+	c := pendingKeys{}
 	for _, k := range keys {
 		c[k]++
 	}
 	return c
 }
 
-func (c choice) done() bool { return len(c) == 0 }
+func (c pendingKeys) isEmpty() bool { return len(c) == 0 }
 
-func (c choice) takes(k key) bool {
+func (c pendingKeys) take(k messageKey) bool {
 	wanted := c[k]
 	c[k]--
 	if wanted <= 1 {

@@ -21,27 +21,27 @@ const maxLinesMiB = 1
 
 // An addPage has the form that adds timers. The GET after a POST also shows the result.
 type addPage struct {
-	Destinations       []string
-	Destination, Lines string
-	Keep, CanAct       bool
-	Example            string
-	MaxMiB             int
+	Destinations            []string
+	Destination, Lines      string
+	KeepExisting, MayChange bool
+	Example                 string
+	MaxMiB                  int
 
-	Done                  *receipt
+	Receipt               *receipt
 	Added, Replaced, Kept int
 }
 
-// add shows the form. After a POST that has failed, the form has the user's input.
-func (h *handler) add(r *request) (_ any, err error) {
+// showAddForm shows the form. After a POST that has failed, the form has the user's input.
+func (h *handler) showAddForm(r *request) (_ any, err error) {
 	page := &addPage{
-		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), Keep: r.PostForm.Has("keep"),
-		CanAct: r.mayChange, Example: timerlines.Example, MaxMiB: maxLinesMiB,
+		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), KeepExisting: r.PostForm.Has("keep"),
+		MayChange: r.mayChange, Example: timerlines.Example, MaxMiB: maxLinesMiB,
 	}
-	if !page.CanAct {
+	if !page.MayChange {
 		return page, nil
 	}
 	query := r.URL.Query()
-	page.Done = receiptIn(query)
+	page.Receipt = parseReceipt(query)
 	page.Added, _ = strconv.Atoi(query.Get("added"))
 	page.Replaced, _ = strconv.Atoi(query.Get("replaced"))
 	page.Kept, _ = strconv.Atoi(query.Get("kept"))
@@ -49,23 +49,23 @@ func (h *handler) add(r *request) (_ any, err error) {
 	return page, err
 }
 
-// addAll stores all timers of the form, or none.
-func (h *handler) addAll(r *request) (template.URL, error) {
+// addTimers stores all timers of the form, or none.
+func (h *handler) addTimers(r *request) (template.URL, error) {
 	if len(r.PostForm.Get("lines")) > maxLinesMiB<<20 {
 		return "", fmt.Errorf("nothing was stored: the text has over %d MiB: split it, or use `ladder timers schedule`", maxLinesMiB)
 	}
 	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
-		all, lines, err := timersIn(r.PostForm)
+		all, lines, err := parseTimerLines(r.PostForm)
 		if err != nil {
 			return "", fmt.Errorf("nothing was stored: %w", err)
 		}
 		var results []timer.Scheduled
-		unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+		maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
 			results, err = h.Timers.ScheduleMany(ctx, db, all)
 			return err
 		})
 		if err != nil {
-			return "", explainAdding(err, unsure, all, lines)
+			return "", rewordScheduleError(err, maybeApplied, all, lines)
 		}
 		var replaced, kept int
 		for _, result := range results {
@@ -75,25 +75,25 @@ func (h *handler) addAll(r *request) (template.URL, error) {
 				replaced++
 			}
 		}
-		h.acting(r, addedIn(r.PostForm.Get("destination"), all, results)).NoteAction(ctx, addTimers, len(results)-kept)
-		return address("add", "destination", r.PostForm.Get("destination"),
+		h.auditedOperator(r, describeAdded(r.PostForm.Get("destination"), all, results)).NoteAction(ctx, actionAddTimers, len(results)-kept)
+		return pageURL("add", "destination", r.PostForm.Get("destination"),
 			"added", strconv.Itoa(len(results)-kept), "replaced", strconv.Itoa(replaced), "kept", strconv.Itoa(kept)), nil
 	})
 }
 
-// addedIn names the timers that were stored, for the journal.
-func addedIn(destination string, all []timer.Timer, results []timer.Scheduled) string {
+// describeAdded names the timers that were stored, for the journal.
+func describeAdded(destination string, all []timer.Timer, results []timer.Scheduled) string {
 	var keys []string
 	for i, t := range all {
 		if !results[i].Kept {
 			keys = append(keys, t.Key)
 		}
 	}
-	return withKeys(destination, keys...)
+	return describeKeys(destination, keys...)
 }
 
-// timersIn returns the timers of a form, and the numbers of their lines.
-func timersIn(form url.Values) (all []timer.Timer, lines []int, err error) {
+// parseTimerLines returns the timers of a form, and the numbers of their lines.
+func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error) {
 	zone, err := parseZone(form.Get("zone"))
 	if err != nil {
 		return nil, nil, err
@@ -109,9 +109,9 @@ func timersIn(form url.Values) (all []timer.Timer, lines []int, err error) {
 	return all, lines, err
 }
 
-// explainAdding rewords an error of ScheduleMany, which names an invalid timer by its index. A dry
+// rewordScheduleError rewords an error of ScheduleMany, which names an invalid timer by its index. A dry
 // run of each line, as in the command, would store the timers of package timertest.
-func explainAdding(err error, unsure bool, all []timer.Timer, lines []int) error {
+func rewordScheduleError(err error, maybeApplied bool, all []timer.Timer, lines []int) error {
 	text := err.Error()
 	for i, t := range all {
 		switch why, found := strings.CutSuffix(text, fmt.Sprintf(" (timer %d, key %.300q)", i, t.Key)); {
@@ -121,5 +121,5 @@ func explainAdding(err error, unsure bool, all []timer.Timer, lines []int) error
 			return fmt.Errorf("nothing was stored: line %d: %s", lines[i], why)
 		}
 	}
-	return withOutcome(unsure, err)
+	return wrapTxError(maybeApplied, err)
 }

@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// background runs work that outlives its request, for a minute at most. Its zero value is ready.
-type background struct {
+// backgroundTasks runs work that outlives its request, for a minute at most. Its zero value is ready.
+type backgroundTasks struct {
 	mu      sync.Mutex
 	running map[context.Context]context.CancelFunc
-	all     sync.WaitGroup
+	wg      sync.WaitGroup
 }
 
-const longestWork = time.Minute
+const backgroundTimeout = time.Minute
 
-func (b *background) start(ctx context.Context, work func(context.Context)) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestWork)
+func (b *backgroundTasks) start(ctx context.Context, work func(context.Context)) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), backgroundTimeout)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.running == nil {
 		b.running = map[context.Context]context.CancelFunc{}
 	}
 	b.running[ctx] = cancel
-	b.all.Go(func() {
+	b.wg.Go(func() {
 		defer cancel()
 		work(ctx)
 		b.mu.Lock()
@@ -33,11 +33,11 @@ func (b *background) start(ctx context.Context, work func(context.Context)) {
 }
 
 // stop ends the work, and waits for that. Call it after the last request.
-func (b *background) stop() {
+func (b *backgroundTasks) stop() {
 	b.mu.Lock()
 	for _, cancel := range b.running {
 		cancel()
 	}
 	b.mu.Unlock()
-	b.all.Wait()
+	b.wg.Wait()
 }

@@ -18,144 +18,144 @@ import (
 
 const (
 	// A queue is grouped up to this size.
-	exactMessages = 10_000
-	exactBytes    = 256 << 20
-	groupedQueues = 50               // the fullest
-	longestCensus = 10 * time.Second // after which a request begins to read no more queues
-	readersAtOnce = 4                // each has a connection
+	maxGroupedMessages = 10_000
+	maxGroupedBytes    = 256 << 20
+	maxGroupedQueues   = 50               // the fullest
+	groupingTimeout    = 10 * time.Second // after which a request begins to read no more queues
+	maxConcurrentScans = 4                // each has a connection
 	// Up to this many messages and queues are read at each load, although they seem unchanged.
-	rereadMessages, rereadQueues = 1000, 8
-	rereadBytes                  = 4 << 20 // of each
+	maxRescanMessages, maxRescanQueues = 1000, 8
+	maxRescanBytes                     = 4 << 20 // of each
 )
 
-var errShared = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
+var errOtherReader = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
 
-// A grouped queue has the groups of all its messages, or none.
-type grouped struct {
+// A groupedQueue queue has the groups of all its messages, or none.
+type groupedQueue struct {
 	Queue queue
-	summary
+	groupSummary
 	TooLarge bool
 }
 
 // Link returns the address of the queue's messages.
-func (g grouped) Link() template.URL { return address("messages", "queue", g.Queue.Name) }
+func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", g.Queue.Name) }
 
 // Ungrouped reports whether the queue may have messages, but no groups.
-func (g grouped) Ungrouped() bool {
+func (g groupedQueue) Ungrouped() bool {
 	return len(g.Groups) == 0 && (g.Queue.length() != 0 || g.Queue.Err != nil)
 }
 
-// A census remembers the groups of queues, so that a load reads only the queues that have changed.
-type census struct {
+// A groupCache remembers the groups of queues, so that a load reads only the queues that have changed.
+type groupCache struct {
 	mu      sync.Mutex
-	byQueue map[string]reading
+	byQueue map[string]cachedGroups
 }
 
-// A reading is a queue's groups at one time.
-type reading struct {
-	summary
-	tooLarge bool
-	bytes    int
-	at       time.Time
-	state    queueState
+// A cachedGroups is a queue's groups at one time.
+type cachedGroups struct {
+	groupSummary
+	tooLarge  bool
+	bytes     int
+	scannedAt time.Time
+	version   queueVersion
 }
 
-// A queueState changes with the messages of a queue. A replay whose messages fail again restores the
+// A queueVersion changes with the messages of a queue. A replay whose messages fail again restores the
 // length, but not the number of published messages.
-type queueState struct {
+type queueVersion struct {
 	length    int
 	published int64 // 0 if the broker does not tell
 }
 
-func (c *census) get(queue string) reading {
+func (c *groupCache) get(queue string) cachedGroups {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.byQueue[queue]
 }
 
-func (c *census) set(queue string, r reading) {
+func (c *groupCache) set(queue string, r cachedGroups) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byQueue == nil {
-		c.byQueue = map[string]reading{}
+		c.byQueue = map[string]cachedGroups{}
 	}
-	maps.DeleteFunc(c.byQueue, func(_ string, old reading) bool { return time.Since(old.at) > time.Hour })
+	maps.DeleteFunc(c.byQueue, func(_ string, old cachedGroups) bool { return time.Since(old.scannedAt) > time.Hour })
 	c.byQueue[queue] = r
 }
 
-// forget makes the next load read a queue.
-func (c *census) forget(queue string) {
+// invalidate makes the next load read a queue.
+func (c *groupCache) invalidate(queue string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.byQueue, queue)
 }
 
-// covers reports whether a reading still describes a queue.
-func (r reading) covers(state queueState) bool {
+// isValidFor reports whether a reading still describes a queue.
+func (r cachedGroups) isValidFor(state queueVersion) bool {
 	if state.published == 0 {
-		return r.state == state && time.Since(r.at) < oldestAnswer
+		return r.version == state && time.Since(r.scannedAt) < maxCacheAge
 	}
-	return r.state == state && time.Since(r.at) < time.Hour
+	return r.version == state && time.Since(r.scannedAt) < time.Hour
 }
 
-// group returns the queues that may have messages, the fullest first.
-func (h *handler) group(r *request, queues []queue, past map[string]ops.Backlog) (all []grouped) {
+// groupQueues returns the queues that may have messages, the fullest first.
+func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
 		if q.length() != 0 || q.Err != nil {
-			all = append(all, grouped{Queue: q, TooLarge: q.length() > exactMessages})
+			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > maxGroupedMessages})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b grouped) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
+	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
 	var wg sync.WaitGroup
-	readers, began := make(chan struct{}, readersAtOnce), time.Now()
-	for g, state := range h.census.outdated(all, past) {
+	readers, began := make(chan struct{}, maxConcurrentScans), time.Now()
+	for g, state := range h.groupCache.fillFromCache(all, stats) {
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			defer h.glances.forget() // a glance meanwhile has missed new messages
-			if time.Since(began) > longestCensus {
+			defer h.glances.invalidate() // a glance meanwhile has missed new messages
+			if time.Since(began) > groupingTimeout {
 				return
 			}
-			var fresh reading
-			if fresh, g.Queue.Err = h.readWhole(r.Context(), g.Queue, state); g.Queue.Err == nil {
-				g.adopt(fresh)
+			var fresh cachedGroups
+			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), g.Queue, state); g.Queue.Err == nil {
+				g.setGroups(fresh)
 			}
 		})
 	}
-	r.await("Grouping the failed and parked messages.", wg.Wait)
+	r.runWithProgress("Grouping the failed and parked messages.", wg.Wait)
 	return all
 }
 
-// outdated fills in the groups that the census has, and returns the queues that must be read.
-func (c *census) outdated(all []grouped, past map[string]ops.Backlog) map[*grouped]queueState {
-	toRead := map[*grouped]queueState{}
-	chosen, reread, spare := 0, 0, rereadMessages
+// fillFromCache fills in the groups that the census has, and returns the queues that must be read.
+func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Backlog) map[*groupedQueue]queueVersion {
+	toRead := map[*groupedQueue]queueVersion{}
+	chosen, reread, budget := 0, 0, maxRescanMessages
 	for i := range all {
 		g := &all[i]
-		if g.TooLarge || !g.Queue.readable() || chosen >= groupedQueues && g.Queue.Parks == nil {
+		if g.TooLarge || !g.Queue.readable() || chosen >= maxGroupedQueues && g.Queue.ParkingLadder == nil {
 			continue
 		}
 		chosen++
-		state := queueState{g.Queue.length(), past[g.Queue.Name].Published}
-		if last := c.get(g.Queue.Name); last.covers(state) {
-			if reread == rereadQueues || state.length > spare || last.bytes > rereadBytes || g.Queue.Taken > 0 {
-				g.adopt(last)
+		state := queueVersion{g.Queue.length(), stats[g.Queue.Name].Published}
+		if last := c.get(g.Queue.Name); last.isValidFor(state) {
+			if reread == maxRescanQueues || state.length > budget || last.bytes > maxRescanBytes || g.Queue.Unacked > 0 {
+				g.setGroups(last)
 				continue
 			}
-			reread, spare = reread+1, spare-state.length
+			reread, budget = reread+1, budget-state.length
 		}
 		toRead[g] = state
 	}
 	return toRead
 }
 
-// hint says for each destination of parked messages whether it has a queue by now.
-func (g grouped) hint(report *ops.Report) {
+// addBindingHints says for each destination of parked messages whether it has a queue by now.
+func (g groupedQueue) addBindingHints(report *ops.Report) {
 	if g.Queue.Sibling || report.Destinations == nil {
 		return
 	}
-	for _, group := range g.Largest(groupsAtOnce).Groups {
-		switch suggestion, bound := nearest(group.Why, report); {
+	for _, group := range g.Largest(maxVisibleGroups).Groups {
+		switch suggestion, bound := suggestDestination(group.Label, report); {
 		case bound:
 			group.Hint = "A queue is bound to it now."
 		case suggestion != "":
@@ -166,47 +166,47 @@ func (g grouped) hint(report *ops.Report) {
 	}
 }
 
-// adopt copies the groups of a reading, because their buttons depend on the user.
-func (g *grouped) adopt(r reading) {
-	g.summary, g.TooLarge, g.Groups = r.summary, r.tooLarge, nil
+// setGroups copies the groups of a reading, because their buttons depend on the user.
+func (g *groupedQueue) setGroups(r cachedGroups) {
+	g.groupSummary, g.TooLarge, g.Groups = r.groupSummary, r.tooLarge, nil
 	if !r.tooLarge {
-		g.Queue.Ready, g.Queue.Taken = r.Messages, min(g.Queue.Taken, max(0, g.Queue.length()-r.Messages))
+		g.Queue.Ready, g.Queue.Unacked = r.Messages, min(g.Queue.Unacked, max(0, g.Queue.length()-r.Messages))
 	}
 	for _, shared := range r.Groups {
 		own := *shared
-		own.In = g.Queue
+		own.Queue = g.Queue
 		g.Groups = append(g.Groups, &own)
 	}
 }
 
-// readWhole groups a queue, unless another request has just done so.
-func (h *handler) readWhole(ctx context.Context, q queue, state queueState) (reading, error) {
+// scanAndGroup groups a queue, unless another request has just done so.
+func (h *handler) scanAndGroup(ctx context.Context, q queue, state queueVersion) (cachedGroups, error) {
 	asked := time.Now()
-	end, err := h.turns.take(ctx, q.Name, 5*shortWait)
+	end, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)
 	if err != nil {
-		return reading{}, err
+		return cachedGroups{}, err
 	}
 	defer end()
-	if last := h.census.get(q.Name); last.at.After(asked) {
+	if last := h.groupCache.get(q.Name); last.scannedAt.After(asked) {
 		return last, nil
 	}
-	all, s, read, size := groups{}, selection{Queue: q.Name}, 0, 0
+	all, s, read, size := groupSet{}, selection{Queue: q.Name}, 0, 0
 	scan, err := q.scan(ctx, h.Operator, s, func(m message, _ bool) bool {
 		all.add(m)
 		read, size = read+1, size+m.Size
-		return read < exactMessages && size <= exactBytes
+		return read < maxGroupedMessages && size <= maxGroupedBytes
 	})
 	switch {
 	case err != nil:
-		return reading{}, err
+		return cachedGroups{}, err
 	case scan.Shared:
-		return reading{}, errShared
+		return cachedGroups{}, errOtherReader
 	}
 	state.length = scan.Read + scan.Unread
-	fresh := reading{tooLarge: scan.Unread > 0 || size > exactBytes, at: time.Now(), state: state, bytes: size}
+	fresh := cachedGroups{tooLarge: scan.Unread > 0 || size > maxGroupedBytes, scannedAt: time.Now(), version: state, bytes: size}
 	if !fresh.tooLarge {
-		fresh.summary = all.largest(maxGroups, scan.Read, scan, q, s)
+		fresh.groupSummary = all.summarize(maxGroups, scan.Read, scan, q, s)
 	}
-	h.census.set(q.Name, fresh)
+	h.groupCache.set(q.Name, fresh)
 	return fresh, nil
 }

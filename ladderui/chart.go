@@ -13,9 +13,9 @@ type chart struct {
 	Title  string
 	Series []series
 	Bars   []bar
-	// Levels is true if the bars are states, whose sum means nothing.
-	Levels bool
-	end    time.Time
+	// IsGauge is true if the bars are states, whose sum means nothing.
+	IsGauge bool
+	end     time.Time
 }
 
 // A series is one colour of a chart. Class is "main", "second", "warn" or "bad".
@@ -84,9 +84,9 @@ func (c chart) Label(b bar) string {
 	return b.From.UTC().Format("15:04")
 }
 
-// A drawing has the shapes of a chart. Its numbers are percentages of the area, so that it fits any
+// A chartLayout has the shapes of a chart. Its numbers are percentages of the area, so that it fits any
 // width without stretching its texts.
-type drawing struct {
+type chartLayout struct {
 	Top, Half int // the numbers on the axis
 	Columns   []column
 }
@@ -94,29 +94,29 @@ type drawing struct {
 type column struct {
 	Bar      bar
 	X, Width string
-	Pieces   []piece
+	Segments []segment
 	Labelled bool // on the axis
 }
 
-type piece struct{ Class, Y, Height string }
+type segment struct{ Class, Y, Height string }
 
-// Drawing lays the chart out.
-func (c chart) Drawing() drawing {
+// Layout lays the chart out.
+func (c chart) Layout() chartLayout {
 	highest := 0
 	for _, b := range c.Bars {
 		highest = max(highest, sum(b.Values))
 	}
-	d := drawing{Half: roundUp((highest + 1) / 2)}
+	d := chartLayout{Half: roundUp((highest + 1) / 2)}
 	d.Top = 2 * d.Half
 	width := 100 / float64(len(c.Bars))
 	for i, b := range c.Bars {
-		col := column{Bar: b, X: percent(width * float64(i)), Width: percent(width * 0.86), Labelled: c.hasLabel(i)}
+		col := column{Bar: b, X: formatPercent(width * float64(i)), Width: formatPercent(width * 0.86), Labelled: c.hasLabel(i)}
 		y := 100.0
 		for s, n := range b.Values {
 			if n > 0 {
 				height := max(1.5, 100*float64(n)/float64(d.Top)) // one message among thousands stays visible
 				y -= height
-				col.Pieces = append(col.Pieces, piece{c.Series[s].Class, percent(y), percent(height)})
+				col.Segments = append(col.Segments, segment{c.Series[s].Class, formatPercent(y), formatPercent(height)})
 			}
 		}
 		d.Columns = append(d.Columns, col)
@@ -151,7 +151,7 @@ func roundUp(n int) int {
 	}
 }
 
-func percent(x float64) string { return strconv.FormatFloat(x, 'f', 2, 64) + "%" }
+func formatPercent(x float64) string { return strconv.FormatFloat(x, 'f', 2, 64) + "%" }
 
 func sum(values []int) (total int) {
 	for _, n := range values {
@@ -176,5 +176,5 @@ func (s sparkline) Points() string {
 
 // Text says what the line shows.
 func (s sparkline) Text() string {
-	return "from " + number(s[0]) + " to " + number(s[len(s)-1]) + ", at most " + number(slices.Max(s))
+	return "from " + formatNumber(s[0]) + " to " + formatNumber(s[len(s)-1]) + ", at most " + formatNumber(slices.Max(s))
 }

@@ -20,10 +20,10 @@ func TestChart(t *testing.T) {
 	c.add(noon, 1, 1)
 	assert.Equal(t, []int{1500, 1}, c.Bars[0].Values)
 	assert.Equal(t, []int{3, 0}, c.Bars[1].Values)
-	d := c.Drawing()
+	d := c.Layout()
 	assert.Equal(t, 1600, d.Top)
-	assert.Equal(t, []piece{{"warn", "6.25%", "93.75%"}, {"bad", "4.75%", "1.50%"}}, d.Columns[0].Pieces)
-	text := string(execute("chart", c))
+	assert.Equal(t, []segment{{"warn", "6.25%", "93.75%"}, {"bad", "4.75%", "1.50%"}}, d.Columns[0].Segments)
+	text := string(render("chart", c))
 	assert.Contains(t, text, `<td class="n">1,500</td>`)
 	assert.NotContains(t, text, "<script>")
 	assert.NotContains(t, text, "<h2><b>")
@@ -33,7 +33,7 @@ func TestPeriodsEndWithTheBarOfNow(t *testing.T) {
 	t.Parallel()
 	now := noon.Add(100*time.Minute + 7*time.Second)
 	for _, p := range periods {
-		c := p.chart(now, []ops.Failures{{From: now.Truncate(min(p.bar, time.Hour)), Retried: 2, Postponed: 1, Failed: 4}}, func(ops.Failures) bool { return true })
+		c := p.failureChart(now, []ops.Failures{{From: now.Truncate(min(p.barLength, time.Hour)), Retried: 2, Postponed: 1, Failed: 4}}, func(ops.Failures) bool { return true })
 		assert.Equal(t, []int{3, 4}, c.Bars[len(c.Bars)-1].Values, p.Name)
 		assert.Equal(t, p.Length, c.end.Sub(c.Bars[0].From), p.Name)
 	}
@@ -42,14 +42,14 @@ func TestPeriodsEndWithTheBarOfNow(t *testing.T) {
 func TestWhenABacklogIsGone(t *testing.T) {
 	t.Parallel()
 	queue := func(ready int64, growth float64) consumerQueue {
-		return consumerQueue{ConsumerQueue: ops.ConsumerQueue{Ready: &ready}, Past: &ops.Backlog{Growth: growth}, now: noon}
+		return consumerQueue{ConsumerQueue: ops.ConsumerQueue{Ready: &ready}, Stats: &ops.Backlog{Growth: growth}, now: noon}
 	}
-	assert.Equal(t, noon.Add(9*time.Minute), queue(2160, -4).Gone())
+	assert.Equal(t, noon.Add(9*time.Minute), queue(2160, -4).DrainedAt())
 	paused := queue(2160, -4)
 	paused.Paused = true
 	for name, q := range map[string]consumerQueue{
 		"growing": queue(2160, 1), "standing": queue(2160, 0), "small": queue(3, -1), "endless": queue(1<<50, -0.01), "paused": paused, "unknown": {},
 	} {
-		assert.Zero(t, q.Gone(), name)
+		assert.Zero(t, q.DrainedAt(), name)
 	}
 }

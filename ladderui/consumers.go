@@ -17,22 +17,22 @@ import (
 type consumerQueue struct {
 	ops.ConsumerQueue
 	ID       string // of its cells
-	Hold     *ops.Hold
-	Past     *ops.Backlog // nil without statistics
+	HoldBack *ops.Hold
+	Stats    *ops.Backlog // nil without statistics
 	Retrying int
 	Failed   *int64
 	now      time.Time
 }
 
 const (
-	// queuesWithPast limits what a page asks the management API. The fullest queues are chosen.
-	queuesWithPast = 100
-	// notableBacklog is the number of ready messages from which a page says where a queue is heading.
-	notableBacklog = 20
-	oldestRates    = 20 * time.Second
+	// maxStatsQueues limits what a page asks the management API. The fullest queues are chosen.
+	maxStatsQueues = 100
+	// backlogThreshold is the number of ready messages from which a page says where a queue is heading.
+	backlogThreshold = 20
+	maxStatsAge      = 20 * time.Second
 )
 
-func newConsumerQueues(report *ops.Report, d *digest, past map[string]ops.Backlog) (all []consumerQueue) {
+func newConsumerQueues(report *ops.Report, d *journalSummary, stats map[string]ops.Backlog) (all []consumerQueue) {
 	failed := map[string]*int64{}
 	for _, q := range report.FailedQueues {
 		if !slices.Contains(report.Uncounted, q.Queue) {
@@ -41,13 +41,13 @@ func newConsumerQueues(report *ops.Report, d *digest, past map[string]ops.Backlo
 	}
 	for _, q := range report.Queues {
 		row := consumerQueue{ConsumerQueue: q, ID: "q" + strconv.FormatUint(hash(nil, q.Queue), 36), Failed: failed[ladder.FailedQueue(q.Queue)], now: report.Taken}
-		if b, ok := past[q.Queue]; ok {
-			row.Past = &b
+		if b, ok := stats[q.Queue]; ok {
+			row.Stats = &b
 		}
 		if d != nil {
-			row.Retrying = d.byQueue[q.Queue]
-			if i := slices.IndexFunc(d.holds, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
-				row.Hold = &d.holds[i]
+			row.Retrying = d.retriesByQueue[q.Queue]
+			if i := slices.IndexFunc(d.holdBacks, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
+				row.HoldBack = &d.holdBacks[i]
 			}
 		}
 		all = append(all, row)
@@ -56,41 +56,41 @@ func newConsumerQueues(report *ops.Report, d *digest, past map[string]ops.Backlo
 }
 
 // Link returns the address of the queue's page.
-func (q consumerQueue) Link() template.URL { return address("queue", "name", q.Queue) }
+func (q consumerQueue) Link() template.URL { return pageURL("queue", "name", q.Queue) }
 
 // FailedLink returns the address of the queue's failed messages.
 func (q consumerQueue) FailedLink() template.URL {
-	return address("messages", "queue", ladder.FailedQueue(q.Queue))
+	return pageURL("messages", "queue", ladder.FailedQueue(q.Queue))
 }
 
-// A state says whether a queue's messages are being handled. Class is that of its badge.
-type state struct{ Name, Class, Detail string }
+// A stateBadge says whether a queue's messages are being handled. Class is that of its badge.
+type stateBadge struct{ Name, Class, Detail string }
 
 // State returns the queue's state.
-func (q consumerQueue) State() state {
+func (q consumerQueue) State() stateBadge {
 	switch {
 	case q.Paused && orZero(q.Consumers) > 0:
-		return state{"paused", "warn", "but " + count(int(*q.Consumers), "consumer") + " still at work"}
+		return stateBadge{"paused", "warn", "but " + pluralize(int(*q.Consumers), "consumer") + " still at work"}
 	case q.Paused && orZero(q.Unacknowledged) > 0:
-		return state{"paused", "warn", "finishing " + count(int(*q.Unacknowledged), "message")}
+		return stateBadge{"paused", "warn", "finishing " + pluralize(int(*q.Unacknowledged), "message")}
 	case q.Paused:
-		return state{"paused", "warn", ""}
-	case q.Hold != nil:
-		return state{"holding back", "warn", ""}
+		return stateBadge{"paused", "warn", ""}
+	case q.HoldBack != nil:
+		return stateBadge{"holding back", "warn", ""}
 	case q.Consumers == nil:
-		return state{"not paused", "note", ""}
-	case *q.Consumers > 0 || q.Past != nil && q.Past.Out > 0: // under a slow rate, consumers subscribe only for their turns
-		return state{"running", "good", ""}
+		return stateBadge{"not paused", "note", ""}
+	case *q.Consumers > 0 || q.Stats != nil && q.Stats.Out > 0: // under a slow rate, consumers subscribe only for their turns
+		return stateBadge{"running", "good", ""}
 	case orZero(q.Ready) > 0:
-		return state{"no consumer", "bad", "unless it holds back or waits for its rate"}
+		return stateBadge{"no consumer", "bad", "unless it holds back or waits for its rate"}
 	}
-	return state{"no consumer", "note", ""}
+	return stateBadge{"no consumer", "note", ""}
 }
 
 // urgency puts the queues that need a look first.
 func (q consumerQueue) urgency() int {
 	switch {
-	case q.Paused || q.Hold != nil || orZero(q.Ready) >= notableBacklog:
+	case q.Paused || q.HoldBack != nil || orZero(q.Ready) >= backlogThreshold:
 		return 2
 	case q.Retrying > 0 || orZero(q.Failed) > 0:
 		return 1
@@ -98,10 +98,10 @@ func (q consumerQueue) urgency() int {
 	return 0
 }
 
-// Line returns the queue's lengths.
-func (q consumerQueue) Line() (line sparkline) {
-	if q.Past != nil {
-		for _, n := range q.Past.Lengths {
+// Sparkline returns the queue's lengths.
+func (q consumerQueue) Sparkline() (line sparkline) {
+	if q.Stats != nil {
+		for _, n := range q.Stats.Lengths {
 			line = append(line, int(n))
 		}
 	}
@@ -109,17 +109,19 @@ func (q consumerQueue) Line() (line sparkline) {
 }
 
 // HasBacklog reports whether enough messages wait to say where the queue is heading.
-func (q consumerQueue) HasBacklog() bool { return q.Past != nil && orZero(q.Ready) >= notableBacklog }
+func (q consumerQueue) HasBacklog() bool {
+	return q.Stats != nil && orZero(q.Ready) >= backlogThreshold
+}
 
-// Grows reports whether a backlog is getting larger.
-func (q consumerQueue) Grows() bool { return q.HasBacklog() && q.Past.Growth > 0 }
+// IsGrowing reports whether a backlog is getting larger.
+func (q consumerQueue) IsGrowing() bool { return q.HasBacklog() && q.Stats.Growth > 0 }
 
-// Gone returns when the backlog is gone at the present rates. It is zero if that is not in sight.
-func (q consumerQueue) Gone() time.Time {
-	if !q.HasBacklog() || q.Past.Growth >= 0 || q.Paused || q.Hold != nil {
+// DrainedAt returns when the backlog is gone at the present rates. It is zero if that is not in sight.
+func (q consumerQueue) DrainedAt() time.Time {
+	if !q.HasBacklog() || q.Stats.Growth >= 0 || q.Paused || q.HoldBack != nil {
 		return time.Time{}
 	}
-	seconds := float64(*q.Ready) / -q.Past.Growth
+	seconds := float64(*q.Ready) / -q.Stats.Growth
 	if seconds > (30 * 24 * time.Hour).Seconds() {
 		return time.Time{}
 	}
@@ -128,37 +130,37 @@ func (q consumerQueue) Gone() time.Time {
 
 // backlogChart returns the sum of the queues' lengths.
 func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, known bool) {
-	p = p.OfBacklogs()
+	p = p.ForBacklogs()
 	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"ready or in a handler", "main"})
-	c.Levels = true
+	c.IsGauge = true
 	for _, q := range queues {
-		if q.Past == nil {
+		if q.Stats == nil {
 			continue
 		}
 		known = true
 		for i, b := range c.Bars {
 			// A length is from the end of its step. The statistics can be older than the last bar.
-			at := int(b.From.Add(p.bar).Sub(q.Past.From) / q.Past.Step)
-			c.Bars[i].Values[0] += int(q.Past.Lengths[max(0, min(at, len(q.Past.Lengths)-1))])
+			at := int(b.From.Add(p.barLength).Sub(q.Stats.From) / q.Stats.Step)
+			c.Bars[i].Values[0] += int(q.Stats.Lengths[max(0, min(at, len(q.Stats.Lengths)-1))])
 		}
 	}
 	return c, known
 }
 
-// backlogs returns the past of the consumers' queues and of their failed queues.
-func (h *handler) backlogs(ctx context.Context, report *ops.Report, p period) (map[string]ops.Backlog, error) {
+// backlogStats returns the past of the consumers' queues and of their failed queues.
+func (h *handler) backlogStats(ctx context.Context, report *ops.Report, p period) (map[string]ops.Backlog, error) {
 	if report.Queues == nil {
 		return nil, nil //nolint:nilnil // the page says that the management API is lacking
 	}
-	p = p.OfBacklogs()
-	return h.pasts[slices.Index(periods[:], p)].get(ctx, &h.background, oldestRates, func(ctx context.Context) (map[string]ops.Backlog, error) {
+	p = p.ForBacklogs()
+	return h.statsCaches[slices.Index(periods[:], p)].get(ctx, &h.background, maxStatsAge, func(ctx context.Context) (map[string]ops.Backlog, error) {
 		var names []string
 		queues := slices.SortedStableFunc(slices.Values(report.Queues), func(a, b ops.ConsumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
-		for _, q := range queues[:min(len(queues), queuesWithPast)] {
+		for _, q := range queues[:min(len(queues), maxStatsQueues)] {
 			names = append(names, q.Queue)
 		}
 		failed := slices.SortedStableFunc(slices.Values(report.FailedQueues), func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged) })
-		for _, q := range failed[:min(len(failed), queuesWithPast)] {
+		for _, q := range failed[:min(len(failed), maxStatsQueues)] {
 			if q.Ready+q.Unacknowledged > 0 {
 				names = append(names, q.Queue)
 			}

@@ -12,51 +12,51 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// download writes all selected messages as CSV, oldest first.
-func (h *handler) download(w http.ResponseWriter, r *request) {
+// downloadMessages writes all selected messages as CSV, oldest first.
+func (h *handler) downloadMessages(w http.ResponseWriter, r *request) {
 	s, err := parseSelection(r)
 	if err != nil {
-		refuse(w, http.StatusBadRequest, plain(err))
+		httpError(w, http.StatusBadRequest, errorText(err))
 		return
 	}
 	// The first write follows the whole scan, and cannot renew a deadline that has passed by then.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	file := &attachment{ResponseWriter: patient{w}, name: s.Queue + ".csv"}
-	switch err := h.export(file, r, s); {
+	file := &attachment{ResponseWriter: deadlineWriter{w}, filename: s.Queue + ".csv"}
+	switch err := h.writeMessagesCSV(file, r, s); {
 	case err == nil:
-	case file.begun:
+	case file.started:
 		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
 	default:
-		refuse(w, http.StatusServiceUnavailable, plain(err))
+		httpError(w, http.StatusServiceUnavailable, errorText(err))
 	}
 }
 
-func (h *handler) export(file *attachment, r *request, s selection) error {
-	q, end, err := h.open(r)
+func (h *handler) writeMessagesCSV(file *attachment, r *request, s selection) error {
+	q, end, err := h.lockQueue(r)
 	if err != nil {
 		return err
 	}
 	defer end()
-	if q.Parks != nil {
-		return writeSheet(sheet.Parked(file, s.zone), s.parked, func(f func(ops.Parked) bool) (ops.Scan, error) {
-			return h.Operator.For(q.Parks).ScanParked(r.Context(), f)
+	if q.ParkingLadder != nil {
+		return writeSheet(sheet.Parked(file, s.zone), s.matchParked, func(f func(ops.Parked) bool) (ops.Scan, error) {
+			return h.Operator.For(q.ParkingLadder).ScanParked(r.Context(), f)
 		})
 	}
-	return writeSheet(sheet.Failed(file, s.zone), s.failed, func(f func(*ladder.Delivery) bool) (ops.Scan, error) {
+	return writeSheet(sheet.Failed(file, s.zone), s.matchFailed, func(f func(*ladder.Delivery) bool) (ops.Scan, error) {
 		return h.Operator.ScanFailed(r.Context(), q.Name, f)
 	})
 }
 
 func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), scan func(func(T) bool) (ops.Scan, error)) error {
 	defer out.Discard()
-	var unwritten error
+	var writeErr error
 	seen, err := scan(func(m T) bool {
 		if _, selected := selects(m); selected {
-			unwritten = out.Write(m)
+			writeErr = out.Write(m)
 		}
-		return unwritten == nil
+		return writeErr == nil
 	})
-	if err := cmp.Or(unwritten, err); err != nil {
+	if err := cmp.Or(writeErr, err); err != nil {
 		return err
 	}
 	if seen.Shared {
@@ -68,15 +68,15 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 // An attachment makes a response a file with its first write. Until then it can be an error.
 type attachment struct {
 	http.ResponseWriter
-	name  string
-	begun bool
+	filename string
+	started  bool
 }
 
 func (a *attachment) Write(b []byte) (int, error) {
-	if !a.begun {
-		a.begun = true
+	if !a.started {
+		a.started = true
 		a.Header().Set("Content-Type", "text/csv; charset=utf-8")
-		a.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": a.name}))
+		a.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": a.filename}))
 	}
 	return a.ResponseWriter.Write(b)
 }

@@ -9,21 +9,21 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// An outlook has the numbers of all timers and schedules, and what is due soon.
-type outlook struct {
+// An timerSummary has the numbers of all timers and schedules, and what is due soon.
+type timerSummary struct {
 	Timers, Schedules int
-	Day               chart
-	at                time.Time
+	DayChart          chart
+	countedAt         time.Time
 }
 
-func (h *handler) loadOutlook(ctx context.Context) (outlook, error) {
-	day := hourlyChart(&listing{page: "timers"}, time.Now().UTC())
+func (h *handler) loadTimerSummary(ctx context.Context) (timerSummary, error) {
+	day := hourlyChart(&listing{pageName: "timers"}, time.Now().UTC())
 	totals, err := h.Timers.CountDue(ctx, h.Database, timer.Filter{})
 	if err != nil {
-		return outlook{}, err
+		return timerSummary{}, err
 	}
-	schedules, err := h.countDue(ctx, timer.Filter{}, &day)
-	return outlook{totals[0], schedules, day, time.Now()}, err
+	schedules, err := h.fillDueCharts(ctx, timer.Filter{}, &day)
+	return timerSummary{totals[0], schedules, day, time.Now()}, err
 }
 
 // The series of a chart of what is due.
@@ -71,9 +71,9 @@ func dateAfter(now time.Time, days int) string {
 	return time.Date(now.Year(), now.Month(), now.Day()+days, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
 }
 
-// countDue fills charts with the timers and runs that a filter selects, whatever its period. It
+// fillDueCharts fills charts with the timers and runs that a filter selects, whatever its period. It
 // returns the number of selected schedules.
-func (h *handler) countDue(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
+func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
 	var edges []time.Time
 	for _, c := range charts {
 		for _, b := range c.Bars {

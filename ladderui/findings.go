@@ -17,20 +17,20 @@ type findingsPage struct {
 // A finding has a button if the page can repair it.
 type finding struct {
 	ops.Finding
-	Realign bool
-	Resume  string   // the paused queue
-	Replay  *grouped // the queue with failed or parked messages
-	See     []link   // pages that help
+	CanRealign    bool
+	QueueToResume string        // the paused queue
+	QueueToReplay *groupedQueue // the queue with failed or parked messages
+	SeeAlso       []link        // pages that help
 }
 
-// An inspection is the number of findings at one time, for the navigation.
-type inspection struct {
+// An findingCount is the number of findings at one time, for the navigation.
+type findingCount struct {
 	at       time.Time
 	findings int
 }
 
-// findings shows all findings.
-func (h *handler) findings(r *request) (any, error) {
+// showFindings shows all findings.
+func (h *handler) showFindings(r *request) (any, error) {
 	_, page, err := h.inspect(r)
 	if err != nil {
 		return nil, err
@@ -41,27 +41,27 @@ func (h *handler) findings(r *request) (any, error) {
 // inspect checks the ladder and the timers.
 func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
 	var timers []finding
-	r.await("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {
-		checked := h.checkTimers(r.Context())
+	r.runWithProgress("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {
+		checked := h.startTimerCheck(r.Context())
 		if report, err = h.inspectBroker(r); err == nil {
 			timers = <-checked
 		}
 	})
 	if err != nil {
-		h.inspected.Store(nil)
+		h.lastFindingCount.Store(nil)
 		return nil, page, err
 	}
-	r.seen, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
+	r.brokerReport, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
 	h.glances.known.Store(report)
-	h.inspected.Store(&inspection{time.Now(), len(page.Findings)})
+	h.lastFindingCount.Store(&findingCount{time.Now(), len(page.Findings)})
 	return report, page, nil
 }
 
 // inspectBroker reads no messages while another request does so.
 func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
-	if end, err := h.tasks.take(r.Context(), "levels", shortWait); err == nil {
+	if end, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
 		defer end()
-		if end, err := h.turns.take(r.Context(), h.Operator.Ladder().ParkingQueue(), shortWait); err == nil {
+		if end, err := h.queueLocks.lock(r.Context(), h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
 			defer end()
 			return h.Operator.Inspect(r.Context())
 		}
@@ -69,7 +69,7 @@ func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
 	return h.Operator.Survey(r.Context())
 }
 
-func has(report *ops.Report, code ops.Code) bool {
+func hasFinding(report *ops.Report, code ops.Code) bool {
 	return slices.ContainsFunc(report.Findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
@@ -82,16 +82,16 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 	}
 	var first, last []finding
 	for _, found := range report.Findings {
-		f := finding{Finding: found, Realign: mayChange && (found.Code == ops.BrokerRestarted || found.Code == ops.HoldingBlocked)}
+		f := finding{Finding: found, CanRealign: mayChange && (found.Code == ops.BrokerRestarted || found.Code == ops.HoldingBlocked)}
 		if mayChange && f.Code == ops.QueuePaused {
-			f.Resume = strings.TrimPrefix(f.Object, "queue ")
+			f.QueueToResume = strings.TrimPrefix(f.Object, "queue ")
 		}
 		if !f.isAboutMessages() {
 			first = append(first, f)
 			continue
 		}
 		if q, ok := byObject[f.Object]; ok && q.readable() {
-			f.Replay = &grouped{Queue: q}
+			f.QueueToReplay = &groupedQueue{Queue: q}
 		}
 		last = append(last, f)
 	}
@@ -102,10 +102,10 @@ func (f finding) isAboutMessages() bool {
 	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty
 }
 
-// withoutMessages returns the first findings, except those about failed and parked messages. The
+// forOverview returns the first findings, except those about failed and parked messages. The
 // overview says more about these itself.
-func (p findingsPage) withoutMessages(most int) findingsPage {
+func (p findingsPage) forOverview(limit int) findingsPage {
 	all := slices.DeleteFunc(slices.Clone(p.Findings), finding.isAboutMessages)
-	p.Findings, p.More = all[:min(most, len(all))], max(0, len(all)-most)
+	p.Findings, p.More = all[:min(limit, len(all))], max(0, len(all)-limit)
 	return p
 }

@@ -15,36 +15,36 @@ import (
 // A group counts the messages that failed for the same reason, or are parked with the same
 // destination.
 type group struct {
-	ID, Why     string
+	ID, Label   string
 	Messages    int
 	First, Last time.Time
 	Attempts    int
 	// Values are the most frequent of the parts that Why leaves out.
-	Values []value
+	Values []valueCount
 	// Hint says where parked messages can go.
-	Hint    string
-	AtLeast bool // the queue has messages that were not counted
-	// In and Selection are for the group's links and buttons.
-	In        queue
+	Hint         string
+	IsLowerBound bool // the queue has messages that were not counted
+	// Queue and Selection are for the group's links and buttons.
+	Queue     queue
 	Selection selection
 
-	hosts, words tally
+	hosts, words valueCounter
 }
 
-// groups has groups by their ID. It keeps no messages.
-type groups map[string]*group
+// groupSet has groups by their ID. It keeps no messages.
+type groupSet map[string]*group
 
 // maxGroups limits the memory of a queue in which each message has another reason.
 const maxGroups = 10_000
 
-func (all groups) add(m message) {
-	id := groupID(m.Why)
+func (all groupSet) add(m message) {
+	id := groupID(m.Label)
 	g := all[id]
 	if g == nil {
 		if len(all) == maxGroups {
 			return
 		}
-		g = &group{ID: id, Why: shorten(m.Why, 300)}
+		g = &group{ID: id, Label: shorten(m.Label, 300)}
 		all[id] = g
 	}
 	g.Messages++
@@ -56,18 +56,18 @@ func (all groups) add(m message) {
 	g.words.add(m.words, 1, time.Time{})
 }
 
-// A summary has the largest groups of some messages.
-type summary struct {
+// A groupSummary has the largest groups of some messages.
+type groupSummary struct {
 	Messages int
 	Groups   []*group
 	Others   int // messages that are in none of them
 }
 
-// groupsAtOnce is the number of groups that a table shows without a click.
-const groupsAtOnce = 10
+// maxVisibleGroups is the number of groups that a table shows without a click.
+const maxVisibleGroups = 10
 
 // Largest returns the summary with at most n groups.
-func (s summary) Largest(n int) summary {
+func (s groupSummary) Largest(n int) groupSummary {
 	n = min(n, len(s.Groups))
 	for _, left := range s.Groups[n:] {
 		s.Others += left.Messages
@@ -77,21 +77,21 @@ func (s summary) Largest(n int) summary {
 }
 
 // Head and Tail split the groups into those that a table shows at once, and the rest.
-func (s summary) Head() []*group { return s.Largest(groupsAtOnce).Groups }
-func (s summary) Tail() []*group { return s.Groups[len(s.Head()):] }
+func (s groupSummary) Head() []*group { return s.Largest(maxVisibleGroups).Groups }
+func (s groupSummary) Tail() []*group { return s.Groups[len(s.Head()):] }
 
-// largest summarizes the selected messages of a queue in at most n groups.
-func (all groups) largest(n, messages int, scan ops.Scan, q queue, s selection) summary {
+// summarize summarizes the selected messages of a queue in at most n groups.
+func (all groupSet) summarize(n, messages int, scan ops.Scan, q queue, s selection) groupSummary {
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *group) int {
-		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Why, b.Why), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Label, b.Label), cmp.Compare(a.ID, b.ID))
 	})
-	result := summary{Messages: messages, Groups: slices.Clone(sorted[:min(n, len(sorted))]), Others: messages}
+	result := groupSummary{Messages: messages, Groups: slices.Clone(sorted[:min(n, len(sorted))]), Others: messages}
 	for _, g := range result.Groups {
-		g.In, g.Selection, g.AtLeast = q, s, scan.Unread > 0 || scan.Shared
+		g.Queue, g.Selection, g.IsLowerBound = q, s, scan.Unread > 0 || scan.Shared
 		g.Selection.Group = g.ID
-		g.Values = frequent(g.hosts, g.words, g.Messages)
+		g.Values = mostFrequent(g.hosts, g.words, g.Messages)
 		for i := range g.Values {
-			if g.AtLeast {
+			if g.IsLowerBound {
 				g.Values[i].Since = time.Time{} // an unread message can be older
 			}
 		}
@@ -102,15 +102,15 @@ func (all groups) largest(n, messages int, scan ops.Scan, q queue, s selection) 
 
 const noReason = "no reason recorded: RabbitMQ moved them here itself"
 
-// split returns the text that a reason shares with its group, and the parts that this lacks.
-func split(reason string) (why string, hosts, words []string) {
+// splitReason returns the text that a reason shares with its group, and the parts that this lacks.
+func splitReason(reason string) (why string, hosts, words []string) {
 	general, words := cause.Of(reason)
 	why, hosts = cause.WithoutHosts(general)
 	return cmp.Or(why, noReason), hosts, words
 }
 
-// withoutHosts is split for a cause of the journal.
-func withoutHosts(general string) (why string, hosts []string) {
+// splitCause is split for a cause of the journal.
+func splitCause(general string) (why string, hosts []string) {
 	why, hosts = cause.WithoutHosts(general)
 	return cmp.Or(why, "no reason given"), hosts
 }
@@ -124,14 +124,14 @@ func (s selection) inGroup(m message) bool {
 	case s.Group == "":
 		return true
 	case s.Group[0] == 'g':
-		return s.Group == groupID(m.Why)
+		return s.Group == groupID(m.Label)
 	}
-	return "g"+s.Group == groupID(cmp.Or(earlierWhy(m.Reason), m.Why))
+	return "g"+s.Group == groupID(cmp.Or(legacyLabel(m.Reason), m.Label))
 }
 
-// earlierWhy returns the text by which earlier versions grouped a reason: without the words that
+// legacyLabel returns the text by which earlier versions grouped a reason: without the words that
 // have a digit or an @.
-func earlierWhy(reason string) string {
+func legacyLabel(reason string) string {
 	var b strings.Builder
 	for reason != "" {
 		end := strings.IndexAny(reason, " \t\r\n\"'(),;=")

@@ -15,18 +15,18 @@ type historyPage struct {
 	Journal *ops.Journal
 	Tabs    []tab
 	Chart   chart
-	// Actions has the latest of AllActions, the newest first. They are not limited to the period.
-	Actions    []ops.Action
-	AllActions int
+	// Actions has the latest of TotalActions, the newest first. They are not limited to the period.
+	Actions      []ops.Action
+	TotalActions int
 	// Waiting is the retry that the selected message waits for, if any.
 	Waiting *ops.Note
 }
 
-// shownActions limits the actions on a page. The download has all.
-const shownActions = 20
+// maxShownActions limits the actions on a page. The download has all.
+const maxShownActions = 20
 
-// history shows failed attempts, actions and the latest notes, or the timeline of one message.
-func (h *handler) history(r *request) (any, error) {
+// showHistory shows failed attempts, actions and the latest notes, or the timeline of one message.
+func (h *handler) showHistory(r *request) (any, error) {
 	s, err := parseNoteSearch(r, "history")
 	if err != nil {
 		return nil, err
@@ -35,9 +35,9 @@ func (h *handler) history(r *request) (any, error) {
 	if j == nil {
 		return nil, err
 	}
-	page := historyPage{noteList: noteList{Search: s}, Journal: j, Tabs: s.Period.tabs("history", s.pairs()...), Actions: j.Actions(s.query())}
+	page := historyPage{noteList: noteList{Search: s}, Journal: j, Tabs: s.Period.tabs("history", s.urlParams()...), Actions: j.Actions(s.query())}
 	slices.Reverse(page.Actions)
-	page.AllActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), shownActions)]
+	page.TotalActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), maxShownActions)]
 	page.readNotes(s.history(j))
 	if s.ID != "" {
 		for n := range j.Retries(s.query()) {
@@ -46,14 +46,14 @@ func (h *handler) history(r *request) (any, error) {
 		return page, nil
 	}
 	slices.Reverse(page.Notes)
-	inGroup := s.inGroup()
-	page.Chart = s.Period.chart(j.At, j.Failures(s.inPeriod(j), s.Period.bar, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
+	inGroup := s.groupMatcher()
+	page.Chart = s.Period.failureChart(j.At, j.Failures(s.periodQuery(j), s.Period.barLength, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
 	return page, nil
 }
 
 // readNotes fills the page. Page 0 has the latest notes.
 func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
-	keep := (l.Search.Number + 1) * notesPerPage
+	keep := (l.Search.PageIndex + 1) * notesPerPage
 	var latest []ops.Note
 	for n := range oldestFirst {
 		if len(latest) == 2*keep {
@@ -65,8 +65,8 @@ func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
 	l.Notes = latest[max(0, len(latest)-keep):max(0, len(latest)-keep+notesPerPage)]
 }
 
-// inPeriod limits the query to the period. A message's timeline has no limit.
-func (s noteSearch) inPeriod(j *ops.Journal) ops.Query {
+// periodQuery limits the query to the period. A message's timeline has no limit.
+func (s noteSearch) periodQuery(j *ops.Journal) ops.Query {
 	q := s.query()
 	if s.ID == "" {
 		q.Filters = append(q.Filters, ops.Filter{Since: s.Period.edges(j.At)[0]})
@@ -75,13 +75,13 @@ func (s noteSearch) inPeriod(j *ops.Journal) ops.Query {
 }
 
 func (s noteSearch) history(j *ops.Journal) iter.Seq[ops.Note] {
-	return s.grouped(j.History(s.inPeriod(j)))
+	return s.filterByGroup(j.History(s.periodQuery(j)))
 }
 
-// grouped yields the notes of the selected group.
-func (s noteSearch) grouped(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
+// filterByGroup yields the notes of the selected group.
+func (s noteSearch) filterByGroup(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 	return func(yield func(ops.Note) bool) {
-		inGroup := s.inGroup()
+		inGroup := s.groupMatcher()
 		for n := range notes {
 			if inGroup(n.Cause) && !yield(n) {
 				return
@@ -90,10 +90,10 @@ func (s noteSearch) grouped(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 	}
 }
 
-// journalFiles has the downloads from the journal, which are all ordered by time.
-var journalFiles = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
+// journalDownloads has the downloads from the journal, which are all ordered by time.
+var journalDownloads = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
 	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
-		return sheet.WriteAll(sheet.Retries(to, zone), s.grouped(j.Retries(s.query())))
+		return sheet.WriteAll(sheet.Retries(to, zone), s.filterByGroup(j.Retries(s.query())))
 	},
 	"history.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
 		return sheet.WriteAll(sheet.History(to, zone), s.history(j))
@@ -110,15 +110,15 @@ func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string
 		zone, err = parseZone(r.FormValue("zone"))
 	}
 	if err != nil {
-		refuse(w, http.StatusBadRequest, plain(err))
+		httpError(w, http.StatusBadRequest, errorText(err))
 		return
 	}
 	switch j, err := h.readJournal(r.Context()); {
 	case err != nil:
-		refuse(w, http.StatusServiceUnavailable, plain(err))
+		httpError(w, http.StatusServiceUnavailable, errorText(err))
 	case j == nil:
-		refuse(w, http.StatusNotFound, "This ladder has no journal.")
-	case journalFiles[name](&attachment{ResponseWriter: patient{w}, name: name}, zone, j, s) != nil:
+		httpError(w, http.StatusNotFound, "This ladder has no journal.")
+	case journalDownloads[name](&attachment{ResponseWriter: deadlineWriter{w}, filename: name}, zone, j, s) != nil:
 		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
 	}
 }

@@ -10,58 +10,58 @@ import (
 )
 
 const (
-	reasonsAtHome  = 10
-	findingsAtHome = 5
+	maxOverviewReasons  = 10
+	maxOverviewFindings = 5
 )
 
-// homePage is the upper part of the overview, which is sent before any message is read.
-type homePage struct {
-	*board
+// overviewPage is the upper part of the overview, which is sent before any message is read.
+type overviewPage struct {
+	*dashboard
 	Tabs     []tab
 	Findings findingsPage
-	// Calm is true if nothing is wrong.
-	Calm bool
-	// Unmanaged is true without the management API, and Unreachable if that has failed.
-	Unmanaged, Unreachable bool
+	// Healthy is true if nothing is wrong.
+	Healthy bool
+	// NoManagementAPI is true without the management API, and Unreachable if that has failed.
+	NoManagementAPI, APIUnreachable bool
 }
 
-// A whyPage says why messages have failed or are parked.
-type whyPage struct {
-	Reasons reasons
+// A reasonsSection says why messages have failed or are parked.
+type reasonsSection struct {
+	Reasons reasonTable
 	// Failed has the first queues whose messages are not all in Reasons, and MoreFailed counts the rest.
-	Failed     []grouped
+	Failed     []groupedQueue
 	MoreFailed int
-	Parked     []grouped
+	Parked     []groupedQueue
 	Unseen     []string
 }
 
-// home shows what is wrong, the numbers, the queues and the reasons, after a repair for a POST.
-func (h *handler) home(r *request) (any, error) {
+// showOverview shows what is wrong, the numbers, the queues and the reasons, after a repair for a POST.
+func (h *handler) showOverview(r *request) (any, error) {
 	if r.isPost() {
-		r.report(h.repair(r))
+		r.writeResult(h.repair(r))
 	}
-	aside := h.lookAside(r.Context(), statusLimit)
+	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, findings, err := h.inspect(r)
-	if err == nil && has(report, ops.LadderMissing) {
+	if err == nil && hasFinding(report, ops.LadderMissing) {
 		err = errNoLadder(report)
 	}
 	if err != nil {
 		return nil, err
 	}
-	page := homePage{board: h.newBoard(r, report, aside, ""), Findings: findings.withoutMessages(findingsAtHome)}
-	page.Tabs, page.Unmanaged, page.Unreachable = page.Period.tabs("./"), report.FailedQueues == nil, has(report, ops.ManagementUnreachable)
-	page.Calm = len(findings.Findings)+len(page.Troubled()) == 0 && page.Waiting.Stuck == "" && orZero(page.Failed)+orZero(page.Parked) == 0
+	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
+	page.Tabs, page.NoManagementAPI, page.APIUnreachable = page.Period.tabs("./"), report.FailedQueues == nil, hasFinding(report, ops.ManagementUnreachable)
+	page.Healthy = len(findings.Findings)+len(page.Troubled()) == 0 && page.Waiting.StuckWarning == "" && orZero(page.Failed)+orZero(page.Parked) == 0
 	r.write("overview", page)
-	why := h.why(r, report, page.board, h.queues(report, r.mayChange))
+	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
 	why.Unseen = report.Unseen
 	return why, nil
 }
 
-// why groups the messages of some queues, and joins them with the journal.
-func (h *handler) why(r *request, report *ops.Report, b *board, queues []queue) (page whyPage) {
-	for _, g := range h.group(r, queues, b.past) {
-		if g.Queue.Parks != nil {
-			g.hint(report)
+// newReasonsSection groups the messages of some queues, and joins them with the journal.
+func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard, queues []queue) (page reasonsSection) {
+	for _, g := range h.groupQueues(r, queues, b.stats) {
+		if g.Queue.ParkingLadder != nil {
+			g.addBindingHints(report)
 			page.Parked = append(page.Parked, g)
 		} else {
 			page.Failed = append(page.Failed, g)
@@ -73,17 +73,17 @@ func (h *handler) why(r *request, report *ops.Report, b *board, queues []queue) 
 		all.addAttempts(b.Journal, b.Period)
 	}
 	all.addFailed(page.Failed, report)
-	page.Reasons = all.table(reasonsAtHome, b.Journal, b.Period, func(r *reason) bool { return b.has(r.Queue) })
-	page.Reasons.HasFailed = report.FailedQueues != nil
-	lacking := slices.DeleteFunc(page.Failed, func(g grouped) bool { return !g.Ungrouped() && g.Queue.Taken == 0 })
-	page.Failed, page.MoreFailed = lacking[:min(len(lacking), findingsAtHome)], max(0, len(lacking)-findingsAtHome)
+	page.Reasons = all.table(maxOverviewReasons, b.Journal, b.Period, func(r *reasonRow) bool { return b.includes(r.Queue) })
+	page.Reasons.HasFailedColumn = report.FailedQueues != nil
+	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool { return !g.Ungrouped() && g.Queue.Unacked == 0 })
+	page.Failed, page.MoreFailed = incomplete[:min(len(incomplete), maxOverviewFindings)], max(0, len(incomplete)-maxOverviewFindings)
 	return page
 }
 
 func errNoLadder(report *ops.Report) error {
 	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
 	for _, sibling := range report.Siblings {
-		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, numberOr(sibling.Parking.Ready),
+		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, formatOptional(sibling.Parking.Ready),
 			commandline.Complete("`ladder ui`", sibling.Ladder))
 	}
 	return err
@@ -91,22 +91,22 @@ func errNoLadder(report *ops.Report) error {
 
 // A queuePage is the overview of one consumer's queue, with the form that pauses it.
 type queuePage struct {
-	*board
+	*dashboard
 	Tabs  []tab
 	Queue consumerQueue
 }
 
-func (h *handler) queue(r *request) (any, error) {
-	name, aside := r.FormValue("name"), h.lookAside(r.Context(), statusLimit)
-	report, err := h.look(r)
+func (h *handler) showQueue(r *request) (any, error) {
+	name, waitForExtras := r.FormValue("name"), h.startLoadingExtras(r.Context(), optionalDataTimeout)
+	report, err := h.queueCountsForPage(r)
 	if err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == name }) {
 		return nil, fmt.Errorf("there is no queue %.300q that is bound in this ladder, or the management API does not show it", name)
 	}
-	b := h.newBoard(r, report, aside, name)
+	b := h.newDashboard(r, report, waitForExtras, name)
 	r.write("one queue", queuePage{b, b.Period.tabs("queue", "name", name), b.Queues[0]})
 	own := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.Name != ladder.FailedQueue(name) })
-	return h.why(r, report, b, own), nil
+	return h.newReasonsSection(r, report, b, own), nil
 }

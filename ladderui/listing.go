@@ -12,30 +12,30 @@ const keysPerPage = 100
 
 // A listing is a page of timers or schedules.
 type listing struct {
-	Destinations        []string
-	Destination, Search string // Destination is "" for all
-	Unsendable, Stopped bool
-	Since, Until, Zone  string // as typed; only timers have a period
-	CanAct              bool
-	Next                template.URL
-	page                string
-	from, after         string // the destination and the key that the previous page ended with
-	due, id             string // for timers, also its due time and its message's id
+	Destinations               []string
+	Destination, Search        string // Destination is "" for all
+	Unsendable, Stopped        bool
+	Since, Until, Zone         string // as typed; only timers have a period
+	MayChange                  bool
+	Next                       template.URL
+	pageName                   string
+	afterDestination, afterKey string // the destination and the key that the previous page ended with
+	afterDue, afterID          string // for timers, also its due time and its message's id
 }
 
 func newListing(r *request, page string) listing {
 	query := r.URL.Query() // a form has the destination of one entry
 	return listing{
 		Unsendable: page == "timers" && isOn(query.Get("unsendable")), Stopped: page == "schedules" && isOn(query.Get("stopped")),
-		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), CanAct: r.mayChange,
-		page: page, from: query.Get("from"), after: query.Get("after"), due: query.Get("due"), id: query.Get("id"),
+		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), MayChange: r.mayChange,
+		pageName: page, afterDestination: query.Get("from"), afterKey: query.Get("after"), afterDue: query.Get("due"), afterID: query.Get("id"),
 		Since: strings.TrimSpace(query.Get("since")), Until: strings.TrimSpace(query.Get("until")), Zone: query.Get("zone"),
 	}
 }
 
 // Link returns the address of this page, with some parameters changed.
 func (l *listing) Link(changes ...string) template.URL {
-	return l.First(append([]string{"from", l.from, "after", l.after, "due", l.due, "id", l.id}, changes...)...)
+	return l.First(append([]string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}, changes...)...)
 }
 
 // First is Link for the first page of the list.
@@ -47,14 +47,14 @@ func (l *listing) First(changes ...string) template.URL {
 	if l.Stopped {
 		pairs = append(pairs, "stopped", "1")
 	}
-	return address(l.page, append(pairs, changes...)...)
+	return pageURL(l.pageName, append(pairs, changes...)...)
 }
 
-// Paged reports whether this page is not the first.
-func (l *listing) Paged() bool { return l.from != "" }
+// HasPrevious reports whether this page is not the first.
+func (l *listing) HasPrevious() bool { return l.afterDestination != "" }
 
-// selected returns the destination that the user has selected, or else all.
-func (l *listing) selected() []string {
+// selectedDestinations returns the destination that the user has selected, or else all.
+func (l *listing) selectedDestinations() []string {
 	if l.Destination != "" {
 		return []string{l.Destination}
 	}
@@ -65,13 +65,13 @@ func (l *listing) selected() []string {
 // that it has added.
 func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
 	room := keysPerPage
-	for _, destination := range l.selected() {
-		if destination < l.from {
+	for _, destination := range l.selectedDestinations() {
+		if destination < l.afterDestination {
 			continue
 		}
 		options := timer.ListOptions{Contains: l.Search, Unsendable: l.Unsendable, Stopped: l.Stopped, Limit: room}
-		if destination == l.from {
-			options.After = l.after
+		if destination == l.afterDestination {
+			options.After = l.afterKey
 		}
 		keys, err := add(destination, options)
 		if err != nil {
@@ -85,16 +85,16 @@ func (l *listing) fill(add func(destination string, options timer.ListOptions) (
 	return nil
 }
 
-// A keyed result is a text about a timer or a schedule. The key is apart, so that backticks and
+// A keyResult result is a text about a timer or a schedule. The key is apart, so that backticks and
 // times in it stay as they are.
-type keyed struct{ Key, Text string }
+type keyResult struct{ Key, Text string }
 
-// reportOn is report for the change of one timer or schedule.
-func (r *request) reportOn(key, done string, err error) {
+// writeKeyResult is report for the change of one timer or schedule.
+func (r *request) writeKeyResult(key, done string, err error) {
 	if err != nil {
 		r.write("error", err)
 	} else if done != "" {
-		r.write("keyed", keyed{key, done})
+		r.write("keyed", keyResult{key, done})
 	}
-	r.reportUnnoted()
+	r.writeJournalError()
 }

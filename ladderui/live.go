@@ -14,41 +14,41 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// live has the parts of a page that page.js refreshes.
-type live struct {
-	Place   place
-	News    news
-	Links   []navLink
-	Waiting waiting
-	Board   *board // if the page has one
+// liveUpdate has the parts of a page that page.js refreshes.
+type liveUpdate struct {
+	Environment environment
+	Notice      changeNotice
+	Links       []navLink
+	Waiting     waitingSummary
+	Dashboard   *dashboard // if the page has one
 }
 
-// news says what has happened since the page was loaded. Text has no numbers, because a screen
+// changeNotice says what has happened since the page was loaded. Text has no numbers, because a screen
 // reader reads each change aloud. Refresh is the address that compares with this moment.
-type news struct {
+type changeNotice struct {
 	Text    string
 	Refresh template.URL
 }
 
-// newNews compares a report with the numbers in an address. Both can be nil.
-func newNews(report *ops.Report, before url.Values) news {
+// newChangeNotice compares a report with the numbers in an address. Both can be nil.
+func newChangeNotice(report *ops.Report, before url.Values) changeNotice {
 	var pairs, texts []string
-	for _, t := range topics(report) {
+	for _, t := range watchedCounts(report) {
 		pairs = append(pairs, t.name, strconv.FormatInt(t.n, 10))
 		if n, err := strconv.ParseInt(before.Get(t.name), 10, 64); err == nil && t.n > n {
-			texts = append(texts, t.news)
+			texts = append(texts, t.notice)
 		}
 	}
-	return news{strings.Join(texts, " "), address("waiting", pairs...)}
+	return changeNotice{strings.Join(texts, " "), pageURL("waiting", pairs...)}
 }
 
-// A topic is a number whose growth is news.
-type topic struct {
-	name, news string
-	n          int64
+// A watchedCount is a number whose growth is news.
+type watchedCount struct {
+	name, notice string
+	n            int64
 }
 
-func topics(report *ops.Report) []topic {
+func watchedCounts(report *ops.Report) []watchedCount {
 	if report == nil {
 		return nil
 	}
@@ -61,7 +61,7 @@ func topics(report *ops.Report) []topic {
 			paused++
 		}
 	}
-	return []topic{
+	return []watchedCount{
 		{"stuck", "Messages are stuck.", min(report.Stuck, 1)},
 		{"silent", "Queues have stopped answering.", int64(len(report.Uncounted))},
 		{"failed", "More messages have failed.", failed},
@@ -71,20 +71,20 @@ func topics(report *ops.Report) []topic {
 	}
 }
 
-// answerWaiting writes the parts of the page that page.js refreshes. A page with a board sends its
+// serveLiveUpdate writes the parts of the page that page.js refreshes. A page with a board sends its
 // period.
-func (h *handler) answerWaiting(w http.ResponseWriter, r *request) {
-	aside := h.lookAside(r.Context(), statusLimit)
-	report, err := h.glance(r.Context())
+func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
+	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
+	report, err := h.queueCounts(r.Context())
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	l := live{Place: h.place(), News: newNews(report, r.Form), Links: h.navigation(report, aside()), Waiting: newWaiting(report)}
+	l := liveUpdate{Environment: h.environment(), Notice: newChangeNotice(report, r.Form), Links: h.navLinks(report, waitForExtras()), Waiting: newWaitingSummary(report)}
 	if r.Form.Has("period") {
-		l.Board = h.newBoard(r, report, aside, r.FormValue("name"))
+		l.Dashboard = h.newDashboard(r, report, waitForExtras, r.FormValue("name"))
 	}
-	_, _ = w.Write(execute("live", l))
+	_, _ = w.Write(render("live", l))
 }
 
 // glances remembers the last result of glance, so that many open pages cost no more than one.
@@ -94,12 +94,12 @@ type glances struct {
 	known   atomic.Pointer[ops.Report] // the last that succeeded, for the name of the cluster
 }
 
-// forget makes the next glance a new one.
-func (g *glances) forget() { g.changed.Store(true) }
+// invalidate makes the next glance a new one.
+func (g *glances) invalidate() { g.changed.Store(true) }
 
-// glance returns the depths of the queues, at most a second old.
-func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
-	end, err := h.tasks.take(ctx, "glance", longWait)
+// queueCounts returns the depths of the queues, at most a second old.
+func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
+	end, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
 	if errors.Is(err, errBusy) {
 		return nil, errors.New("the broker has not answered for 20 seconds")
 	}
@@ -118,9 +118,9 @@ func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 	return g.last, nil
 }
 
-// look is glance for a page, whose frame then shows the same numbers.
-func (h *handler) look(r *request) (report *ops.Report, err error) {
-	r.await("Asking the broker.", func() { report, err = h.glance(r.Context()) })
-	r.seen = report
+// queueCountsForPage is glance for a page, whose frame then shows the same numbers.
+func (h *handler) queueCountsForPage(r *request) (report *ops.Report, err error) {
+	r.runWithProgress("Asking the broker.", func() { report, err = h.queueCounts(r.Context()) })
+	r.brokerReport = report
 	return report, err
 }

@@ -6,32 +6,32 @@ import (
 	"time"
 )
 
-// A memo keeps the result of a question whose answer can take long, such as the number of a million
+// A cache keeps the result of a question whose answer can take long, such as the number of a million
 // timers. Its zero value is empty.
 //
 // A result is reused for a second. If it was slow to make, later requests also get it at once, while a
 // new one is made in the background.
-type memo[T any] struct {
+type cache[T any] struct {
 	mu            sync.Mutex
-	last, running *answer[T]
+	last, loading *cacheEntry[T]
 }
 
-type answer[T any] struct {
-	value       T
-	err         error
-	began, done time.Time
-	ready       chan struct{}
+type cacheEntry[T any] struct {
+	value                 T
+	err                   error
+	startedAt, finishedAt time.Time
+	ready                 chan struct{}
 }
 
 const (
-	slowAnswer   = 250 * time.Millisecond
-	oldestAnswer = 5 * time.Minute
+	slowLoadThreshold = 250 * time.Millisecond
+	maxCacheAge       = 5 * time.Minute
 )
 
 // get returns a result of ask that is younger than oldest. If ctx ends first, ask goes on for the next
 // request.
-func (m *memo[T]) get(ctx context.Context, in *background, oldest time.Duration, ask func(context.Context) (T, error)) (value T, err error) {
-	a := m.choose(ctx, in, oldest, ask)
+func (m *cache[T]) get(ctx context.Context, in *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) (value T, err error) {
+	a := m.pickEntry(ctx, in, maxAge, load)
 	select {
 	case <-a.ready:
 	case <-ctx.Done():
@@ -44,42 +44,42 @@ func (m *memo[T]) get(ctx context.Context, in *background, oldest time.Duration,
 	}
 }
 
-func (m *memo[T]) choose(ctx context.Context, in *background, oldest time.Duration, ask func(context.Context) (T, error)) *answer[T] {
+func (m *cache[T]) pickEntry(ctx context.Context, in *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) *cacheEntry[T] {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var took, age time.Duration
 	if m.last != nil {
-		took, age = m.last.done.Sub(m.last.began), time.Since(m.last.done)
+		took, age = m.last.finishedAt.Sub(m.last.startedAt), time.Since(m.last.finishedAt)
 		// An open page keeps the question running for a fifth of the time at most.
-		if age < time.Second || m.last.err == nil && age < min(4*took, oldest) {
+		if age < time.Second || m.last.err == nil && age < min(4*took, maxAge) {
 			return m.last
 		}
 	}
-	if m.running == nil {
-		a := &answer[T]{began: time.Now(), ready: make(chan struct{})}
-		m.running = a
-		in.start(ctx, func(ctx context.Context) { m.run(ctx, a, ask) })
+	if m.loading == nil {
+		a := &cacheEntry[T]{startedAt: time.Now(), ready: make(chan struct{})}
+		m.loading = a
+		in.start(ctx, func(ctx context.Context) { m.fill(ctx, a, load) })
 	}
-	if took > slowAnswer && age < oldest {
+	if took > slowLoadThreshold && age < maxAge {
 		return m.last
 	}
-	return m.running
+	return m.loading
 }
 
-func (m *memo[T]) run(ctx context.Context, a *answer[T], ask func(context.Context) (T, error)) {
-	a.value, a.err = ask(ctx)
-	a.done = time.Now()
+func (m *cache[T]) fill(ctx context.Context, a *cacheEntry[T], load func(context.Context) (T, error)) {
+	a.value, a.err = load(ctx)
+	a.finishedAt = time.Now()
 	close(a.ready)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.running == a {
-		m.last, m.running = a, nil
+	if m.loading == a {
+		m.last, m.loading = a, nil
 	}
 }
 
-// forget makes the next request wait for a new result.
-func (m *memo[T]) forget() {
+// invalidate makes the next request wait for a new result.
+func (m *cache[T]) invalidate() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.last, m.running = nil, nil
+	m.last, m.loading = nil, nil
 }

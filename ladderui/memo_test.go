@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// counting returns a question that takes a time, and whose answers are 1, 2 and so on.
-func counting(takes time.Duration, err error) func(context.Context) (int, error) {
+// countingLoader returns a question that takes a time, and whose answers are 1, 2 and so on.
+func countingLoader(takes time.Duration, err error) func(context.Context) (int, error) {
 	asked := 0
 	return func(context.Context) (int, error) {
 		asked++
@@ -22,7 +22,7 @@ func counting(takes time.Duration, err error) func(context.Context) (int, error)
 	}
 }
 
-func TestMemo(t *testing.T) {
+func TestCache(t *testing.T) {
 	t.Parallel()
 	type step struct {
 		after  time.Duration
@@ -41,12 +41,12 @@ func TestMemo(t *testing.T) {
 		"slow error": {5 * time.Second, errors.New("down"), []step{{0, 1, true}, {2 * time.Second, 1, false}, {5500 * time.Millisecond, 2, false}}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var m memo[int]
-			ask := counting(c.takes, c.err)
+			var m cache[int]
+			load := countingLoader(c.takes, c.err)
 			for i, s := range c.steps {
 				time.Sleep(s.after)
 				began := time.Now()
-				got, err := m.get(t.Context(), new(background), time.Minute, ask)
+				got, err := m.get(t.Context(), new(backgroundTasks), time.Minute, load)
 				require.Equal(t, c.err, err)
 				assert.Equal(t, s.answer, got, "%s, step %d", name, i)
 				assert.Equal(t, s.waits, time.Since(began) > 0, "%s, step %d", name, i)
@@ -55,18 +55,18 @@ func TestMemo(t *testing.T) {
 	}
 }
 
-func TestAnAnswerFromBeforeAChangeIsNotKept(t *testing.T) {
+func TestInvalidateDiscardsARunningLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var m memo[int]
-		ask := counting(2*time.Second, nil)
-		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		var m cache[int]
+		load := countingLoader(2*time.Second, nil)
+		shortCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := m.get(impatient, new(background), time.Minute, ask)
+		_, err := m.get(shortCtx, new(backgroundTasks), time.Minute, load)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		m.forget()
+		m.invalidate()
 		time.Sleep(1500 * time.Millisecond)
-		got, err := m.get(t.Context(), new(background), time.Minute, ask)
+		got, err := m.get(t.Context(), new(backgroundTasks), time.Minute, load)
 		require.NoError(t, err)
 		assert.Equal(t, 2, got)
 	})

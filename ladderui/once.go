@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// rememberedForms is the number of forms whose results the page keeps.
-const rememberedForms = 1000
+// maxRememberedForms is the number of forms whose results the page keeps.
+const maxRememberedForms = 1000
 
-// forms has the results of the latest forms that must not take effect twice. Each of them has a
+// formDeduplicator has the results of the latest forms that must not take effect twice. Each of them has a
 // random field "once".
-type forms struct {
+type formDeduplicator struct {
 	mu      sync.Mutex
 	results map[formID]formResult
 	order   []formID
@@ -29,15 +29,15 @@ type (
 
 // once calls change, which returns the address of the page with its result. If the same form comes
 // again, as after a double click, once waits for the first result instead.
-func (f *forms) once(r *request, change func(context.Context) (template.URL, error)) (template.URL, error) {
+func (f *formDeduplicator) once(r *request, change func(context.Context) (template.URL, error)) (template.URL, error) {
 	if r.PostForm.Get("once") == "" {
 		return "", errors.New("nothing was done: the form is incomplete")
 	}
-	result, again := f.remember(sha256.Sum256([]byte(r.Form.Encode())), sync.OnceValues(func() (template.URL, error) {
-		ctx, cancel := r.lasting() // the second click ends the first request
+	result, again := f.loadOrStore(sha256.Sum256([]byte(r.Form.Encode())), sync.OnceValues(func() (template.URL, error) {
+		ctx, cancel := r.detachedContext() // the second click ends the first request
 		defer cancel()
 		to, err := change(ctx)
-		if r.unnoted.Load() != nil {
+		if r.journalErr.Load() != nil {
 			to += "&unnoted=1"
 		}
 		return to + template.URL("&at="+strconv.FormatInt(time.Now().Unix(), 10)), err //nolint:gosec // G203: a number
@@ -52,8 +52,8 @@ func (f *forms) once(r *request, change func(context.Context) (template.URL, err
 	return to, nil
 }
 
-// remember returns the result that a form already has, or else stores the fresh one.
-func (f *forms) remember(id formID, fresh formResult) (result formResult, again bool) {
+// loadOrStore returns the result that a form already has, or else stores the fresh one.
+func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result formResult, again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if result, again = f.results[id]; again {
@@ -63,7 +63,7 @@ func (f *forms) remember(id formID, fresh formResult) (result formResult, again 
 		f.results = map[formID]formResult{}
 	}
 	f.results[id], f.order = fresh, append(f.order, id)
-	if len(f.order) > rememberedForms {
+	if len(f.order) > maxRememberedForms {
 		delete(f.results, f.order[0])
 		f.order = f.order[1:]
 	}
@@ -72,12 +72,12 @@ func (f *forms) remember(id formID, fresh formResult) (result formResult, again 
 
 // A receipt is what once adds to an address. The time shows that a reload has done nothing new.
 type receipt struct {
-	At             time.Time
-	Again, Unnoted bool
+	At                       time.Time
+	Duplicate, JournalFailed bool
 }
 
-// receiptIn returns nil if the address has no receipt.
-func receiptIn(query url.Values) *receipt {
+// parseReceipt returns nil if the address has no receipt.
+func parseReceipt(query url.Values) *receipt {
 	at, err := strconv.ParseInt(query.Get("at"), 10, 64)
 	if err != nil {
 		return nil

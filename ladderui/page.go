@@ -88,26 +88,26 @@ func newHandler(config Config) (*handler, error) {
 
 type handler struct {
 	Config
-	origins http.CrossOriginProtection
-	turns   turns // to read a queue
-	tasks   turns // to glance, and to read the levels
-	glances glances
-	forms   forms
+	crossOrigin http.CrossOriginProtection
+	queueLocks  keyedLock // to read a queue
+	taskLocks   keyedLock // to glance, and to read the levels
+	glances     glances
+	forms       formDeduplicator
 
 	// What follows only saves time: no request depends on an earlier one.
-	background   background
-	journal      *ops.JournalReader
-	hasJournal   atomic.Bool
-	lacksJournal atomic.Pointer[time.Time] // when the broker last said so
-	digest       memo[*digest]
-	outlook      memo[outlook]
-	pasts        [len(periods)]memo[map[string]ops.Backlog]
-	census       census
-	inspected    atomic.Pointer[inspection]
+	background       backgroundTasks
+	journal          *ops.JournalReader
+	hasJournal       atomic.Bool
+	journalMissingAt atomic.Pointer[time.Time] // when the broker last said so
+	journalCache     cache[*journalSummary]
+	timerCache       cache[timerSummary]
+	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
+	groupCache       groupCache
+	lastFindingCount atomic.Pointer[findingCount]
 }
 
-// headers forbid inline scripts and styles, and embedding in other sites.
-var headers = map[string]string{
+// responseHeaders forbid inline scripts and styles, and embedding in other sites.
+var responseHeaders = map[string]string{
 	"Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
 	"X-Content-Type-Options":  "nosniff",
 	"Referrer-Policy":         "same-origin",
@@ -121,10 +121,10 @@ var files embed.FS
 // An asset is a file that the page loads.
 type asset struct{ contentType, text string }
 
-var assets = map[string]asset{"page.css": {"text/css", joined("*.css")}, "page.js": {"text/javascript", joined("page.js")}}
+var assets = map[string]asset{"page.css": {"text/css", concatFiles("*.css")}, "page.js": {"text/javascript", concatFiles("page.js")}}
 
-// joined returns the embedded files that match a pattern as one.
-func joined(pattern string) string {
+// concatFiles returns the embedded files that match a pattern as one.
+func concatFiles(pattern string) string {
 	var all strings.Builder
 	names, _ := fs.Glob(files, pattern)
 	for _, name := range names {
@@ -134,7 +134,7 @@ func joined(pattern string) string {
 	return all.String()
 }
 
-var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "*.html"))
+var templates = template.Must(template.New("").Funcs(templateFuncs).ParseFS(files, "*.html"))
 
 // pages has the pages by the last part of the path.
 var pages = map[string]struct {
@@ -146,40 +146,40 @@ var pages = map[string]struct {
 	redirect    func(*handler, *request) (template.URL, error)
 	needsTimers bool
 }{
-	"":          {title: "Overview", show: (*handler).home},
-	"queue":     {title: "Queue", show: (*handler).queue},
-	"retrying":  {title: "Retrying", show: (*handler).retrying},
-	"failed":    {title: "Failed", show: (*handler).failed},
-	"parked":    {title: "Parked", show: (*handler).parked},
-	"history":   {title: "History", show: (*handler).history},
-	"messages":  {title: "Messages", show: (*handler).list, redirect: (*handler).askFirst},
-	"confirm":   {title: "Replay or drop", show: (*handler).confirm},
-	"message":   {title: "Message", show: (*handler).single},
-	"timers":    {title: "Timers", show: (*handler).timers, needsTimers: true},
-	"prefix":    {title: "Cancel or move many timers", show: (*handler).prefix, redirect: (*handler).changeAll, needsTimers: true},
-	"add":       {title: "Add timers", show: (*handler).add, redirect: (*handler).addAll, needsTimers: true},
-	"schedules": {title: "Schedules", show: (*handler).schedules, redirect: (*handler).runNow, needsTimers: true},
-	"findings":  {title: "Findings", show: (*handler).findings},
-	"explain":   {title: "Explain a delay", show: (*handler).explain},
+	"":          {title: "Overview", show: (*handler).showOverview},
+	"queue":     {title: "Queue", show: (*handler).showQueue},
+	"retrying":  {title: "Retrying", show: (*handler).showRetrying},
+	"failed":    {title: "Failed", show: (*handler).showFailed},
+	"parked":    {title: "Parked", show: (*handler).showParked},
+	"history":   {title: "History", show: (*handler).showHistory},
+	"messages":  {title: "Messages", show: (*handler).showMessages, redirect: (*handler).redirectToConfirm},
+	"confirm":   {title: "Replay or drop", show: (*handler).showConfirm},
+	"message":   {title: "Message", show: (*handler).showMessage},
+	"timers":    {title: "Timers", show: (*handler).showTimers, needsTimers: true},
+	"prefix":    {title: "Cancel or move many timers", show: (*handler).showPrefix, redirect: (*handler).changeByPrefix, needsTimers: true},
+	"add":       {title: "Add timers", show: (*handler).showAddForm, redirect: (*handler).addTimers, needsTimers: true},
+	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, needsTimers: true},
+	"findings":  {title: "Findings", show: (*handler).showFindings},
+	"explain":   {title: "Explain a delay", show: (*handler).showExplain},
 }
 
-// has reports whether the handler serves a page.
-func (h *handler) has(name string) bool {
+// hasPage reports whether the handler serves a page.
+func (h *handler) hasPage(name string) bool {
 	page, known := pages[name]
 	return known && (!page.needsTimers || h.Timers != nil)
 }
 
 // ServeHTTP serves the page. Its links are relative, so it need not know where it is mounted.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	for name, value := range headers {
+	for name, value := range responseHeaders {
 		w.Header().Set(name, value)
 	}
-	if err := h.origins.Check(r); err != nil {
-		refuse(w, http.StatusForbidden, "This request comes from another site. If the page is behind a proxy, open it over HTTPS.")
+	if err := h.crossOrigin.Check(r); err != nil {
+		httpError(w, http.StatusForbidden, "This request comes from another site. If the page is behind a proxy, open it over HTTPS.")
 		return
 	}
 	if h.Authorize != nil && !h.Authorize(r) {
-		refuse(w, http.StatusForbidden, "You are not allowed to see this page.")
+		httpError(w, http.StatusForbidden, "You are not allowed to see this page.")
 		return
 	}
 	mayChange := !h.ReadOnly && (h.MayChange == nil || h.MayChange(r))
@@ -194,41 +194,41 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 	name := path[strings.LastIndexByte(path, '/')+1:]
 	switch {
 	case r.isPost() && !r.mayChange:
-		refuse(w, http.StatusForbidden, "This page is read-only for you.")
+		httpError(w, http.StatusForbidden, "This page is read-only for you.")
 	case !r.isPost() && r.Method != http.MethodGet && r.Method != http.MethodHead:
-		refuse(w, http.StatusMethodNotAllowed, "This page accepts only GET and POST.")
+		httpError(w, http.StatusMethodNotAllowed, "This page accepts only GET and POST.")
 	case r.ParseForm() != nil: // a part of a search could match more than the whole
-		refuse(w, http.StatusBadRequest, "Nothing was done: the address or the form is malformed, or the form has over 10 MB.")
+		httpError(w, http.StatusBadRequest, "Nothing was done: the address or the form is malformed, or the form has over 10 MB.")
 	case assets[name].text != "":
 		w.Header().Set("Content-Type", assets[name].contentType)
 		_, _ = io.WriteString(w, assets[name].text)
 	case name == "waiting":
-		h.answerWaiting(w, r)
+		h.serveLiveUpdate(w, r)
 	case name == "messages.csv":
-		h.download(w, r)
-	case journalFiles[name] != nil:
+		h.downloadMessages(w, r)
+	case journalDownloads[name] != nil:
 		h.downloadJournal(w, r, name)
-	case h.has(name):
-		h.answer(w, r, name)
+	case h.hasPage(name):
+		h.servePage(w, r, name)
 	default:
-		refuse(w, http.StatusNotFound, "Page not found. The address of the start page ends with a slash.")
+		httpError(w, http.StatusNotFound, "Page not found. The address of the start page ends with a slash.")
 	}
 }
 
-func refuse(w http.ResponseWriter, status int, why string) {
+func httpError(w http.ResponseWriter, status int, why string) {
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, "<!doctype html><title>ladder</title><p>"+html.EscapeString(why))
 }
 
-// answer writes each part of a page as soon as it is known. The frame comes with the first one, so
+// servePage writes each part of a page as soon as it is known. The frame comes with the first one, so
 // that its numbers show the result of a change.
-func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
-	out := patient{w}
+func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
+	out := deadlineWriter{w}
 	var failure error
 	if redirect := pages[name].redirect; redirect != nil && r.isPost() {
 		var to template.URL
 		if to, failure = redirect(h, r); to != "" {
-			h.outlook.forget()
+			h.timerCache.invalidate()
 			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
 			w.WriteHeader(http.StatusSeeOther)
 			_, _ = out.Write(nil) // renews the deadline
@@ -240,52 +240,52 @@ func (h *handler) answer(w http.ResponseWriter, r *request, name string) {
 		if !begun {
 			begun = true
 			if r.isPost() {
-				h.forget(r, name)
+				h.invalidateCaches(r, name)
 			}
-			_, _ = out.Write(execute("top", h.newFrame(r, name)))
+			_, _ = out.Write(render("top", h.newPageHeader(r, name)))
 		}
-		_, _ = out.Write(execute(part, data)) // if the browser disconnects, the request's context ends
+		_, _ = out.Write(render(part, data)) // if the browser disconnects, the request's context ends
 		_ = http.NewResponseController(w).Flush()
 	}
 	r.write = write
 	if failure != nil {
 		write("error", failure)
 	}
-	if err := ignoredIn(r.URL.Query(), name); err != nil && !r.isPost() { // a POST's frame must follow its change
+	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // a POST's frame must follow its change
 		write("error", err)
 	}
 	if pages[name].needsTimers && !r.isPost() {
-		ctx, cancel := context.WithTimeoutCause(r.Context(), databaseLimit, errSilentDatabase)
+		ctx, cancel := context.WithTimeoutCause(r.Context(), databaseTimeout, errDatabaseTimeout)
 		defer cancel()
 		r.Request = r.WithContext(ctx)
 	}
 	content, err := pages[name].show(h, r)
-	if err != nil && errors.Is(context.Cause(r.Context()), errSilentDatabase) {
-		err = errSilentDatabase
+	if err != nil && errors.Is(context.Cause(r.Context()), errDatabaseTimeout) {
+		err = errDatabaseTimeout
 	}
 	if err != nil {
 		write("error", err)
 	}
-	r.reportUnnoted()
+	r.writeJournalError()
 	if content != nil {
 		write("page-"+name, content)
 	}
-	write("bottom", newNews(r.seen, nil)) // a slow page had no report yet for its frame
+	write("bottom", newChangeNotice(r.brokerReport, nil)) // a slow page had no report yet for its frame
 }
 
-// forget drops what a change on a page can have outdated.
-func (h *handler) forget(r *request, name string) {
-	h.glances.forget()
-	h.census.forget(r.FormValue("queue"))
-	if r.seen == nil { // or the page has just inspected the ladder
-		h.inspected.Store(nil)
+// invalidateCaches drops what a change on a page can have outdated.
+func (h *handler) invalidateCaches(r *request, name string) {
+	h.glances.invalidate()
+	h.groupCache.invalidate(r.FormValue("queue"))
+	if r.brokerReport == nil { // or the page has just inspected the ladder
+		h.lastFindingCount.Store(nil)
 	}
 	if pages[name].needsTimers {
-		h.outlook.forget()
+		h.timerCache.invalidate()
 	}
 }
 
-func execute(name string, data any) []byte {
+func render(name string, data any) []byte {
 	var b bytes.Buffer
 	if err := templates.ExecuteTemplate(&b, name, data); err != nil {
 		panic(err) // a bug in the template
@@ -293,11 +293,11 @@ func execute(name string, data any) []byte {
 	return b.Bytes()
 }
 
-// A patient writer gives each write a minute. The server's timeout may be too short for a long
+// A deadlineWriter writer gives each write a minute. The server's timeout may be too short for a long
 // queue, and without any a stalled browser would keep messages from other readers.
-type patient struct{ http.ResponseWriter }
+type deadlineWriter struct{ http.ResponseWriter }
 
-func (p patient) Write(b []byte) (int, error) {
+func (p deadlineWriter) Write(b []byte) (int, error) {
 	_ = http.NewResponseController(p.ResponseWriter).SetWriteDeadline(time.Now().Add(time.Minute))
 	return p.ResponseWriter.Write(b)
 }

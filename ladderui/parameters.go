@@ -14,9 +14,9 @@ func isOn(value string) bool {
 	return !slices.Contains([]string{"", "0", "false", "no", "off"}, strings.ToLower(strings.TrimSpace(value)))
 }
 
-// ignoredIn returns an error for the first parameter of an address that a page would replace by a
+// checkParameters returns an error for the first parameter of an address that a page would replace by a
 // default, or read only in part. The page shows the error above its content.
-func ignoredIn(query url.Values, page string) error {
+func checkParameters(query url.Values, page string) error {
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		values := query[name]
 		switch value := values[0]; {
@@ -27,7 +27,7 @@ func ignoredIn(query url.Values, page string) error {
 			return fmt.Errorf("period %.100q: must be 10m, hour, day or week, so the page shows the last hour", value)
 		case name == "page":
 			if _, err := strconv.ParseUint(value, 10, 16); err != nil {
-				return fmt.Errorf("page %.100q: must be a number from 0 to %d, so this is the first page", value, notePages-1)
+				return fmt.Errorf("page %.100q: must be a number from 0 to %d, so this is the first page", value, maxNotePages-1)
 			}
 		}
 	}

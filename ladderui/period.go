@@ -10,8 +10,8 @@ import (
 
 // A period is the past that the charts of a page show.
 type period struct {
-	Name, Title string
-	Length, bar time.Duration
+	Name, Title       string
+	Length, barLength time.Duration
 }
 
 var periods = [...]period{
@@ -21,16 +21,16 @@ var periods = [...]period{
 	{"week", "week", 7 * 24 * time.Hour, 3 * time.Hour},
 }
 
-// periodOf returns the period that a request names, or else the last hour.
-func periodOf(r *request) period {
+// requestedPeriod returns the period that a request names, or else the last hour.
+func requestedPeriod(r *request) period {
 	if i := slices.IndexFunc(periods[:], func(p period) bool { return p.Name == r.FormValue("period") }); i >= 0 {
 		return periods[i]
 	}
 	return periods[1]
 }
 
-// OfBacklogs returns the period of the queues' lengths, which the broker keeps for an hour.
-func (p period) OfBacklogs() period {
+// ForBacklogs returns the period of the queues' lengths, which the broker keeps for an hour.
+func (p period) ForBacklogs() period {
 	if p.Length > time.Hour {
 		return periods[1]
 	}
@@ -39,11 +39,11 @@ func (p period) OfBacklogs() period {
 
 // edges returns the edges of the bars. The last bar covers now.
 func (p period) edges(now time.Time) []time.Time {
-	return evenEdges(now.Truncate(p.bar).Add(p.bar-p.Length), p.bar, int(p.Length/p.bar))
+	return evenEdges(now.Truncate(p.barLength).Add(p.barLength-p.Length), p.barLength, int(p.Length/p.barLength))
 }
 
-// chart counts failed attempts. Their own periods must fit into the bars.
-func (p period) chart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
+// failureChart counts failed attempts. Their own periods must fit into the bars.
+func (p period) failureChart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
 	c := newChart("Failed attempts", p.edges(now), series{"retried", "warn"}, series{"given up", "bad"})
 	for _, f := range failures {
 		if keep(f) {
@@ -67,7 +67,7 @@ type tab struct {
 // tabs returns a tab for each period. pairs are the page's other parameters.
 func (p period) tabs(page string, pairs ...string) (all []tab) {
 	for _, other := range periods {
-		all = append(all, tab{other.Title, address(page, append([]string{"period", other.Name}, pairs...)...), other == p})
+		all = append(all, tab{other.Title, pageURL(page, append([]string{"period", other.Name}, pairs...)...), other == p})
 	}
 	return all
 }

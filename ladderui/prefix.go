@@ -24,16 +24,16 @@ const sampleSize = 5
 type prefixPage struct {
 	Destinations                []string
 	Destination, Prefix, Action string
-	Typed                       string // By, as it was typed
+	ByInput                     string // By, as it was typed
 	By                          time.Duration
-	CanAct                      bool
+	MayChange                   bool
 
-	Asks    bool
-	Count   int
-	Sample  []timer.Entry
-	Witness timer.Entry // a waiting timer, whose time shows a move
+	NeedsConfirmation bool
+	Count             int
+	Sample            []timer.Entry
+	Sentinel          timer.Entry // a waiting timer, whose time shows a move
 
-	Done    *receipt
+	Receipt *receipt
 	Changes timer.Changes
 }
 
@@ -41,13 +41,13 @@ func newPrefixPage(r *request) *prefixPage {
 	query := r.URL.Query()
 	return &prefixPage{
 		Destination: query.Get("destination"), Prefix: query.Get("prefix"), Action: query.Get("action"),
-		Typed: strings.TrimSpace(query.Get("by")), CanAct: r.mayChange,
+		ByInput: strings.TrimSpace(query.Get("by")), MayChange: r.mayChange,
 	}
 }
 
 // Link returns the address of this page, with some parameters changed.
 func (p *prefixPage) Link(changes ...string) template.URL {
-	return address("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.Typed}, changes...)...)
+	return pageURL("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.ByInput}, changes...)...)
 }
 
 // Shift returns "3h later" or "1d earlier".
@@ -58,8 +58,8 @@ func (p *prefixPage) Shift() string {
 	return commandline.InWords(p.By) + " later"
 }
 
-// check validates the request, and sets By.
-func (p *prefixPage) check() (err error) {
+// validate validates the request, and sets By.
+func (p *prefixPage) validate() (err error) {
 	switch {
 	case p.Destination == "" || p.Prefix == "":
 		return errors.New("enter a destination, and the beginning of the keys")
@@ -68,33 +68,33 @@ func (p *prefixPage) check() (err error) {
 	case p.Action != "move":
 		return fmt.Errorf("unknown action %.100q", p.Action)
 	}
-	if p.By, err = commandline.ParseDuration(p.Typed); err != nil || p.By == 0 {
-		return fmt.Errorf("cannot move by %.100q: enter a duration such as 3h for later, or -1d for earlier", p.Typed)
+	if p.By, err = commandline.ParseDuration(p.ByInput); err != nil || p.By == 0 {
+		return fmt.Errorf("cannot move by %.100q: enter a duration such as 3h for later, or -1d for earlier", p.ByInput)
 	}
 	return nil
 }
 
-// prefix shows the form, a confirmation or a result. After a POST that has failed, it asks again.
-func (h *handler) prefix(r *request) (_ any, err error) {
+// showPrefix shows the form, a confirmation or a result. After a POST that has failed, it asks again.
+func (h *handler) showPrefix(r *request) (_ any, err error) {
 	page, query := newPrefixPage(r), r.URL.Query()
-	if !page.CanAct {
+	if !page.MayChange {
 		return page, nil
 	}
 	if page.Action != "" {
-		err = page.check()
+		err = page.validate()
 	}
-	switch done := receiptIn(query); {
-	case err != nil && r.isPost(): // changeAll has reported it
+	switch done := parseReceipt(query); {
+	case err != nil && r.isPost(): // changeByPrefix has reported it
 	case err != nil:
 		r.write("error", err)
 	case page.Action == "":
 	case done != nil:
 		changed, _ := strconv.Atoi(query.Get("changed"))
 		late, _ := strconv.Atoi(query.Get("late"))
-		page.Done, page.Changes = done, timer.Changes{Changed: changed, TooLate: late}
+		page.Receipt, page.Changes = done, timer.Changes{Changed: changed, TooLate: late}
 		return page, nil
 	default:
-		if err := h.preview(r.Context(), page); err != nil || page.Count > 0 {
+		if err := h.previewPrefix(r.Context(), page); err != nil || page.Count > 0 {
 			return page, err
 		}
 	}
@@ -102,8 +102,8 @@ func (h *handler) prefix(r *request) (_ any, err error) {
 	return page, err
 }
 
-// preview counts the timers, and fetches the first ones.
-func (h *handler) preview(ctx context.Context, page *prefixPage) (err error) {
+// previewPrefix counts the timers, and fetches the first ones.
+func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err error) {
 	entries, err := h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix})
 	if err != nil {
 		return err
@@ -112,31 +112,31 @@ func (h *handler) preview(ctx context.Context, page *prefixPage) (err error) {
 		return err
 	}
 	for _, e := range entries { // the one that is due last is the least likely to be sent meanwhile
-		if isMovable(e) && e.Due.After(page.Witness.Due) {
-			page.Witness = e
+		if isMovable(e) && e.Due.After(page.Sentinel.Due) {
+			page.Sentinel = e
 		}
 	}
-	page.Sample, page.Asks = entries[:min(len(entries), sampleSize)], true
+	page.Sample, page.NeedsConfirmation = entries[:min(len(entries), sampleSize)], true
 	return nil
 }
 
-// changeAll cancels or moves the timers of a confirmation.
-func (h *handler) changeAll(r *request) (template.URL, error) {
+// changeByPrefix cancels or moves the timers of a confirmation.
+func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 	page := newPrefixPage(r)
-	if err := page.check(); err != nil {
+	if err := page.validate(); err != nil {
 		return "", err
 	}
 	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
-		err := h.asConfirmed(ctx, page, r.PostForm)
+		err := h.checkUnchanged(ctx, page, r.PostForm)
 		if err != nil {
 			return "", fmt.Errorf("nothing was done: %w", err)
 		}
 		var c timer.Changes
-		kind, filter := cancelTimers, withPrefix(page.Destination, page.Prefix)
+		kind, filter := actionCancelTimers, describePrefix(page.Destination, page.Prefix)
 		if page.Action == "move" {
-			kind, filter = moveTimers, filter+", to "+page.Shift()
+			kind, filter = actionMoveTimers, filter+", to "+page.Shift()
 		}
-		unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+		maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
 			if page.Action == "move" {
 				c, err = h.Timers.MoveAll(ctx, db, page.Destination, page.Prefix, page.By)
 			} else {
@@ -148,16 +148,16 @@ func (h *handler) changeAll(r *request) (template.URL, error) {
 		case errors.Is(err, ladder.ErrDelayTooLong):
 			return "", fmt.Errorf("nothing was done: %w", err)
 		case err != nil:
-			return "", withOutcome(unsure, err)
+			return "", wrapTxError(maybeApplied, err)
 		}
-		h.acting(r, filter).NoteAction(ctx, kind, c.Changed)
+		h.auditedOperator(r, filter).NoteAction(ctx, kind, c.Changed)
 		return page.Link("changed", strconv.Itoa(c.Changed), "late", strconv.Itoa(c.TooLate)), nil
 	})
 }
 
-// asConfirmed returns an error if there are more timers than the confirmation has counted, or if
+// checkUnchanged returns an error if there are more timers than the confirmation has counted, or if
 // they have moved since. Unlike forms.once, it also notices a move by another replica or operator.
-func (h *handler) asConfirmed(ctx context.Context, page *prefixPage, form url.Values) error {
+func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url.Values) error {
 	counted, err := strconv.Atoi(form.Get("count"))
 	if err != nil {
 		return errors.New("the form is incomplete")
@@ -167,13 +167,13 @@ func (h *handler) asConfirmed(ctx context.Context, page *prefixPage, form url.Va
 		return err
 	}
 	if n > counted {
-		return fmt.Errorf("you confirmed %s, but now there are %s", count(counted, "timer"), number(n))
+		return fmt.Errorf("you confirmed %s, but now there are %s", pluralize(counted, "timer"), formatNumber(n))
 	}
 	key, err := url.QueryUnescape(form.Get("witness"))
 	if err != nil || key == "" || page.Action != "move" {
 		return err
 	}
-	entries, err := h.withKey(ctx, page.Destination, key)
+	entries, err := h.timersWithKey(ctx, page.Destination, key)
 	if err == nil && !slices.ContainsFunc(entries, func(e timer.Entry) bool { return strconv.FormatInt(e.Due.UnixMicro(), 10) == form.Get("due") }) {
 		err = errors.New("these timers have changed since they were counted, and may have been moved already: check their times")
 	}

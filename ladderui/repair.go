@@ -13,9 +13,9 @@ import (
 
 // repair realigns the ladder, or pauses or resumes a queue.
 func (h *handler) repair(r *request) (done string, err error) {
-	ctx, cancel := r.lasting()
+	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.forget()
+	defer h.glances.invalidate()
 	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
 	queue, err := url.QueryUnescape(escaped)
 	switch {
@@ -23,11 +23,11 @@ func (h *handler) repair(r *request) (done string, err error) {
 	case action == "pause":
 		done, err = h.pause(ctx, r, queue)
 	case action == "resume":
-		done, err = queue+" is resumed. Its consumers start within five seconds.", h.acting(r, "").Resume(ctx, queue)
+		done, err = queue+" is resumed. Its consumers start within five seconds.", h.auditedOperator(r, "").Resume(ctx, queue)
 	case action == "realign":
 		return h.realign(r)
 	default:
-		err = errUnknown(r)
+		err = errUnknownAction(r)
 	}
 	if err != nil {
 		return "", err
@@ -42,7 +42,7 @@ func (h *handler) pause(ctx context.Context, r *request, queue string) (done str
 	if err := checkNote(note); err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	operator := h.Operator.With(h.intent(r, r.origin(), note)) // the queue's page shows this note, so it lacks the origin
+	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note)) // the queue's page shows this note, so it lacks the origin
 	if typed == "" || typed == "ever" {
 		return queue + " is paused." + then, operator.Pause(ctx, queue)
 	}
@@ -54,30 +54,30 @@ func (h *handler) pause(ctx context.Context, r *request, queue string) (done str
 }
 
 func (h *handler) realign(r *request) (done string, err error) {
-	end, err := h.tasks.take(r.Context(), "levels", longWait)
+	end, err := h.taskLocks.lock(r.Context(), "levels", lockTimeout)
 	if err != nil {
 		return "", err
 	}
 	defer end()
-	ctx, cancel := r.lasting()
+	ctx, cancel := r.detachedContext()
 	defer cancel()
-	progress := r.counter("Realigned")
-	result, err := h.acting(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
-	return outcome(result, "back on time", err)
+	progress := r.progressCounter("Realigned")
+	result, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
+	return describeResult(result, "back on time", err)
 }
 
-// outcome says what an operation has done, and returns its first errors.
-func outcome(result ops.Result, done string, err error) (string, error) {
+// describeResult says what an operation has done, and returns its first errors.
+func describeResult(result ops.Result, done string, err error) (string, error) {
 	if result.Shared {
 		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
 	}
-	done = count(result.Done, "message") + " " + done + "."
+	done = pluralize(result.Done, "message") + " " + done + "."
 	if len(result.Unseen) > 0 {
 		done += " (" + strings.Join(result.Unseen, "; ") + ")"
 	}
 	return done, errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
 }
 
-func errUnknown(r *request) error {
+func errUnknownAction(r *request) error {
 	return fmt.Errorf("nothing was done: unknown action %.100q", r.PostForm.Get("do"))
 }

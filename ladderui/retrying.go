@@ -11,26 +11,26 @@ import (
 )
 
 // A list of retries or notes ends after some pages. Its download has all.
-const notesPerPage, notePages = 50, 200
+const notesPerPage, maxNotePages = 50, 200
 
 // A noteSearch is the notes that an address names.
 type noteSearch struct {
 	Page                   string
 	Queue, Group, Text, ID string
 	Period                 period
-	Number                 int // of the page, from 0
+	PageIndex              int // of the page, from 0
 }
 
 func parseNoteSearch(r *request, page string) (s noteSearch, err error) {
 	s = noteSearch{
 		Page: page, Queue: strings.TrimSpace(r.FormValue("queue")), Group: r.FormValue("group"),
-		Text: strings.TrimSpace(r.FormValue("search")), ID: r.FormValue("id"), Period: periodOf(r),
+		Text: strings.TrimSpace(r.FormValue("search")), ID: r.FormValue("id"), Period: requestedPeriod(r),
 	}
-	if len(s.Text) > maxSearch {
-		return s, fmt.Errorf("the text to search for has %s: must have at most %s", count(len(s.Text), "byte"), number(maxSearch))
+	if len(s.Text) > maxSearchBytes {
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", pluralize(len(s.Text), "byte"), formatNumber(maxSearchBytes))
 	}
 	if n, err := strconv.ParseUint(r.FormValue("page"), 10, 16); err == nil {
-		s.Number = min(int(n), notePages-1)
+		s.PageIndex = min(int(n), maxNotePages-1)
 	}
 	return s, nil
 }
@@ -46,8 +46,8 @@ func (s noteSearch) query() ops.Query {
 	return q
 }
 
-// inGroup returns a function that reports whether a cause belongs to the selected group.
-func (s noteSearch) inGroup() func(cause string) bool {
+// groupMatcher returns a function that reports whether a cause belongs to the selected group.
+func (s noteSearch) groupMatcher() func(cause string) bool {
 	answers := map[string]bool{}
 	return func(cause string) bool {
 		if s.Group == "" {
@@ -55,7 +55,7 @@ func (s noteSearch) inGroup() func(cause string) bool {
 		}
 		in, known := answers[cause]
 		if !known {
-			why, _ := withoutHosts(cause)
+			why, _ := splitCause(cause)
 			if in = groupID(why) == s.Group; len(answers) < maxGroups {
 				answers[cause] = in
 			}
@@ -64,17 +64,17 @@ func (s noteSearch) inGroup() func(cause string) bool {
 	}
 }
 
-func (s noteSearch) pairs() []string {
+func (s noteSearch) urlParams() []string {
 	return []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "id", s.ID}
 }
 
 // Link returns the address of a page with this search. more is as for [selection.Link].
 func (s noteSearch) Link(page string, more ...string) template.URL {
-	return address(page, append(append(s.pairs(), "period", s.Period.Name), more...)...)
+	return pageURL(page, append(append(s.urlParams(), "period", s.Period.Name), more...)...)
 }
 
-// Narrows reports whether the search leaves notes out.
-func (s noteSearch) Narrows() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
+// HasFilter reports whether the search leaves notes out.
+func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
 
 // A noteList is a page of notes.
 type noteList struct {
@@ -84,12 +84,12 @@ type noteList struct {
 }
 
 // From and To return the numbers of the first and the last note on the page.
-func (l noteList) From() int { return l.Search.Number*notesPerPage + 1 }
+func (l noteList) From() int { return l.Search.PageIndex*notesPerPage + 1 }
 func (l noteList) To() int   { return l.From() + len(l.Notes) - 1 }
 
-// Turn returns the address of a page that is some pages away, or "" if there is none.
-func (l noteList) Turn(by int) template.URL {
-	if n := l.Search.Number + by; n >= 0 && n < notePages && n*notesPerPage < l.Total {
+// PageLink returns the address of a page that is some pages away, or "" if there is none.
+func (l noteList) PageLink(by int) template.URL {
+	if n := l.Search.PageIndex + by; n >= 0 && n < maxNotePages && n*notesPerPage < l.Total {
 		return l.Search.Link(l.Search.Page, "page", strconv.Itoa(n))
 	}
 	return ""
@@ -97,22 +97,22 @@ func (l noteList) Turn(by int) template.URL {
 
 type retryingPage struct {
 	noteList
-	Journal *ops.Journal
-	Reasons reasons
-	Holds   []ops.Hold
+	Journal   *ops.Journal
+	Reasons   reasonTable
+	HoldBacks []ops.Hold
 }
 
 // openJournal returns the journal. If the ladder has none, it says how to turn it on, and returns nil.
 func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
-	r.await("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
+	r.runWithProgress("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
 	if j == nil && err == nil {
 		r.write("no journal", commandline.Complete("`ladder --journal declare`", h.Operator.Ladder()))
 	}
 	return j, err
 }
 
-// retrying shows the waiting retries by reason, and one by one.
-func (h *handler) retrying(r *request) (any, error) {
+// showRetrying shows the waiting retries by reason, and one by one.
+func (h *handler) showRetrying(r *request) (any, error) {
 	s, err := parseNoteSearch(r, "retrying")
 	if err != nil {
 		return nil, err
@@ -121,10 +121,10 @@ func (h *handler) retrying(r *request) (any, error) {
 	if j == nil {
 		return nil, err
 	}
-	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, Holds: j.Holds(ops.Query{Queue: s.Queue})}, s.inGroup()
-	d := newDigest(j, s.query(), func(n ops.Note) {
+	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, s.groupMatcher()
+	d := summarizeJournal(j, s.query(), func(n ops.Note) {
 		if inGroup(n.Cause) {
-			if page.Total/notesPerPage == s.Number {
+			if page.Total/notesPerPage == s.PageIndex {
 				page.Notes = append(page.Notes, n)
 			}
 			page.Total++
@@ -132,6 +132,6 @@ func (h *handler) retrying(r *request) (any, error) {
 	})
 	all := reasonSet{}
 	all.addRetries(d)
-	page.Reasons = all.table(2*reasonsAtHome, d, s.Period, func(r *reason) bool { return s.Group == "" || r.ID == s.Group })
+	page.Reasons = all.table(2*maxOverviewReasons, d, s.Period, func(r *reasonRow) bool { return s.Group == "" || r.ID == s.Group })
 	return page, nil
 }

@@ -29,11 +29,11 @@ type listedSchedule struct {
 // Missed reports whether a paused schedule has missed a run.
 func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
 
-// schedules shows schedules, after pausing, resuming or ending one for a POST.
-func (h *handler) schedules(r *request) (any, error) {
+// showSchedules shows schedules, after pausing, resuming or ending one for a POST.
+func (h *handler) showSchedules(r *request) (any, error) {
 	if query := r.URL.Query(); r.isPost() && r.PostForm.Get("do") != "run" {
-		r.reportOn(h.changeSchedule(r))
-	} else if done := receiptIn(query); done != nil && query.Has("ran") {
+		r.writeKeyResult(h.changeSchedule(r))
+	} else if done := parseReceipt(query); done != nil && query.Has("ran") {
 		r.write("ran", struct {
 			*receipt
 			Key string
@@ -73,19 +73,19 @@ func (h *handler) changeSchedule(r *request) (key, done string, err error) {
 	var kind ops.ActionKind
 	switch r.PostForm.Get("do") {
 	case "pause":
-		change, kind, done = h.Timers.PauseRepeat, pauseSchedule, "is paused. Runs that are already on their way still arrive."
+		change, kind, done = h.Timers.PauseRepeat, actionPauseSchedule, "is paused. Runs that are already on their way still arrive."
 	case "resume":
-		change, kind, done = h.Timers.ResumeRepeat, resumeSchedule, "is resumed."
+		change, kind, done = h.Timers.ResumeRepeat, actionResumeSchedule, "is resumed."
 	case "end":
-		change, kind, done = h.Timers.EndRepeat, endSchedule, "is ended. A program that calls `Repeat` at its start creates it again."
+		change, kind, done = h.Timers.EndRepeat, actionEndSchedule, "is ended. A program that calls `Repeat` at its start creates it again."
 	default:
-		return "", "", errUnknown(r)
+		return "", "", errUnknownAction(r)
 	}
 	destination := r.PostForm.Get("destination")
 	if found, err := change(r.Context(), h.Database, destination, key); err != nil || !found {
 		return key, "", cmp.Or(err, errNoSchedule)
 	}
-	h.acting(r, withKeys(destination, key)).NoteAction(r.Context(), kind, 1)
+	h.auditedOperator(r, describeKeys(destination, key)).NoteAction(r.Context(), kind, 1)
 	return key, done, nil
 }
 
@@ -108,7 +108,7 @@ func (h *handler) runNow(r *request) (template.URL, error) {
 		case !found:
 			return "", errNoSchedule
 		}
-		h.acting(r, withKeys(r.PostForm.Get("destination"), key)).NoteAction(ctx, runSchedule, 1)
+		h.auditedOperator(r, describeKeys(r.PostForm.Get("destination"), key)).NoteAction(ctx, actionRunSchedule, 1)
 		here := newListing(r, "schedules")
 		return here.Link("ran", key), nil
 	})

@@ -26,7 +26,7 @@ type selection struct {
 	zone   *time.Location
 }
 
-const maxSearch = 1000 // bytes
+const maxSearchBytes = 1000 // bytes
 
 // parseSelection returns the selection of a request. It has the typed texts even after an error.
 func parseSelection(r *request) (s selection, err error) {
@@ -35,21 +35,21 @@ func parseSelection(r *request) (s selection, err error) {
 		Queue: r.FormValue("queue"), Group: r.FormValue("group"),
 		Text: typed("search"), Except: typed("except"), Since: typed("since"), Until: typed("until"), Zone: typed("zone"),
 	}
-	if n := max(len(s.Text), len(s.Except)); n > maxSearch {
-		return s, fmt.Errorf("the text to search for has %s: must have at most %s", count(n, "byte"), number(maxSearch))
+	if n := max(len(s.Text), len(s.Except)); n > maxSearchBytes {
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", pluralize(n, "byte"), formatNumber(maxSearchBytes))
 	}
 	if s.zone, err = parseZone(s.Zone); err != nil {
 		return s, err
 	}
-	s.Since, s.Until = pinned(s.Since, s.zone), pinned(s.Until, s.zone)
+	s.Since, s.Until = toAbsoluteTime(s.Since, s.zone), toAbsoluteTime(s.Until, s.zone)
 	s.filter = ops.Filter{Text: s.Text, Except: s.Except}
 	s.filter.Since, s.filter.Until, err = commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
 	return s, err
 }
 
-// pinned replaces a duration such as "2h" or "2h ago" with the time that long ago. A button must
+// toAbsoluteTime replaces a duration such as "2h" or "2h ago" with the time that long ago. A button must
 // mean the same period as the list above it.
-func pinned(typed string, zone *time.Location) string {
+func toAbsoluteTime(typed string, zone *time.Location) string {
 	if _, err := commandline.ParseTime(typed, zone); err == nil {
 		return typed
 	}
@@ -69,18 +69,18 @@ func parseZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// Searches reports whether the selection has a text or a period.
-func (s selection) Searches() bool { return s.Text+s.Except+s.Since+s.Until != "" }
+// HasFilter reports whether the selection has a text or a period.
+func (s selection) HasFilter() bool { return s.Text+s.Except+s.Since+s.Until != "" }
 
 // Link returns the address of a page with the selection. more has pairs of names and values that
 // are added or replaced.
 func (s selection) Link(page string, more ...string) template.URL {
 	pairs := []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
-	return address(page, append(pairs, more...)...)
+	return pageURL(page, append(pairs, more...)...)
 }
 
-// address returns a relative address with pairs of names and values. It omits empty values.
-func address(page string, pairs ...string) template.URL {
+// pageURL returns a relative address with pairs of names and values. It omits empty values.
+func pageURL(page string, pairs ...string) template.URL {
 	query := url.Values{}
 	for pair := range slices.Chunk(pairs, 2) {
 		query.Set(pair[0], pair[1])
@@ -91,22 +91,22 @@ func address(page string, pairs ...string) template.URL {
 	return template.URL(page + "?" + query.Encode()) //nolint:gosec // G203: page is a constant, and the rest is escaped
 }
 
-func (s selection) failed(d *ladder.Delivery) (m message, selected bool) {
-	m = failed(d)
+func (s selection) matchFailed(d *ladder.Delivery) (m message, selected bool) {
+	m = newFailedMessage(d)
 	if s.inGroup(m) {
 		var err error
 		selected, err = s.filter.CheckFailed(d)
-		m.unsearched = err != nil
+		m.unsearchable = err != nil
 	}
 	return m, selected
 }
 
-func (s selection) parked(p ops.Parked) (m message, selected bool) {
-	m = parked(p)
+func (s selection) matchParked(p ops.Parked) (m message, selected bool) {
+	m = newParkedMessage(p)
 	if s.inGroup(m) {
 		var err error
 		selected, err = s.filter.CheckParked(p)
-		m.unsearched = err != nil
+		m.unsearchable = err != nil
 	}
 	return m, selected
 }

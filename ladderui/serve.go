@@ -37,9 +37,9 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 		return err
 	case <-ctx.Done():
 	}
-	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	if server.Shutdown(ending) != nil { // a request is still processing messages
+	if server.Shutdown(shutdownCtx) != nil { // a request is still processing messages
 		return server.Close()
 	}
 	return nil

@@ -8,21 +8,21 @@ import (
 	"time"
 )
 
-// sides has what a page shows beside the broker's report. Each part can be lacking.
-type sides struct {
-	Journal    *digest  // nil without a journal
-	Outlook    *outlook // nil without timers
-	JournalErr error
+// extras has what a page shows beside the broker's report. Each part can be lacking.
+type extras struct {
+	Journal      *journalSummary // nil without a journal
+	TimerSummary *timerSummary   // nil without timers
+	JournalErr   error
 }
 
-// lookAside begins to read the journal and the timers. The result waits for them, until patience has
+// startLoadingExtras begins to read the journal and the timers. The result waits for them, until patience has
 // passed since the beginning.
-func (h *handler) lookAside(ctx context.Context, patience time.Duration) func() sides {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	var s sides
+func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration) func() extras {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	var s extras
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		s.Journal, s.JournalErr = h.digest.get(ctx, &h.background, oldestAnswer, h.loadDigest)
+		s.Journal, s.JournalErr = h.journalCache.get(ctx, &h.background, maxCacheAge, h.loadJournalSummary)
 		if errors.Is(s.JournalErr, context.DeadlineExceeded) {
 			s.JournalErr = errors.New("the journal has not answered yet")
 		} else if s.JournalErr != nil {
@@ -31,12 +31,12 @@ func (h *handler) lookAside(ctx context.Context, patience time.Duration) func() 
 	})
 	if h.Timers != nil {
 		wg.Go(func() {
-			if o, err := h.outlook.get(ctx, &h.background, oldestAnswer, h.loadOutlook); err == nil { // the findings report the database
-				s.Outlook = &o
+			if o, err := h.timerCache.get(ctx, &h.background, maxCacheAge, h.loadTimerSummary); err == nil { // the findings report the database
+				s.TimerSummary = &o
 			}
 		})
 	}
-	return func() sides {
+	return func() extras {
 		defer cancel()
 		wg.Wait()
 		return s

@@ -14,58 +14,58 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
 
-// editedBytes is the largest body that the page shows whole.
-const editedBytes = 1 << 20
+// maxEditableBytes is the largest body that the page shows whole.
+const maxEditableBytes = 1 << 20
 
-type singlePage struct {
-	Queue     queue
-	Selection selection
-	Message   *message // nil if it is gone
-	Headers   [][2]string
-	Body      string
-	Editable  bool
-	Stranded  bool // its queue does not exist, so a correction could not be replayed
+type messagePage struct {
+	Queue      queue
+	Selection  selection
+	Message    *message // nil if it is gone
+	Headers    [][2]string
+	Body       string
+	Editable   bool
+	Unroutable bool // its queue does not exist, so a correction could not be replayed
 }
 
-// single shows a message with its headers. For a POST it replays it with another body.
-func (h *handler) single(r *request) (any, error) {
-	q, end, err := h.open(r)
+// showMessage shows a message with its headers. For a POST it replays it with another body.
+func (h *handler) showMessage(r *request) (any, error) {
+	q, end, err := h.lockQueue(r)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	page := &singlePage{Queue: q}
+	page := &messagePage{Queue: q}
 	if page.Selection, err = parseSelection(r); err != nil {
 		return nil, err
 	}
 	wanted, _ := parseKey(r.FormValue("id"))
-	m, err := h.find(r.Context(), r, q, wanted)
+	m, err := h.findMessage(r.Context(), r, q, wanted)
 	if err != nil {
 		return page, err
 	}
-	page.show(m)
+	page.setMessage(m)
 	if page.Editable {
-		_, page.Stranded = h.targets(r, q).missing(*m)
-		page.Editable = !page.Stranded
+		_, page.Unroutable = h.loadReplayTargets(r, q).missingTarget(*m)
+		page.Editable = !page.Unroutable
 	}
 	switch {
 	case !r.isPost():
 		return page, nil
 	case !page.Editable || !r.PostForm.Has("body"):
-		return page, errUnknown(r)
+		return page, errUnknownAction(r)
 	}
 	page.Body = r.PostForm.Get("body") // after an error, the work is not lost
-	if err := h.correct(r, q, m, page.Body); err != nil {
+	if err := h.replayCorrected(r, q, m, page.Body); err != nil {
 		return page, err
 	}
-	r.report(m.Name()+" was corrected and replayed.", nil)
+	r.writeResult(m.Name()+" was corrected and replayed.", nil)
 	page.Message = nil
 	return page, nil
 }
 
-// find returns the message with a key.
-func (h *handler) find(ctx context.Context, r *request, q queue, wanted key) (found *message, err error) {
-	read, progress := 0, r.counter("Read")
+// findMessage returns the message with a key.
+func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (found *message, err error) {
+	read, progress := 0, r.progressCounter("Read")
 	_, err = q.scan(ctx, h.Operator, selection{}, func(m message, _ bool) bool {
 		read++
 		progress(read)
@@ -80,11 +80,11 @@ func (h *handler) find(ctx context.Context, r *request, q queue, wanted key) (fo
 	return found, err
 }
 
-func (p *singlePage) show(m *message) {
-	p.Message, p.Body = m, m.preview(editedBytes)
-	body, _ := m.decoded()
+func (p *messagePage) setMessage(m *message) {
+	p.Message, p.Body = m, m.preview(maxEditableBytes)
+	body, _ := m.decodeBody()
 	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // the form cannot send UTF-16
-	if p.Editable = p.Queue.CanAct && p.Queue.Parks == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= editedBytes; p.Editable {
+	if p.Editable = p.Queue.MayChange && p.Queue.ParkingLadder == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes; p.Editable {
 		p.Body = string(body)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
@@ -98,9 +98,9 @@ func (p *singlePage) show(m *message) {
 	}
 }
 
-// correct replays a failed message with the body from a form.
-func (h *handler) correct(r *request, q queue, m *message, typed string) error {
-	old, _ := m.decoded()
+// replayCorrected replays a failed message with the body from a form.
+func (h *handler) replayCorrected(r *request, q queue, m *message, typed string) error {
+	old, _ := m.decodeBody()
 	if !bytes.Contains(old, []byte("\r\n")) { // browsers send each line break like that
 		typed = strings.ReplaceAll(typed, "\r\n", "\n")
 	}
@@ -110,10 +110,10 @@ func (h *handler) correct(r *request, q queue, m *message, typed string) error {
 	if err := content.CheckJSON(m.ContentType, old, []byte(typed)); err != nil {
 		return fmt.Errorf("nothing was replayed: %w", err)
 	}
-	ctx, cancel := r.lasting()
+	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.forget()
-	result, err := h.acting(r, named([]string{m.Name()})).CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return failed(d).Key == m.Key }, []byte(typed))
+	defer h.glances.invalidate()
+	result, err := h.auditedOperator(r, describeIDs([]string{m.Name()})).CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }, []byte(typed))
 	switch err = errors.Join(append(result.Errors, err)...); {
 	case err != nil && result.Done > 0:
 		return fmt.Errorf("the correction was replayed, but the old message may still be here: drop it, and do not replay it: %w", err)

@@ -10,23 +10,23 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// statusLimit keeps a silent database from delaying the findings about the broker.
-const statusLimit = 3 * time.Second
+// optionalDataTimeout keeps a silent database from delaying the findings about the broker.
+const optionalDataTimeout = 3 * time.Second
 
-// databaseLimit limits a page that only shows timers or schedules.
-const databaseLimit = 30 * time.Second
+// databaseTimeout limits a page that only shows timers or schedules.
+const databaseTimeout = 30 * time.Second
 
-var errSilentDatabase = errors.New("the database has not answered within 30 seconds: check it, or narrow the search")
+var errDatabaseTimeout = errors.New("the database has not answered within 30 seconds: check it, or narrow the search")
 
-// checkTimers begins to check timers and schedules. The channel delivers the findings once.
-func (h *handler) checkTimers(ctx context.Context) <-chan []finding {
+// startTimerCheck begins to check timers and schedules. The channel delivers the findings once.
+func (h *handler) startTimerCheck(ctx context.Context) <-chan []finding {
 	found := make(chan []finding, 1)
 	if h.Timers == nil {
 		close(found)
 		return found
 	}
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, statusLimit)
+		ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
 		defer cancel()
 		found <- timerFindings(h.Timers.Status(ctx, h.Database))
 	}()
@@ -35,10 +35,10 @@ func (h *handler) checkTimers(ctx context.Context) <-chan []finding {
 
 func timerFindings(status timer.Status, err error) (all []finding) {
 	add := func(severity ops.Severity, code ops.Code, problem, remedy string, see ...link) {
-		all = append(all, finding{Finding: ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}, See: see})
+		all = append(all, finding{Finding: ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}, SeeAlso: see})
 	}
 	if err != nil {
-		add(ops.Warning, "timers-unseen", "Timers could not be checked: "+plain(err), "Check the database.", link{"timers", "Show timers"})
+		add(ops.Warning, "timers-unseen", "Timers could not be checked: "+errorText(err), "Check the database.", link{"timers", "Show timers"})
 		return all
 	}
 	stopped := link{"schedules?stopped=1", "Show paused and overdue schedules"}
@@ -47,11 +47,11 @@ func timerFindings(status timer.Status, err error) (all []finding) {
 			"Check that a relay is running, and read its log.", stopped)
 	}
 	if status.Unsendable > 0 {
-		add(ops.Error, "timers-unsendable", "Relays have given up on "+count(int(status.Unsendable), "unsendable timer")+".",
+		add(ops.Error, "timers-unsendable", "Relays have given up on "+pluralize(int(status.Unsendable), "unsendable timer")+".",
 			"Remove the cause, then resend.", link{"timers?unsendable=1", "Show unsendable timers"})
 	}
 	if status.Paused > 0 {
-		add(ops.Warning, "schedules-paused", count(int(status.Paused), "paused schedule")+" missed a run.",
+		add(ops.Warning, "schedules-paused", pluralize(int(status.Paused), "paused schedule")+" missed a run.",
 			"Resume the schedules that should run.", stopped)
 	}
 	if status.SchedulesUnseen {

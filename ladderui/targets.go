@@ -10,34 +10,34 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// targets knows where the messages of a queue can go: parked ones to a bound destination, and
+// replayTargets knows where the messages of a queue can go: parked ones to a bound destination, and
 // failed ones to a consumer's queue. Whatever is unknown counts as possible.
-type targets struct {
+type replayTargets struct {
 	from   queue
 	report *ops.Report
 	exists map[string]bool // the answers so far
 }
 
-// targets looks for the targets of a queue's messages, if the user may replay them.
-func (h *handler) targets(r *request, q queue) *targets {
-	t := &targets{from: q, report: &ops.Report{}, exists: map[string]bool{}}
-	if !q.CanAct {
+// loadReplayTargets looks for the targets of a queue's messages, if the user may replay them.
+func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
+	t := &replayTargets{from: q, report: &ops.Report{}, exists: map[string]bool{}}
+	if !q.MayChange {
 		return t
 	}
-	look := h.glance
-	if q.Parks != nil {
-		look = h.Operator.Survey // a glance has no bindings
+	getReport := h.queueCounts
+	if q.ParkingLadder != nil {
+		getReport = h.Operator.Survey // a glance has no bindings
 	}
-	if report, err := look(r.Context()); err == nil {
+	if report, err := getReport(r.Context()); err == nil {
 		t.report = report
 	}
 	return t
 }
 
-// missing returns the destination or the queue that a replay of the message needs, if that does
+// missingTarget returns the destination or the queue that a replay of the message needs, if that does
 // not exist.
-func (t *targets) missing(m message) (name string, missing bool) {
-	if t.from.Parks != nil {
+func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
+	if t.from.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
 	}
 	// A failed queue with a name of its own can serve queues that the report lacks.
@@ -45,12 +45,12 @@ func (t *targets) missing(m message) (name string, missing bool) {
 	return name, ladder.FailedQueue(name) == t.from.Name && !t.has(name)
 }
 
-func (t *targets) has(name string) bool {
+func (t *replayTargets) has(name string) bool {
 	exists, asked := t.exists[name]
 	switch {
 	case asked:
 		return exists
-	case t.from.Parks != nil:
+	case t.from.ParkingLadder != nil:
 		exists = isBound(name, t.report)
 	default:
 		exists = t.report.Queues == nil || slices.Contains(t.names(), name)
@@ -62,8 +62,8 @@ func (t *targets) has(name string) bool {
 }
 
 // names returns the targets that a form offers.
-func (t *targets) names() (names []string) {
-	if t.from.Parks != nil {
+func (t *replayTargets) names() (names []string) {
+	if t.from.ParkingLadder != nil {
 		return boundDestinations(t.report)
 	}
 	for _, q := range t.report.Queues {
@@ -72,13 +72,13 @@ func (t *targets) names() (names []string) {
 	return names
 }
 
-// nearest reports whether a queue is bound to a destination, or may be because the report has no
+// suggestDestination reports whether a queue is bound to a destination, or may be because the report has no
 // Destinations. If none is, it suggests the bound destination that was probably meant, or "".
-func nearest(destination string, report *ops.Report) (suggestion string, bound bool) {
+func suggestDestination(destination string, report *ops.Report) (suggestion string, bound bool) {
 	if isBound(destination, report) {
 		return "", true
 	}
-	return closest(destination, boundDestinations(report)), false
+	return closestName(destination, boundDestinations(report)), false
 }
 
 func isBound(destination string, report *ops.Report) bool {
@@ -90,7 +90,7 @@ func isBound(destination string, report *ops.Report) bool {
 		case destination == entry.RetryPrefix+d.Target:
 			return true
 		case isPattern(d):
-			return matches(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
+			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
 		}
 		// In ladders of other formats, the key for billing also matches sales.billing.
 		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
@@ -101,8 +101,8 @@ func isPattern(d ops.Destination) bool {
 	return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 }
 
-// matches reports whether a binding key matches a routing key, as in a topic exchange.
-func matches(bindingKey, routingKey string) bool {
+// matchesTopic reports whether a binding key matches a routing key, as in a topic exchange.
+func matchesTopic(bindingKey, routingKey string) bool {
 	var pattern strings.Builder
 	for word := range strings.SplitSeq(bindingKey, ".") {
 		switch word {
@@ -129,13 +129,13 @@ func boundDestinations(report *ops.Report) (names []string) {
 	return slices.Compact(names)
 }
 
-// closest returns the name that a typing error can have turned into this one. It returns "" if
+// closestName returns the name that a typing error can have turned into this one. It returns "" if
 // there is none, or if several are equally near.
-func closest(typed string, names []string) (found string) {
+func closestName(typed string, names []string) (found string) {
 	letters := []rune(strings.ToLower(typed))
 	least := min(len(letters)/4, 3) + 1
 	for _, name := range names {
-		switch d := distance(letters, []rune(strings.ToLower(name))); {
+		switch d := editDistance(letters, []rune(strings.ToLower(name))); {
 		case d < least:
 			found, least = name, d
 		case d == least:
@@ -145,9 +145,9 @@ func closest(typed string, names []string) (found string) {
 	return found
 }
 
-// distance counts the letters that must be added, removed, replaced or swapped with their neighbor
+// editDistance counts the letters that must be added, removed, replaced or swapped with their neighbor
 // to turn a into b.
-func distance(a, b []rune) int {
+func editDistance(a, b []rune) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

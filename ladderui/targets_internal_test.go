@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestNearest(t *testing.T) {
+func TestSuggestDestination(t *testing.T) {
 	t.Parallel()
 	report := &ops.Report{Levels: make([]ops.Level, 2), Destinations: []ops.Destination{
 		{Key: "#.billing", Destination: "billing"}, {Key: "#.audit.#"},
@@ -22,12 +22,12 @@ func TestNearest(t *testing.T) {
 		"mial": "mail", "MAIL": "mail", "email.welcom": "email.welcome", "emial_welcome": "email.welcome",
 		"orders.au": "", "sms": "", "": "", "shop.paid": "", "sales.mail": "", "ladder-retry.gone": "",
 	} {
-		suggestion, isBound := nearest(destination, report)
+		suggestion, isBound := suggestDestination(destination, report)
 		if isBound {
 			suggestion += bound
 		}
 		assert.Equal(t, want, suggestion, destination)
 	}
-	_, isBound := nearest("anything", &ops.Report{})
+	_, isBound := suggestDestination("anything", &ops.Report{})
 	assert.True(t, isBound, "without the management API")
 }

@@ -13,21 +13,21 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// shownBody is the number of bytes that the page shows of a timer's body.
-const shownBody = 2 << 10
+// timerPreviewBytes is the number of bytes that the page shows of a timer's body.
+const timerPreviewBytes = 2 << 10
 
 type timerPage struct {
 	listing
-	Filter    timer.Filter
-	Periods   []duePeriod
-	Charts    []chart
-	Listed    bool // Total and Timers are known
-	Total     int
-	Timers    []listedTimer
-	Forecast  *timer.Forecast // of the selected period, if there is one
-	Stuck     []string        // destinations with unsendable timers
-	MoreStuck bool
-	Together  *together
+	Filter                 timer.Filter
+	Periods                []duePeriod
+	Charts                 []chart
+	Loaded                 bool // Total and Timers are known
+	Total                  int
+	Timers                 []listedTimer
+	Forecast               *timer.Forecast // of the selected period, if there is one
+	UnsendableDestinations []string        // destinations with unsendable timers
+	MoreUnsendable         bool
+	ResendPrompt           *resendPrompt
 }
 
 // Runs returns the first runs of the schedules that the page names.
@@ -43,18 +43,18 @@ func (t listedTimer) Text() string {
 	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // the cut can split a character
 		body = t.Body[:len(t.Body)-i]
 	}
-	text := message{ContentType: t.ContentType, body: body}.preview(2 * shownBody)
+	text := message{ContentType: t.ContentType, body: body}.preview(2 * timerPreviewBytes)
 	if cut {
 		text += "…"
 	}
 	return text
 }
 
-// timers shows timers, after changing one for a POST.
-func (h *handler) timers(r *request) (_ any, err error) {
+// showTimers shows timers, after changing one for a POST.
+func (h *handler) showTimers(r *request) (_ any, err error) {
 	ctx, page := r.Context(), &timerPage{listing: newListing(r, "timers")}
 	if r.isPost() {
-		r.reportOn(h.change(r, page))
+		r.writeKeyResult(h.changeTimer(r, page))
 	}
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return nil, err
@@ -67,18 +67,18 @@ func (h *handler) timers(r *request) (_ any, err error) {
 		err = h.listTimers(ctx, page)
 	}
 	if err == nil && !page.Unsendable {
-		err = h.lookAhead(ctx, page, now)
+		err = h.addForecast(ctx, page, now)
 	}
 	return page, err // the form stays, so that the user can correct it
 }
 
 // listTimers adds the timers of this page, and the total of all pages.
 func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
-	after, err := h.previous(ctx, &page.listing)
+	after, err := h.pageCursor(ctx, &page.listing)
 	if err != nil {
 		return err
 	}
-	entries, err := h.Timers.ListDue(ctx, h.Database, page.Filter, timer.DueOptions{After: after, Limit: keysPerPage + 1, BodyBytes: shownBody})
+	entries, err := h.Timers.ListDue(ctx, h.Database, page.Filter, timer.DueOptions{After: after, Limit: keysPerPage + 1, BodyBytes: timerPreviewBytes})
 	if err != nil {
 		return err
 	}
@@ -91,35 +91,35 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 		last := entries[keysPerPage-1]
 		page.Next = page.First("from", last.Destination, "after", last.Key, "due", last.Due.UTC().Format(time.RFC3339Nano), "id", last.MessageID)
 	}
-	page.Total, page.Listed = total[0], true
+	page.Total, page.Loaded = total[0], true
 	for _, e := range entries {
 		page.Timers = append(page.Timers, listedTimer{e})
 	}
 	return nil
 }
 
-// previous returns the timer that the previous page ended with. If a link has only its key and the
+// pageCursor returns the timer that the previous page ended with. If a link has only its key and the
 // timer is gone, the list starts again.
-func (h *handler) previous(ctx context.Context, l *listing) (e timer.DueEntry, err error) {
-	e.Destination, e.Key, e.MessageID = l.from, l.after, l.id
+func (h *handler) pageCursor(ctx context.Context, l *listing) (e timer.DueEntry, err error) {
+	e.Destination, e.Key, e.MessageID = l.afterDestination, l.afterKey, l.afterID
 	switch {
-	case l.due != "":
-		if e.Due, err = time.Parse(time.RFC3339Nano, l.due); err != nil {
-			return e, fmt.Errorf("due %.100q in the address is not a time in RFC 3339", l.due)
+	case l.afterDue != "":
+		if e.Due, err = time.Parse(time.RFC3339Nano, l.afterDue); err != nil {
+			return e, fmt.Errorf("due %.100q in the address is not a time in RFC 3339", l.afterDue)
 		}
-	case l.from != "":
+	case l.afterDestination != "":
 		var found []timer.Entry
-		if found, err = h.withKey(ctx, l.from, l.after); len(found) > 0 {
+		if found, err = h.timersWithKey(ctx, l.afterDestination, l.afterKey); len(found) > 0 {
 			e.Entry = found[0]
 		}
 	}
 	return e, err
 }
 
-// lookAhead adds the charts, and the schedules that run in the selected period.
-func (h *handler) lookAhead(ctx context.Context, page *timerPage, now time.Time) error {
+// addForecast adds the charts, and the schedules that run in the selected period.
+func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Time) error {
 	hours, days := hourlyChart(&page.listing, now), dailyChart(&page.listing, now)
-	if _, err := h.countDue(ctx, page.Filter, &hours, &days); err != nil {
+	if _, err := h.fillDueCharts(ctx, page.Filter, &hours, &days); err != nil {
 		return err
 	}
 	page.Charts = []chart{hours, days}
@@ -133,36 +133,36 @@ func (h *handler) lookAhead(ctx context.Context, page *timerPage, now time.Time)
 	return err
 }
 
-// change changes the timer that a form names.
-func (h *handler) change(r *request, page *timerPage) (key, done string, err error) {
+// changeTimer changes the timer that a form names.
+func (h *handler) changeTimer(r *request, page *timerPage) (key, done string, err error) {
 	ctx, destination := r.Context(), r.PostForm.Get("destination")
 	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
 		return "", "", err
 	}
 	switch r.PostForm.Get("do") {
 	case "cancel":
-		done, err = h.cancel(r, destination, key)
+		done, err = h.cancelTimer(r, destination, key)
 	case "move":
-		done, err = h.move(r, destination, key)
+		done, err = h.moveTimer(r, destination, key)
 	case "delete":
 		done, err = h.deleteUnsendable(r, destination, key)
 	case "resend":
-		if page.Together, err = h.resentWith(ctx, destination, key); err == nil && page.Together == nil {
+		if page.ResendPrompt, err = h.newResendPrompt(ctx, destination, key); err == nil && page.ResendPrompt == nil {
 			done, err = h.resend(r, destination, key)
 		}
 	case "resend together":
 		done, err = h.resend(r, destination, key)
 	default:
-		err = errUnknown(r)
+		err = errUnknownAction(r)
 	}
 	return key, done, err
 }
 
-const absent = "does not exist: it was sent or cancelled."
+const timerGoneText = "does not exist: it was sent or cancelled."
 
-func (h *handler) cancel(r *request, destination, key string) (string, error) {
+func (h *handler) cancelTimer(r *request, destination, key string) (string, error) {
 	ctx := r.Context()
-	before, err := h.withKey(ctx, destination, key)
+	before, err := h.timersWithKey(ctx, destination, key)
 	if err != nil {
 		return "", err
 	}
@@ -170,41 +170,41 @@ func (h *handler) cancel(r *request, destination, key string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	done, changed := absent, 0
+	done, changed := timerGoneText, 0
 	switch {
 	case verdict == timer.Cancelled:
 		done, changed = "is cancelled: its message will not be sent.", 1
-	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isLeaving):
+	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isBeingSent):
 		done, changed = "is cancelled, but an earlier attempt may have delivered its message.", 1
 	case verdict == timer.TooLate:
 		done = "is already being sent: it is too late."
 	}
-	h.acting(r, withKeys(destination, key)).NoteAction(ctx, cancelTimers, changed)
+	h.auditedOperator(r, describeKeys(destination, key)).NoteAction(ctx, actionCancelTimers, changed)
 	return done, nil
 }
 
-func (h *handler) move(r *request, destination, key string) (string, error) {
-	due, err := instant(r.PostForm.Get("due"), r.PostForm.Get("zone"), time.Now())
+func (h *handler) moveTimer(r *request, destination, key string) (string, error) {
+	due, err := parseDueTime(r.PostForm.Get("due"), r.PostForm.Get("zone"), time.Now())
 	if err != nil {
 		return "", err
 	}
 	verdict, err := h.Timers.Move(r.Context(), h.Database, destination, key, due)
-	done, changed := absent, 0
+	done, changed := timerGoneText, 0
 	switch {
 	case err != nil:
 		return "", err
 	case verdict == timer.Moved:
-		done, changed = "is due "+commandline.FromNow(time.Until(due))+", at "+utc(due)+" UTC.", 1
+		done, changed = "is due "+commandline.FromNow(time.Until(due))+", at "+formatUTC(due)+" UTC.", 1
 	case verdict == timer.TooLate:
 		done = "is already being sent, is unsendable or was resent: it is too late."
 	}
-	h.acting(r, withKeys(destination, key)+", to "+utc(due)+" UTC").NoteAction(r.Context(), moveTimers, changed)
+	h.auditedOperator(r, describeKeys(destination, key)+", to "+formatUTC(due)+" UTC").NoteAction(r.Context(), actionMoveTimers, changed)
 	return done, nil
 }
 
-// withKey returns the timers with a key. One may wait while older ones are being sent, or are
+// timersWithKey returns the timers with a key. One may wait while older ones are being sent, or are
 // unsendable.
-func (h *handler) withKey(ctx context.Context, destination, key string) ([]timer.Entry, error) {
+func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([]timer.Entry, error) {
 	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // a page never splits a key
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
@@ -213,11 +213,11 @@ func (h *handler) withKey(ctx context.Context, destination, key string) ([]timer
 func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
-func isLeaving(e timer.Entry) bool    { return e.Attempts > 0 && !e.Unsendable }
+func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// instant parses a delay from now, or a time in a zone.
-func instant(text, zoneName string, now time.Time) (due time.Time, err error) {
+// parseDueTime parses a delay from now, or a time in a zone.
+func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err error) {
 	zone, err := parseZone(zoneName)
 	if err != nil {
 		return due, err

@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// turns lets one request at a time do a task, such as reading a queue. Messages that one request is
+// keyedLock lets one request at a time do a task, such as reading a queue. Messages that one request is
 // reading would be missing for another.
-type turns struct {
-	mu    sync.Mutex
-	taken map[string]chan struct{} // by task; closed at the end of the turn
+type keyedLock struct {
+	mu     sync.Mutex
+	locked map[string]chan struct{} // by task; closed at the end of the turn
 }
 
 // How long a request waits for its turn.
 const (
-	longWait  = 20 * time.Second
-	shortWait = time.Second // if it can do without
+	lockTimeout      = 20 * time.Second
+	shortLockTimeout = time.Second // if it can do without
 )
 
 var errBusy = errors.New("another request is reading or replaying these messages: try again when it has finished")
 
-// take waits for the turn to do a task. Call end afterwards.
-func (t *turns) take(ctx context.Context, task string, wait time.Duration) (end func(), err error) {
+// lock waits for the turn to do a task. Call end afterwards.
+func (t *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (end func(), err error) {
 	for timeout := time.After(wait); ; {
-		end, over := t.try(task)
+		end, released := t.tryLock(key)
 		if end != nil {
 			return end, nil
 		}
 		select {
-		case <-over:
+		case <-released:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-timeout:
@@ -39,20 +39,20 @@ func (t *turns) take(ctx context.Context, task string, wait time.Duration) (end 
 	}
 }
 
-func (t *turns) try(task string) (end func(), over <-chan struct{}) {
+func (t *keyedLock) tryLock(key string) (end func(), released <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if over, taken := t.taken[task]; taken {
-		return nil, over
+	if released, taken := t.locked[key]; taken {
+		return nil, released
 	}
-	if t.taken == nil {
-		t.taken = map[string]chan struct{}{}
+	if t.locked == nil {
+		t.locked = map[string]chan struct{}{}
 	}
-	t.taken[task] = make(chan struct{})
+	t.locked[key] = make(chan struct{})
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		close(t.taken[task])
-		delete(t.taken, task)
+		close(t.locked[key])
+		delete(t.locked, key)
 	}, nil
 }

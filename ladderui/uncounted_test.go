@@ -23,11 +23,11 @@ func TestSilentQueuesAreNeitherEmptyNorRead(t *testing.T) {
 		Parking: ops.Parking{Queue: l.ParkingQueue()}, FailedQueues: []ops.FailedQueue{{Queue: "mailer.failed"}},
 		Uncounted: []string{l.Level(0), l.ParkingQueue(), "mailer.failed"},
 	}
-	assert.Nil(t, failedIn(report))
-	assert.Nil(t, parkedIn(report))
-	assert.True(t, newWaiting(report).AtLeast)
-	assert.Contains(t, newWaiting(report).Stuck, "do not answer: 3")
-	all := h.group(&request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)}, h.queues(report, true), nil)
+	assert.Nil(t, countFailed(report))
+	assert.Nil(t, countParked(report))
+	assert.True(t, newWaitingSummary(report).IsLowerBound)
+	assert.Contains(t, newWaitingSummary(report).StuckWarning, "do not answer: 3")
+	all := h.groupQueues(&request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)}, h.queues(report, true), nil)
 	require.Len(t, all, 2)
 	for _, s := range all {
 		assert.ErrorContains(t, s.Queue.Err, "may hold messages")

@@ -8,8 +8,8 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// namedDestinations is the number of destinations that the notice about unsendable timers names.
-const namedDestinations = 5
+// maxUnsendableDestinations is the number of destinations that the notice about unsendable timers names.
+const maxUnsendableDestinations = 5
 
 var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
 
@@ -19,17 +19,17 @@ func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
 	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
 		return nil
 	}
-	for _, destination := range page.selected() {
+	for _, destination := range page.selectedDestinations() {
 		entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Limit: 1})
 		switch {
 		case err != nil:
 			return err
 		case len(entries) == 0:
-		case len(page.Stuck) == namedDestinations:
-			page.MoreStuck = true
+		case len(page.UnsendableDestinations) == maxUnsendableDestinations:
+			page.MoreUnsendable = true
 			return nil
 		default:
-			page.Stuck = append(page.Stuck, destination)
+			page.UnsendableDestinations = append(page.UnsendableDestinations, destination)
 		}
 	}
 	return nil
@@ -37,7 +37,7 @@ func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
 
 // deleteUnsendable spares a waiting timer with the same key, which may be the correction.
 func (h *handler) deleteUnsendable(r *request, destination, key string) (string, error) {
-	entries, err := h.withKey(r.Context(), destination, key)
+	entries, err := h.timersWithKey(r.Context(), destination, key)
 	switch {
 	case err != nil:
 		return "", err
@@ -46,29 +46,29 @@ func (h *handler) deleteUnsendable(r *request, destination, key string) (string,
 	case slices.ContainsFunc(entries, isWaiting):
 		return "", errors.New("nothing was done: a waiting timer has the same key. Cancel that one to cancel both, or wait until it is sent")
 	}
-	return h.cancel(r, destination, key)
+	return h.cancelTimer(r, destination, key)
 }
 
-// together has the unsendable timers whose keys are longer than Key and begin with it. Resend takes
+// resendPrompt has the unsendable timers whose keys are longer than Key and begin with it. Resend takes
 // a prefix, so the operator must agree to send them too.
-type together struct {
+type resendPrompt struct {
 	Destination, Key string
 	Others           []timer.Entry
 	More             bool
 }
 
-// resentWith returns nil if Resend would take only the timer with this key.
-func (h *handler) resentWith(ctx context.Context, destination, key string) (*together, error) {
+// newResendPrompt returns nil if Resend would take only the timer with this key.
+func (h *handler) newResendPrompt(ctx context.Context, destination, key string) (*resendPrompt, error) {
 	others, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Prefix: key, After: key, Limit: keysPerPage})
 	if err != nil || len(others) == 0 {
 		return nil, err
 	}
-	return &together{destination, key, others, len(others) >= keysPerPage}, nil
+	return &resendPrompt{destination, key, others, len(others) >= keysPerPage}, nil
 }
 
 func (h *handler) resend(r *request, destination, key string) (string, error) {
 	ctx := r.Context()
-	entries, err := h.withKey(ctx, destination, key) // this also rules out the empty prefix
+	entries, err := h.timersWithKey(ctx, destination, key) // this also rules out the empty prefix
 	if err != nil {
 		return "", err
 	}
@@ -76,19 +76,19 @@ func (h *handler) resend(r *request, destination, key string) (string, error) {
 		return "", errNotUnsendable
 	}
 	var n int
-	unsure, err := h.changeMany(ctx, func(db timer.DB) (err error) {
+	maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
 		n, err = h.Timers.Resend(ctx, db, destination, key)
 		return err
 	})
 	switch {
 	case err != nil:
-		return "", withOutcome(unsure, err)
+		return "", wrapTxError(maybeApplied, err)
 	case n == 0:
 		return "", errNotUnsendable
 	}
-	h.acting(r, withPrefix(destination, key)).NoteAction(ctx, resendTimers, n)
+	h.auditedOperator(r, describePrefix(destination, key)).NoteAction(ctx, actionResendTimers, n)
 	if n > 1 {
-		return "and " + count(n-1, "other timer") + " are back with the relays, which try again.", nil
+		return "and " + pluralize(n-1, "other timer") + " are back with the relays, which try again.", nil
 	}
 	return "is back with the relays, which try again.", nil
 }

@@ -10,40 +10,40 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// waiting has the numbers of the messages that are not due yet.
-type waiting struct {
+// waitingSummary has the numbers of the messages that are not due yet.
+type waitingSummary struct {
 	Messages, StuckMessages int64
-	AtLeast                 bool      // some queues were not counted
-	Until                   time.Time // when the last one is due at the latest, or zero if that is unknown
+	IsLowerBound            bool      // some queues were not counted
+	AllDueBy                time.Time // when the last one is due at the latest, or zero if that is unknown
 	Siblings                []ops.Sibling
-	Stuck                   string   // names the queues that do not take their messages
-	Levels                  []level  // those that may have messages, longest wait first
-	Holding                 *holding // nil without holding queues
+	StuckWarning            string      // names the queues that do not take their messages
+	Levels                  []levelBar  // those that may have messages, longest wait first
+	Holding                 *holdingBar // nil without holding queues
 }
 
-// holding is the row for all holding queues together.
-type holding struct {
-	Messages string
-	Within   time.Duration // until the last one is due, or 0 if unknown
-	Width    int
+// holdingBar is the row for all holding queues together.
+type holdingBar struct {
+	Messages     string
+	AllDueWithin time.Duration // until the last one is due, or 0 if unknown
+	Width        int
 }
 
-type level struct {
-	Wait, Total time.Duration // Total includes the levels below
-	Ready       string
+type levelBar struct {
+	Wait, AllDueWithin time.Duration // Total includes the levels below
+	Ready              string
 	// Width is the width of the level's bar, from 0 to 100, on a logarithmic scale.
 	Width int
 }
 
-func newWaiting(report *ops.Report) waiting {
-	w := waiting{Messages: report.Waiting, StuckMessages: report.Stuck, Siblings: report.Siblings, Stuck: stuckQueues(report)}
+func newWaitingSummary(report *ops.Report) waitingSummary {
+	w := waitingSummary{Messages: report.Waiting, StuckMessages: report.Stuck, Siblings: report.Siblings, StuckWarning: stuckWarning(report)}
 	var longest time.Duration // until the last message is due
 	for _, l := range slices.Backward(report.Levels) {
-		shown := level{Wait: l.Wait, Total: 2*l.Wait - report.Levels[0].Wait, Ready: numberOr(plus(l.Ready, l.Unacknowledged+l.Stuck))}
+		shown := levelBar{Wait: l.Wait, AllDueWithin: 2*l.Wait - report.Levels[0].Wait, Ready: formatOptional(addIfKnown(l.Ready, l.Unacknowledged+l.Stuck))}
 		if l.Ready != nil {
 			shown.Width = barWidth(*l.Ready)
 			if *l.Ready > 0 {
-				longest = max(longest, shown.Total)
+				longest = max(longest, shown.AllDueWithin)
 			}
 		}
 		if shown.Ready != "0" {
@@ -51,28 +51,28 @@ func newWaiting(report *ops.Report) waiting {
 		}
 	}
 	held, counted := report.Held()
-	within, dated := heldFor(report)
+	within, dated := timeUntilLastHeldDue(report)
 	if longest = max(longest, within); !counted || len(report.Uncounted) > 0 {
-		w.AtLeast = true
-	} else if report.Stuck == 0 && w.Stuck == "" && dated && longest > 0 {
-		w.Until = report.Taken.Add(longest)
+		w.IsLowerBound = true
+	} else if report.Stuck == 0 && w.StuckWarning == "" && dated && longest > 0 {
+		w.AllDueBy = report.Taken.Add(longest)
 	}
 	if len(report.Holding) > 0 {
-		w.Holding = &holding{Messages: numberOr(nil), Within: within, Width: barWidth(held)}
+		w.Holding = &holdingBar{Messages: formatOptional(nil), AllDueWithin: within, Width: barWidth(held)}
 		if counted {
-			w.Holding.Messages = numberOr(&held)
+			w.Holding.Messages = formatOptional(&held)
 		}
 	}
 	return w
 }
 
-func stuckQueues(report *ops.Report) string {
+func stuckWarning(report *ops.Report) string {
 	var b strings.Builder
-	const blocking = 32 // dead letters
+	const blockedThreshold = 32 // dead letters
 	var due, stuck int64
 	count := func(dead *int64, staying int64) {
 		stuck += staying
-		if staying == 0 && dead != nil && *dead >= blocking {
+		if staying == 0 && dead != nil && *dead >= blockedThreshold {
 			due += *dead
 		}
 	}
@@ -83,21 +83,21 @@ func stuckQueues(report *ops.Report) string {
 		count(q.DeadLettering, q.Stuck)
 	}
 	if n := int64(len(report.Uncounted)); n > 0 {
-		b.WriteString("Queues that do not answer: " + numberOr(&n) + ". Their messages are not counted. ")
+		b.WriteString("Queues that do not answer: " + formatOptional(&n) + ". Their messages are not counted. ")
 	}
 	if stuck > 0 {
-		b.WriteString("Due messages do not leave their levels: " + numberOr(&stuck) + " stuck. ")
+		b.WriteString("Due messages do not leave their levels: " + formatOptional(&stuck) + " stuck. ")
 	}
 	if due > 0 {
-		b.WriteString(numberOr(&due) + " messages are held up: the broker is busy, or a queue that is not isolated refuses them. ")
+		b.WriteString(formatOptional(&due) + " messages are held up: the broker is busy, or a queue that is not isolated refuses them. ")
 	}
 	for _, e := range report.Entries {
 		if !e.Stuck {
 			continue
 		}
-		b.WriteString("Queue " + cmp.Or(e.Target, e.Queue) + " does not take its messages: " + numberOr(&e.Messages) + " waiting in front of it")
+		b.WriteString("Queue " + cmp.Or(e.Target, e.Queue) + " does not take its messages: " + formatOptional(&e.Messages) + " waiting in front of it")
 		if e.Since != nil {
-			b.WriteString(" since " + utc(*e.Since) + " UTC or earlier")
+			b.WriteString(" since " + formatUTC(*e.Since) + " UTC or earlier")
 		}
 		b.WriteString(". ")
 	}
@@ -107,8 +107,8 @@ func stuckQueues(report *ops.Report) string {
 	return b.String() + "See Findings for what to do."
 }
 
-// plus adds to a number unless that is unknown.
-func plus(n *int64, more int64) *int64 {
+// addIfKnown adds to a number unless that is unknown.
+func addIfKnown(n *int64, more int64) *int64 {
 	if n == nil {
 		return nil
 	}
@@ -117,8 +117,8 @@ func plus(n *int64, more int64) *int64 {
 
 func barWidth(messages int64) int { return min(100, 5*bits.Len64(uint64(messages))) }
 
-// heldFor returns the time until the last message in the holding queues is due, in whole seconds.
-func heldFor(report *ops.Report) (longest time.Duration, known bool) {
+// timeUntilLastHeldDue returns the time until the last message in the holding queues is due, in whole seconds.
+func timeUntilLastHeldDue(report *ops.Report) (longest time.Duration, known bool) {
 	for _, q := range report.Holding {
 		if q.LastDue != nil {
 			longest = max(longest, (q.LastDue.Sub(report.Taken) + time.Second - 1).Truncate(time.Second))

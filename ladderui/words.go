@@ -13,68 +13,68 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
-// functions has the functions for the templates.
-var functions = template.FuncMap{
+// templateFuncs has the functions for the templates.
+var templateFuncs = template.FuncMap{
 	"words":    commandline.InWords,
-	"count":    count,
-	"number":   number[int],
-	"long":     number[int64],
-	"known":    numberOr,
+	"count":    pluralize,
+	"number":   formatNumber[int],
+	"long":     formatNumber[int64],
+	"known":    formatOptional,
 	"when":     func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
-	"rate":     rate,
+	"rate":     formatRate,
 	"positive": func(n *int64) bool { return orZero(n) > 0 },
-	"utc":      utc,
-	"short":    short,
-	"plain":    plain,
+	"utc":      formatUTC,
+	"short":    formatShortTime,
+	"plain":    errorText,
 	"shorten":  shorten,
 	"escape":   url.QueryEscape, // browsers change line breaks in form values
-	"parts":    parts,
+	"parts":    splitText,
 	"random":   rand.Text,
 }
 
-// A part is a piece of a text for people: plain, a command, or a time that page.js shows in the
+// A textPart is a piece of a text for people: plain, a command, or a time that page.js shows in the
 // reader's zone.
-type part struct {
+type textPart struct {
 	Text string
 	Code bool
 	Time time.Time
 }
 
-// special matches quoted texts too. They come from users, and stay as they are.
-var special = regexp.MustCompile(commandline.Pattern + "|\\B`[\\w.-]+`\\B|" + `\B"(?:[^"\\]|\\.)*"\B|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
+// markupPattern matches quoted texts too. They come from users, and stay as they are.
+var markupPattern = regexp.MustCompile(commandline.Pattern + "|\\B`[\\w.-]+`\\B|" + `\B"(?:[^"\\]|\\.)*"\B|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
 
-func parts(text string) (all []part) {
+func splitText(text string) (all []textPart) {
 	end := 0
-	for _, at := range special.FindAllStringIndex(text, -1) {
+	for _, at := range markupPattern.FindAllStringIndex(text, -1) {
 		found := text[at[0]:at[1]]
 		if found[0] == '"' {
 			continue
 		}
 		t, _ := commandline.ParseTime(found, time.UTC) // zero for a command
-		all, end = append(all, part{Text: text[end:at[0]]}, part{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
+		all, end = append(all, textPart{Text: text[end:at[0]]}, textPart{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
 	}
-	return append(all, part{Text: text[end:]})
+	return append(all, textPart{Text: text[end:]})
 }
 
-func utc(t time.Time) string { return t.UTC().Format(time.DateTime) }
+func formatUTC(t time.Time) string { return t.UTC().Format(time.DateTime) }
 
-// short omits the date of a time if that is today.
-func short(t time.Time) string {
-	return strings.TrimPrefix(utc(t), time.Now().UTC().Format(time.DateOnly+" "))
+// formatShortTime omits the date of a time if that is today.
+func formatShortTime(t time.Time) string {
+	return strings.TrimPrefix(formatUTC(t), time.Now().UTC().Format(time.DateOnly+" "))
 }
 
-// plain returns an error without the prefix of the library's errors.
-func plain(err error) string { return commandline.WithoutPrefixes(err.Error()) }
+// errorText returns an error without the prefix of the library's errors.
+func errorText(err error) string { return commandline.WithoutPrefixes(err.Error()) }
 
-// count returns "1 message" or "2,000 messages".
-func count(n int, what string) string {
+// pluralize returns "1 message" or "2,000 messages".
+func pluralize(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
 	}
-	return number(n) + " " + what + "s"
+	return formatNumber(n) + " " + what + "s"
 }
 
-func number[N int | int64](n N) string {
+func formatNumber[N int | int64](n N) string {
 	digits := strconv.FormatInt(int64(n), 10)
 	for i := len(digits) - 3; i > 0; i -= 3 {
 		digits = digits[:i] + "," + digits[i:]
@@ -82,17 +82,17 @@ func number[N int | int64](n N) string {
 	return digits
 }
 
-// rate returns "0", "0.3", "4.0" or "1,200".
-func rate(perSecond float64) string {
+// formatRate returns "0", "0.3", "4.0" or "1,200".
+func formatRate(perSecond float64) string {
 	if perSecond == 0 || perSecond >= 9.95 {
-		return number(int64(math.Round(perSecond)))
+		return formatNumber(int64(math.Round(perSecond)))
 	}
 	return strconv.FormatFloat(max(perSecond, 0.1), 'f', 1, 64)
 }
 
-func numberOr(n *int64) string {
+func formatOptional(n *int64) string {
 	if n == nil {
 		return "?"
 	}
-	return number(*n)
+	return formatNumber(*n)
 }

@@ -17,7 +17,7 @@ import (
 // codeIn returns the words of each piece of an error that the page shows as code.
 func codeIn(t *testing.T, err error) (all [][]string) {
 	t.Helper()
-	for _, p := range parts(plain(err)) {
+	for _, p := range splitText(errorText(err)) {
 		if p.Code {
 			all = append(all, shelltest.Words(t, p.Text))
 		}
@@ -40,8 +40,8 @@ func TestCommandsOnThePageKeepTheirNames(t *testing.T) {
 		assert.Equal(t, [][]string{slices.Concat(verb, arguments), {"Repeat"}}, codeIn(t, fmt.Errorf("ladder: %s", text)), text)
 
 		var page confirmPage
-		page.Rate, page.Queue.Replay = "1", commandline.Complete(command, l)
-		_, err := page.rate(1e6)
+		page.Rate, page.Queue.ReplayCommand = "1", commandline.Complete(command, l)
+		_, err := page.parseRate(1e6)
 		assert.Equal(t, [][]string{slices.Concat(verb, []string{"--dry-run", "--rate", "1"}, arguments)}, codeIn(t, err))
 	}
 }

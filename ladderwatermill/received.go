@@ -14,24 +14,24 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// received is stored in the context of a message.
-type received struct {
-	delivery *ladder.Delivery
-	handling sync.WaitGroup // runs while PassErrors calls the handler
-	err      error          // the handler's, from PassErrors
+// deliveryState is stored in the context of a message.
+type deliveryState struct {
+	delivery   *ladder.Delivery
+	handling   sync.WaitGroup // runs while PassErrors calls the handler
+	handlerErr error          // the handler's, from PassErrors
 }
 
-type receivedKey struct{}
+type deliveryStateKey struct{}
 
-func receivedFrom(m *message.Message) *received {
-	r, _ := m.Context().Value(receivedKey{}).(*received)
+func deliveryStateOf(m *message.Message) *deliveryState {
+	r, _ := m.Context().Value(deliveryStateKey{}).(*deliveryState)
 	return r
 }
 
 // DeliveryOf returns the delivery of a message from a [Subscriber], which has the number of the
 // attempt, for example. It returns nil for other messages.
 func DeliveryOf(m *message.Message) *ladder.Delivery {
-	if r := receivedFrom(m); r != nil {
+	if r := deliveryStateOf(m); r != nil {
 		return r.delivery
 	}
 	return nil
@@ -43,14 +43,14 @@ func DeliveryOf(m *message.Message) *ladder.Delivery {
 // delivered again. With [ladder.Unavailable], the subscription holds back during an outage.
 func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 	return func(m *message.Message) ([]*message.Message, error) {
-		r := receivedFrom(m)
+		r := deliveryStateOf(m)
 		if r == nil {
 			return handler(m)
 		}
 		r.handling.Add(1)
 		defer r.handling.Done()
 		produced, err := handler(m)
-		r.err = err
+		r.handlerErr = err
 		return produced, err
 	}
 }
@@ -58,10 +58,10 @@ func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 // uuidHeader is the header that watermill-amqp uses for a message's UUID.
 const uuidHeader = "_watermill_message_uuid"
 
-// message converts the delivery for Watermill. All headers become strings. The ladder's headers are
+// toMessage converts the delivery for Watermill. All headers become strings. The ladder's headers are
 // dropped; DeliveryOf has them. Delays are dropped because a message that is passed on must not
 // wait again, and CC because the ladder refuses it.
-func (r *received) message(ctx context.Context) *message.Message {
+func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 	m := message.NewMessage(r.delivery.MessageId, r.delivery.Body)
 	for key, value := range r.delivery.Headers {
 		text := fmt.Sprint(value)
@@ -76,57 +76,59 @@ func (r *received) message(ctx context.Context) *message.Message {
 			m.Metadata.Set(key, text)
 		}
 	}
-	if asked := lastDelay(r.delivery.Failure); asked != "" {
+	if asked := previousDelay(r.delivery.Failure); asked != "" {
 		m.Metadata.Set(delay.DelayedForKey, asked)
-		m.Metadata.Set(delay.DelayedUntilKey, longAgo)
+		m.Metadata.Set(delay.DelayedUntilKey, previousDelayMarker)
 	}
-	m.SetContext(context.WithValue(ctx, receivedKey{}, r))
+	m.SetContext(context.WithValue(ctx, deliveryStateKey{}, r))
 	return m
 }
 
 var errNacked = errors.New("nacked without an error from PassErrors")
 
-// nacked returns the reason of a nack, with the delay that the handler requested.
-func (r *received) nacked(m *message.Message) error {
+// nackError returns the reason of a nack, with the delay that the handler requested.
+func (r *deliveryState) nackError(m *message.Message) error {
 	r.handling.Wait() // a handler can nack first, and change the metadata before it returns
-	err := r.err
+	err := r.handlerErr
 	if err == nil {
 		err = errNacked
 	}
 	duration := m.Metadata.Get(delay.DelayedForKey)
-	if duration == "" || m.Metadata.Get(delay.DelayedUntilKey) == longAgo {
+	if duration == "" || m.Metadata.Get(delay.DelayedUntilKey) == previousDelayMarker {
 		return err
 	}
 	wait, invalid := time.ParseDuration(duration)
 	if invalid != nil {
 		return errors.Join(err, invalid)
 	}
-	return &delayedError{err, wait}
+	return &retryDelayError{err, wait}
 }
 
-// A delayedError sets the delay before the next attempt.
-type delayedError struct {
+// A retryDelayError sets the delay before the next attempt.
+type retryDelayError struct {
 	error
 	wait time.Duration
 }
 
-const asksFor = "asks for a retry in "
+const retryDelayPrefix = "asks for a retry in "
 
 // Error includes the delay. The next attempt reads it from [ladder.Failure].Reason.
-func (e *delayedError) Error() string { return fmt.Sprintf("%s%v: %v", asksFor, e.wait, e.error) }
+func (e *retryDelayError) Error() string {
+	return fmt.Sprintf("%s%v: %v", retryDelayPrefix, e.wait, e.error)
+}
 
-func (e *delayedError) Unwrap() error { return e.error }
+func (e *retryDelayError) Unwrap() error { return e.error }
 
-// longAgo marks the delay of the last retry. middleware.DelayOnError needs it to compute the next
+// previousDelayMarker marks the delay of the last retry. middleware.DelayOnError needs it to compute the next
 // one.
-const longAgo = "1970-01-01T00:00:00Z"
+const previousDelayMarker = "1970-01-01T00:00:00Z"
 
-// lastDelay returns the delay that the handler requested after the last attempt, or "".
-func lastDelay(failure *ladder.Failure) string {
+// previousDelay returns the delay that the handler requested after the last attempt, or "".
+func previousDelay(failure *ladder.Failure) string {
 	if failure == nil {
 		return ""
 	}
-	rest, found := strings.CutPrefix(failure.Reason, asksFor)
+	rest, found := strings.CutPrefix(failure.Reason, retryDelayPrefix)
 	duration, _, _ := strings.Cut(rest, ":")
 	if _, err := time.ParseDuration(duration); !found || err != nil {
 		return ""
@@ -134,12 +136,12 @@ func lastDelay(failure *ladder.Failure) string {
 	return duration
 }
 
-// retry is a retry policy that uses the delay requested by the handler, if there is one.
-type retry struct{ ladder.RetryPolicy }
+// handlerDelayPolicy is a retry policy that uses the delay requested by the handler, if there is one.
+type handlerDelayPolicy struct{ ladder.RetryPolicy }
 
-func (r retry) Next(attempt int, err error) (time.Duration, bool) {
+func (r handlerDelayPolicy) Next(attempt int, err error) (time.Duration, bool) {
 	wait, again := r.RetryPolicy.Next(attempt, err)
-	if delayed, ok := err.(*delayedError); ok { //nolint:errorlint // it is never wrapped, and the methods of other errors may panic
+	if delayed, ok := err.(*retryDelayError); ok { //nolint:errorlint // it is never wrapped, and the methods of other errors may panic
 		wait = delayed.wait
 	}
 	return wait, again

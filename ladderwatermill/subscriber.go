@@ -20,8 +20,8 @@ type Subscriber struct {
 	group  string
 	config ladder.ConsumerConfig
 
-	closing       context.Context
-	close         context.CancelFunc
+	ctx           context.Context
+	cancel        context.CancelFunc
 	mu            sync.Mutex // held to close, and to begin a subscription
 	subscriptions sync.WaitGroup
 }
@@ -55,16 +55,16 @@ func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig)
 		config.Retry = ladder.ExponentialBackoff{Max: time.Minute, MaxAttempts: -1}
 	}
 	s := &Subscriber{ladder: l, group: group, config: config}
-	if _, err := s.consumer("topic"); err != nil {
+	if _, err := s.newConsumer("topic"); err != nil {
 		return nil, err
 	}
-	s.config.Retry = retry{config.Retry} // after the check, which depends on the policy's type
-	s.closing, s.close = context.WithCancel(context.Background())
+	s.config.Retry = handlerDelayPolicy{config.Retry} // after the check, which depends on the policy's type
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
 
-// queue returns the name of a topic's queue.
-func (s *Subscriber) queue(topic string) (string, error) {
+// queueName returns the name of a topic's queue.
+func (s *Subscriber) queueName(topic string) (string, error) {
 	if s.group != "" {
 		return topic + "_" + s.group, nil
 	}
@@ -74,8 +74,8 @@ func (s *Subscriber) queue(topic string) (string, error) {
 	return topic, nil
 }
 
-func (s *Subscriber) consumer(topic string) (*ladder.Consumer, error) {
-	queue, err := s.queue(topic)
+func (s *Subscriber) newConsumer(topic string) (*ladder.Consumer, error) {
+	queue, err := s.queueName(topic)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s *Subscriber) consumer(topic string) (*ladder.Consumer, error) {
 // SubscribeInitialize declares and binds the queue of a topic. The queue gets all messages
 // published after that. It does nothing for a Passive subscriber.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
-	queue, err := s.queue(topic)
+	queue, err := s.queueName(topic)
 	if err != nil || s.config.Passive {
 		return err
 	}
@@ -99,7 +99,7 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 		return err
 	}
 	defer operator.Close()
-	ctx, cancel := context.WithTimeout(s.closing, startTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, startTimeout)
 	defer cancel()
 	return operator.Declare(ctx, ops.ConsumerObjects{
 		Queue: queue, Arguments: s.config.QueueArguments, FailedQueue: s.config.FailedQueue, Destinations: []string{topic},
@@ -113,31 +113,31 @@ const startTimeout = 30 * time.Second
 // messages. It waits up to 30 seconds for the broker. The channel is closed when ctx ends, or by
 // Close.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	consumer, err := s.consumer(topic)
+	consumer, err := s.newConsumer(topic)
 	if err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
-	if s.closing.Err() != nil {
+	if s.ctx.Err() != nil {
 		s.mu.Unlock()
 		return nil, ladder.ErrClosed
 	}
 	s.subscriptions.Add(1)
 	s.mu.Unlock()
 
-	running, stop := context.WithCancel(ctx)
-	forget := context.AfterFunc(s.closing, stop) //nolint:contextcheck // Close stops it too, not only ctx
-	sub := &subscription{out: make(chan *message.Message), running: running, over: make(chan struct{})}
-	context.AfterFunc(running, func() {
-		time.AfterFunc(s.config.ShutdownTimeout/5*4, func() { close(sub.over) })
+	runCtx, stop := context.WithCancel(ctx)
+	unregister := context.AfterFunc(s.ctx, stop) //nolint:contextcheck // Close stops it too, not only ctx
+	sub := &subscription{out: make(chan *message.Message), runCtx: runCtx, graceExpired: make(chan struct{})}
+	context.AfterFunc(runCtx, func() {
+		time.AfterFunc(s.config.ShutdownTimeout/5*4, func() { close(sub.graceExpired) })
 	})
 	ended := make(chan error, 1)
 	go func() {
 		defer s.subscriptions.Done()
 		defer close(sub.out)
-		defer forget()
+		defer unregister()
 		defer stop()
-		ended <- consumer.Run(running, sub.handle)
+		ended <- consumer.Run(runCtx, sub.handle)
 	}()
 	defer time.AfterFunc(startTimeout, stop).Stop()
 	select {
@@ -151,7 +151,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 // Close ends all subscriptions and closes their channels. It waits for running handlers.
 func (s *Subscriber) Close() error {
 	s.mu.Lock()
-	s.close()
+	s.cancel()
 	s.mu.Unlock()
 	s.subscriptions.Wait()
 	return nil
@@ -159,35 +159,35 @@ func (s *Subscriber) Close() error {
 
 // A subscription passes the messages of a queue to Watermill.
 type subscription struct {
-	out     chan *message.Message
-	running context.Context
-	over    chan struct{} // closed when unsettled messages go back to the queue
+	out          chan *message.Message
+	runCtx       context.Context
+	graceExpired chan struct{} // closed when unsettled messages go back to the queue
 }
 
 // handle passes a message to Watermill, and returns nil if it is acked.
 func (s *subscription) handle(ctx context.Context, d *ladder.Delivery) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := &received{delivery: d}
-	m := r.message(ctx)
+	r := &deliveryState{delivery: d}
+	m := r.toMessage(ctx)
 	select {
 	case s.out <- m:
-	case <-s.running.Done():
-		return s.running.Err()
+	case <-s.runCtx.Done():
+		return s.runCtx.Err()
 	case <-ctx.Done(): // the connection is lost
 		return ctx.Err()
 	}
 	select {
 	case <-m.Acked():
 	case <-m.Nacked():
-	case <-s.over:
+	case <-s.graceExpired:
 	}
 	select { // a message that was settled just before the end counts
 	case <-m.Acked():
 		return nil
 	case <-m.Nacked():
-		return r.nacked(m)
+		return r.nackError(m)
 	default:
-		return s.running.Err()
+		return s.runCtx.Err()
 	}
 }

@@ -67,17 +67,17 @@ func run(ctx context.Context, out io.Writer, url, managementURL string) error {
 	for range services {
 		err = errors.Join(err, <-consuming)
 	}
-	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	err = errors.Join(err, publisher.Close(ending))
+	err = errors.Join(err, publisher.Close(cleanupCtx))
 	for _, s := range services {
-		err = errors.Join(err, remove(ending, operator, url, s.queue))
+		err = errors.Join(err, deleteQueues(cleanupCtx, operator, url, s.queue))
 	}
-	return errors.Join(err, operator.RemoveByForce(ending))
+	return errors.Join(err, operator.RemoveByForce(cleanupCtx))
 }
 
-// remove deletes the queues and exchanges of a service.
-func remove(ctx context.Context, operator *ops.Operator, url, queue string) error {
+// deleteQueues deletes the queues and exchanges of a service.
+func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string) error {
 	conn, err := amqp.Dial(url)
 	if err != nil {
 		return err

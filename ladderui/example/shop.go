@@ -18,27 +18,27 @@ import (
 // A service is a queue, its handler, and the messages that the shop sends to it.
 type service struct {
 	queue, destination string
-	every              time.Duration // between two messages
-	longestDelay       time.Duration
-	handle             func(order int, age time.Duration) error // age is that of the program
+	publishInterval    time.Duration // between two messages
+	maxDelay           time.Duration
+	handle             func(order int, uptime time.Duration) error // age is that of the program
 }
 
 var services = []service{
 	{"example.webhooks", "webhook.send", 150 * time.Millisecond, time.Second, callCustomer},
-	{"example.payments", "payment.capture", 100 * time.Millisecond, time.Second, capture},
-	{"example.mailer", "email.welcome", 200 * time.Millisecond, 10 * time.Minute, mail},
+	{"example.payments", "payment.capture", 100 * time.Millisecond, time.Second, capturePayment},
+	{"example.mailer", "email.welcome", 200 * time.Millisecond, 10 * time.Minute, sendMail},
 }
 
-// during reports whether a fault is on. Each comes back every four minutes.
-func during(age, from, until time.Duration) bool {
-	age %= 4 * time.Minute
-	return from <= age && age < until
+// isFaultActive reports whether a fault is on. Each comes back every four minutes.
+func isFaultActive(uptime, from, until time.Duration) bool {
+	uptime %= 4 * time.Minute
+	return from <= uptime && uptime < until
 }
 
 // callCustomer fails for a customer whose server is down, and for one who has changed a password.
-func callCustomer(order int, age time.Duration) error {
+func callCustomer(order int, uptime time.Duration) error {
 	switch {
-	case order%3 == 0 && during(age, 0, 150*time.Second):
+	case order%3 == 0 && isFaultActive(uptime, 0, 150*time.Second):
 		return fmt.Errorf("POST https://hooks.acme.example/orders: 503 Service Unavailable (order %d)", order)
 	case order%41 == 1:
 		return ladder.Permanent(fmt.Errorf("POST https://api.initech.example/in: 403 Forbidden (order %d)", order))
@@ -48,9 +48,9 @@ func callCustomer(order int, age time.Duration) error {
 	return nil
 }
 
-// capture has a provider that is down for a minute. The queue then needs some time to catch up.
-func capture(order int, age time.Duration) error {
-	if during(age, 20*time.Second, 80*time.Second) {
+// capturePayment has a provider that is down for a minute. The queue then needs some time to catch up.
+func capturePayment(order int, uptime time.Duration) error {
+	if isFaultActive(uptime, 20*time.Second, 80*time.Second) {
 		return ladder.Unavailable(errors.New("the payment provider does not answer"))
 	}
 	time.Sleep(65 * time.Millisecond)
@@ -60,7 +60,7 @@ func capture(order int, age time.Duration) error {
 	return nil
 }
 
-func mail(int, time.Duration) error {
+func sendMail(int, time.Duration) error {
 	if rand.N(10) == 0 {
 		return errors.New("smtp: connection refused by 10.0.0.7")
 	}
@@ -96,8 +96,8 @@ func (s service) consume(ctx context.Context, l *ladder.Ladder, rabbit *ladder.C
 
 // publish sends messages with random delays.
 func (s service) publish(ctx context.Context, publisher *ladder.Publisher) {
-	for order, ticks := 1, time.Tick(s.every); ctx.Err() == nil; order++ {
-		destination, delay := s.destination, rand.N(s.longestDelay)
+	for order, ticks := 1, time.Tick(s.publishInterval); ctx.Err() == nil; order++ {
+		destination, delay := s.destination, rand.N(s.maxDelay)
 		if s.destination == "email.welcome" && order%200 == 1 {
 			destination, delay = "email.welcom", 0 // a typo: no queue is bound to it
 		}
