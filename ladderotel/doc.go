@@ -60,13 +60,14 @@
 // Messages that a consumer sends for another attempt or to the failed queue do not count as
 // publishes.
 //
-// Among the consumed messages, only retries that count no attempt have ladder.postponed=true: those
-// after a RetryAfter, and the probes of a consumer that holds back. That counter has only two
-// values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld]. A message that is too
-// old has no duration and no span, because no handler runs for it.
+// Among the consumed messages, ladder.postponed=true marks the retries that do not use up an
+// attempt. These follow a RetryAfter or a failed probe, which is a message with which a consumer
+// that holds back tests whether its dependency has recovered. The counter of consumed messages has
+// only two values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld]. A message
+// that is too old has no duration and no span, because no handler runs for it.
 //
-// ladder.lateness leaves out postponed probes. A message counts again after each RetryAfter, from
-// the time that its handler asked for.
+// ladder.lateness leaves out postponed probes. After each RetryAfter, a message's lateness is
+// recorded again, measured from the time that its handler asked for.
 //
 // # Traces
 //

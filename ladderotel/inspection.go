@@ -33,8 +33,8 @@ type InspectionConfig struct {
 	// MinInterval is the minimum time between the starts of two inspections. If metrics are
 	// collected more often, they repeat the values of the last inspection. Defaults to 30 seconds.
 	MinInterval time.Duration
-	// Timeout limits the duration of an inspection, which is about 14 seconds if dead-letter
-	// workers hold messages. Defaults to 30 seconds.
+	// Timeout limits the duration of an inspection. An inspection takes about 14 seconds if
+	// RabbitMQ's dead-letter workers have unconfirmed messages. Defaults to 30 seconds.
 	Timeout time.Duration
 	// Wait is how long a collection waits for a running inspection. After that it exports the
 	// values of the previous one. Defaults to 5 seconds, half of Prometheus's default scrape
@@ -79,9 +79,9 @@ type Inspection struct {
 
 	mu        sync.Mutex
 	closed    bool
-	lastStart time.Time     // start of the last inspection
+	lastStart time.Time
 	running   chan struct{} // closed at the end of the running inspection, or nil
-	report    *ops.Report   // of the last finished inspection, or nil if it failed
+	report    *ops.Report   // result of the last finished inspection, or nil if it failed
 }
 
 // RegisterInspection registers metrics that inspect a ladder when they are collected. The inspector

@@ -22,7 +22,7 @@ const (
 	schemaURL            = "https://opentelemetry.io/schemas/1.44.0"
 )
 
-// Attributes of the semantic conventions, then those of ladder.
+// Attribute keys. The first block is from OpenTelemetry's semantic conventions.
 const (
 	keySystem        = attribute.Key("messaging.system")
 	keyOperationName = attribute.Key("messaging.operation.name")
@@ -54,8 +54,8 @@ type Config struct {
 	// TracerProvider receives the spans. Defaults to the global one of package otel.
 	TracerProvider trace.TracerProvider
 	// Propagator writes trace contexts to message headers and reads them. Defaults to the global
-	// one of package otel. If the program has not set that one, it does nothing, and no span links
-	// to a publish.
+	// one of package otel. The global propagator does nothing unless the program has set it, and no
+	// span then links to a publish.
 	Propagator propagation.TextMapPropagator
 	// Attributes are added to all metrics and spans. Use them to distinguish ladders of the same
 	// name in several virtual hosts or on several brokers: attribute.String("vhost", "shop").
@@ -150,17 +150,17 @@ func newBaseAttributes(l *ladder.Ladder, more []attribute.KeyValue) []attribute.
 	return append([]attribute.KeyValue{keySystem.String("rabbitmq"), keyLadder.String(l.String())}, more...)
 }
 
-// withAttributes returns the attributes of a measurement.
+// withAttributes returns an option with the base attributes and the given ones.
 func (o *Observer) withAttributes(attributes ...attribute.KeyValue) metric.MeasurementOption {
 	return attributeOption(o.baseAttributes, attributes)
 }
 
-// attributeOption copies the attributes, because NewSet sorts its argument.
+// attributeOption joins the attributes in a new slice, because NewSet sorts its argument in place.
 func attributeOption(baseAttributes, more []attribute.KeyValue) metric.MeasurementOption {
 	return metric.WithAttributeSet(attribute.NewSet(slices.Concat(baseAttributes, more)...))
 }
 
-// A instrumentFactory creates instruments and collects the errors.
+// An instrumentFactory creates instruments and collects the errors.
 type instrumentFactory struct {
 	meter metric.Meter
 	err   error
@@ -222,9 +222,9 @@ func (h headerCarrier) Keys() []string {
 
 type publishSpanKey struct{}
 
-// Publishing starts the span of a publish, and writes its context to the message's headers. If
-// the headers already have a trace, as those of a timer can, the span continues it. If ctx has a span
-// too, that span is the parent, and the trace of the headers gets a link.
+// Publishing starts the span of a publish, and writes its context to the message's headers. The
+// parent is the span in ctx, or else a span that the headers already carry, as a timer's headers
+// can. If both exist in different traces, the new span also links to the span in the headers.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
 	var links []trace.Link
 	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headerCarrier(m.Headers)))
@@ -269,7 +269,7 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 		span.SetStatus(codes.Error, e.Err.Error())
 	}
 	o.publishDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
-	if e.Held { // other publishes keep their series
+	if e.Held { // never set to false, which would change the time series of all other publishes
 		operation = append(operation, keyHeld.Bool(true))
 		span.SetAttributes(keyHeld.Bool(true))
 	}
@@ -280,8 +280,7 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 	o.resent.Add(ctx, int64(max(e.Attempts-1, 0)), o.withAttributes())
 }
 
-// publishErrorType returns the error.type of a failed publish. If an error wraps several of these,
-// the first one counts.
+// publishErrorType returns the error.type of a failed publish. The first match in the list wins.
 func publishErrorType(err error) string {
 	for _, known := range []struct {
 		is   error
@@ -348,22 +347,21 @@ func (o *Observer) startProcessSpan(ctx context.Context, d *ladder.Delivery) (co
 	return o.tracer.Start(published, "process "+d.Queue, options...)
 }
 
-// The values of error.type that the counter of consumed messages has, too. It lacks the others,
-// because they would split series that programs already export.
+// The counter of consumed messages uses only these values of error.type. More values would split
+// time series that programs already export.
 const (
 	errorTypeUnavailable = "unavailable"
 	errorTypeTooOld      = "too_old"
 )
 
 // handlerErrorType returns the error.type of a handler's error, or "" if the handler has not
-// failed. The methods of an error may panic, for example if it holds a nil pointer. Its type is
-// then "error".
+// failed. It returns "error" if a method of err panics, for example on a nil pointer.
 func handlerErrorType(err error) (kind string) {
 	if err == nil {
 		return ""
 	}
 	if _, ok := ladder.AsUnavailable(err); ok {
-		return errorTypeUnavailable // whatever it wraps, because the consumer holds back for it
+		return errorTypeUnavailable // the consumer treats this as an outage, whatever error is wrapped
 	}
 	if _, ok := ladder.AsRetryAfter(err); ok {
 		return ""
@@ -385,7 +383,7 @@ func handlerErrorType(err error) (kind string) {
 func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	queue, kind := keyDestination.String(e.Queue), handlerErrorType(e.Err)
 	result := []attribute.KeyValue{queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))}
-	if e.Postponed { // other attempts keep their series
+	if e.Postponed { // never set to false, which would change the time series of all other attempts
 		result = append(result, keyPostponed.Bool(true))
 	}
 	if kind == errorTypeUnavailable || kind == errorTypeTooOld {
@@ -393,7 +391,7 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	}
 	o.consumed.Add(ctx, 1, o.withAttributes(result...))
 
-	if kind != errorTypeTooOld { // otherwise no handler has run
+	if kind != errorTypeTooOld { // no handler runs for a message that is too old
 		operation := []attribute.KeyValue{queue, keyOperationName.String("process")}
 		if kind != "" {
 			operation = append(operation, keyErrorType.String(kind))
@@ -401,15 +399,17 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 		o.handlerDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
 	}
 
-	// The message of a probe comes back as a first attempt, and would count once for each probe.
+	// During an outage, a consumer probes its dependency with single messages. A failed probe is
+	// redelivered as attempt 1, so skip it, or its lateness would be recorded repeatedly.
 	probe := e.Postponed && kind == errorTypeUnavailable
 	if e.Attempt == 1 && !e.NotBefore.IsZero() && !probe {
-		// Negative if this machine's clock is behind the publisher's.
+		// Lateness is negative if this machine's clock is behind the publisher's.
 		o.lateness.Record(ctx, max(e.Lateness, 0).Seconds(), o.withAttributes(queue))
 	}
 }
 
-// HoldBackBegan counts a consumer that holds back.
+// HoldBackBegan counts a consumer that holds back: it has stopped taking messages because a
+// dependency is unavailable.
 func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), 1, o.withAttributes(keyDestination.String(e.Queue)))
 }
@@ -419,7 +419,7 @@ func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
-// NotesDropped counts notes that the journal lacks.
+// NotesDropped counts the notes that a consumer could not write to the ladder's journal.
 func (o *Observer) NotesDropped(e ladder.JournalEvent) {
 	o.droppedNotes.Add(context.Background(), int64(e.Notes), o.withAttributes())
 }

@@ -12,7 +12,6 @@ import (
 // The methods in this file make [Observer] implement timer.Observer, timer.StoppedObserver and
 // timer.SkipObserver, without importing package timer.
 
-// timerMetrics has the metrics of timers.
 type timerMetrics struct {
 	sent     metric.Int64Counter
 	failed   metric.Int64Counter
@@ -28,21 +27,21 @@ type timerMetrics struct {
 	lastStopped atomic.Pointer[stoppedReport]
 }
 
-// waitingReport is a report of a relay.
+// A waitingReport holds the arguments of a call of TimersWaiting.
 type waitingReport struct {
 	at      time.Time
 	pending int64
 	overdue time.Duration
 }
 
-// stoppedReport is a relay's report of the messages that wait for an operator.
+// A stoppedReport holds the arguments of a call of TimersStopped.
 type stoppedReport struct {
 	at                 time.Time
 	unsendable, paused int64
 }
 
-// maxReportAge is how long a report is exported. A relay reports every 15 seconds, so after this time
-// it has stopped.
+// maxReportAge is how long a report is exported. The relay that sends the timers reports every 15
+// seconds, so an older report means that the relay has stopped.
 const maxReportAge = time.Minute
 
 // register creates the instruments. They are exported once they have a value.
@@ -92,7 +91,7 @@ func (o *Observer) TimersWaiting(pending int64, overdue time.Duration) {
 // run.
 func (o *Observer) TimersStopped(unsendable, paused int64) {
 	o.timers.lastStopped.Store(&stoppedReport{time.Now(), unsendable, paused})
-	o.timers.skipped.Add(context.Background(), 0, o.withAttributes()) // without a 0, rate and increase miss the first skip
+	o.timers.skipped.Add(context.Background(), 0, o.withAttributes()) // export a 0, or Prometheus's rate() and increase() miss the first skip
 }
 
 // RunsSkipped counts that a schedule has dropped one or more late runs.

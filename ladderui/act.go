@@ -16,38 +16,41 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The actions on failed and parked messages have the names of the commands.
+// The verbs for failed and parked messages. The ladder command uses the same two.
 const (
 	verbReplay = "replay"
 	verbDrop   = "drop"
 )
 
-// verbsByFormValue has the actions by their names in forms. Pages of earlier versions use the other names.
+// verbsByFormValue also accepts "retry", "send" and "delete", because a browser may still show a
+// form that an earlier version rendered.
 var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbDrop, "retry": verbReplay, "send": verbReplay, "delete": verbDrop}
 
-// An messageAction says what to do with the messages that have certain keys.
+// A messageAction is a request to replay or drop the messages with the given keys.
 type messageAction struct {
 	verb string
 	keys []messageKey
-	// to replaces the destination of parked messages, or the queue of failed ones. It can be "".
+	// to, if set, overrides where a replay goes. It is a destination for parked messages, and a
+	// queue for failed messages.
 	to           string
-	rate         float64 // messages a second; 0: no limit
-	filter, note string  // for the journal
+	rate         float64 // messages per second, or 0 for no limit
+	filter, note string  // recorded in the journal: which messages the user chose, and why
 }
 
-// pressedButton returns the action of a list's button, and its object: "all", "selected" for the ticked
-// messages, or a key.
+// pressedButton returns the verb of the button that submitted a message list. which is "all",
+// "selected" (the checked messages) or the key of one message.
 func pressedButton(r *request) (verb, which string) {
 	verb, which, _ = strings.Cut(r.PostForm.Get("do"), " ")
 	return verbsByFormValue[verb], which
 }
 
-// redirectToConfirm returns the address of the confirmation, if the button of a list needs one.
+// redirectToConfirm returns the URL of the confirmation page, or "" if the pressed button needs no
+// confirmation.
 func (*handler) redirectToConfirm(r *request) (template.URL, error) {
 	verb, which := pressedButton(r)
 	s, err := parseSelection(r)
 	if err != nil || verb == "" {
-		return "", nil //nolint:nilerr // the list reports it
+		return "", nil //nolint:nilerr // showMessages reports the error
 	}
 	link, checked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
 	switch {
@@ -65,10 +68,10 @@ func withCheckedKeys(link template.URL, ids []string) template.URL {
 	if len(ids) == 0 {
 		return link
 	}
-	return link + template.URL("&"+url.Values{"id": ids}.Encode()) //nolint:gosec // G203: it is escaped
+	return link + template.URL("&"+url.Values{"id": ids}.Encode()) //nolint:gosec // G203: Encode escapes the values
 }
 
-// replayOrDropOne replays or drops the one message that the button of a list means.
+// replayOrDropOne handles a button of the message list that applies to a single message.
 func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string, err error) {
 	verb, which := pressedButton(r)
 	if which == "selected" {
@@ -84,14 +87,14 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 	return h.replayOrDrop(r, q, s, o)
 }
 
-// replayOrDrop carries out an order.
+// replayOrDrop performs the action on q, and returns a sentence that describes the result.
 func (h *handler) replayOrDrop(r *request, q queue, s selection, o messageAction) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	defer h.glances.invalidate()
 	progress := r.progressCounter("Checked")
 	if o.rate > 0 {
-		progress = func(int) {} // messages are checked long before their turn
+		progress = func(int) {} // a count would mislead: messages are checked long before they are sent
 		stop := r.startCountdown(o)
 		defer stop()
 	}
@@ -130,8 +133,8 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, o messageAction
 	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[o.verb], err)
 }
 
-// startCountdown says each second how long a slow replay still takes. Until stop returns, the caller must
-// not write to the page.
+// startCountdown writes the remaining time of a rate-limited replay to the page every second. The
+// caller must not write to the page until stop has returned.
 func (r *request) startCountdown(o messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	end := time.Now().Add(time.Duration(float64(len(o.keys)) / o.rate * float64(time.Second)))
@@ -155,8 +158,8 @@ func (r *request) startCountdown(o messageAction) (stop func()) {
 	}
 }
 
-// A pendingKeys has the keys of the messages that are still to be found. Identical messages share a key,
-// so it counts them.
+// pendingKeys holds the keys that a scan has yet to find. Each key has a count, because identical
+// messages share a key.
 type pendingKeys map[messageKey]int
 
 func newPendingKeys(keys []messageKey) pendingKeys {
@@ -169,6 +172,7 @@ func newPendingKeys(keys []messageKey) pendingKeys {
 
 func (c pendingKeys) isEmpty() bool { return len(c) == 0 }
 
+// take reports whether k is pending, and removes one occurrence of it.
 func (c pendingKeys) take(k messageKey) bool {
 	wanted := c[k]
 	c[k]--

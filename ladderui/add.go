@@ -15,11 +15,13 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// maxLinesMiB limits the text of the form. It then fits the 10 MB of a request even if each byte is
-// escaped, and has fewer timers than timer.MaxBatch.
+// maxLinesMiB limits the timers that a user can paste into the form. Such a text fits into
+// net/http's 10 MB limit for forms even if every byte is escaped, and has fewer timers than
+// timer.MaxBatch.
 const maxLinesMiB = 1
 
-// An addPage has the form that adds timers. The GET after a POST also shows the result.
+// An addPage is the template data of the form that adds timers. After a successful POST, the
+// browser is redirected to this page, which then also shows the result.
 type addPage struct {
 	Destinations            []string
 	Destination, Lines      string
@@ -31,7 +33,7 @@ type addPage struct {
 	Added, Replaced, Kept int
 }
 
-// showAddForm shows the form. After a POST that has failed, the form has the user's input.
+// showAddForm shows the form. After a failed POST, the form keeps the user's input.
 func (h *handler) showAddForm(r *request) (_ any, err error) {
 	page := &addPage{
 		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), KeepExisting: r.PostForm.Has("keep"),
@@ -81,7 +83,7 @@ func (h *handler) addTimers(r *request) (template.URL, error) {
 	})
 }
 
-// describeAdded names the timers that were stored, for the journal.
+// describeAdded lists the keys of the stored timers, for the action's record in the journal.
 func describeAdded(destination string, all []timer.Timer, results []timer.Scheduled) string {
 	var keys []string
 	for i, t := range all {
@@ -92,7 +94,7 @@ func describeAdded(destination string, all []timer.Timer, results []timer.Schedu
 	return describeKeys(destination, keys...)
 }
 
-// parseTimerLines returns the timers of a form, and the numbers of their lines.
+// parseTimerLines returns the timers in the form's text, and the line number of each.
 func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error) {
 	zone, err := parseZone(form.Get("zone"))
 	if err != nil {
@@ -109,8 +111,9 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	return all, lines, err
 }
 
-// rewordScheduleError rewords an error of ScheduleMany, which names an invalid timer by its index. A dry
-// run of each line, as in the command, would store the timers of package timertest.
+// rewordScheduleError replaces the index of an invalid timer in an error of ScheduleMany with its
+// line number. The ladder command finds the line with a dry run of each timer. The page cannot do
+// so, because the in-memory Timers of package timertest would really store them.
 func rewordScheduleError(err error, maybeApplied bool, all []timer.Timer, lines []int) error {
 	text := err.Error()
 	for i, t := range all {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// backgroundTasks runs work that outlives its request, for a minute at most. Its zero value is ready.
+// backgroundTasks runs goroutines that outlive their HTTP request. The zero value is ready to use.
 type backgroundTasks struct {
 	mu      sync.Mutex
 	running map[context.Context]context.CancelFunc
@@ -32,7 +32,7 @@ func (b *backgroundTasks) start(ctx context.Context, work func(context.Context))
 	})
 }
 
-// stop ends the work, and waits for that. Call it after the last request.
+// stop cancels all tasks and waits for them to return. Call it after the last request.
 func (b *backgroundTasks) stop() {
 	b.mu.Lock()
 	for _, cancel := range b.running {

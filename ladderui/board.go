@@ -10,20 +10,22 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A dashboard is the part of the overview that page.js refreshes. It needs no message to be read.
+// A dashboard holds the totals, charts and queue table of the overview, which page.js refreshes.
+// Building a dashboard reads no messages from queues.
 type dashboard struct {
 	extras
 	Period    period
 	MayChange bool
-	// OnlyQueue is the queue that the board is limited to, or "".
+	// OnlyQueue, if set, limits the dashboard to one queue.
 	OnlyQueue string
 	Waiting   waitingSummary
 	Queues    []consumerQueue
 	Charts    []chart
 
 	Ready, Failed, Parked *int64
-	SomeUncounted         bool // Ready lacks a queue
-	// Growth is that of all queues, in messages a second. It is valid if HasStats is true.
+	SomeUncounted         bool // Ready omits a queue whose length is unknown
+	// Growth is the total growth of all queues, in messages per second. It is valid only if
+	// HasStats is true.
 	Growth   float64
 	HasStats bool
 	StatsErr error
@@ -32,7 +34,8 @@ type dashboard struct {
 	failedQueues []ops.FailedQueue
 }
 
-// newDashboard joins a report, the journal and the timers with the past of the queues.
+// newDashboard combines the broker's report, the queues' statistics, and the summaries of the
+// journal and the timers.
 func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras func() extras, only string) *dashboard {
 	b := &dashboard{Period: requestedPeriod(r), MayChange: r.mayChange, OnlyQueue: only, Waiting: newWaitingSummary(report), Failed: countFailed(report), Parked: countParked(report)}
 	ctx, cancel := context.WithTimeout(r.Context(), optionalDataTimeout)
@@ -58,7 +61,9 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	backlog, known := backlogChart(b.Queues, report.Taken, b.Period)
 	b.HasStats = known
 	due := b.TimerSummary != nil && only == ""
-	if known && (!due || b.Journal == nil) { // two charts fit side by side, and the table has each backlog
+	// Only two charts fit side by side. If there are three, omit the backlog chart, because the
+	// table also shows each queue's backlog.
+	if known && (!due || b.Journal == nil) {
 		b.Charts = append(b.Charts, backlog)
 	}
 	if due {
@@ -69,15 +74,15 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 
 func (b *dashboard) includes(queue string) bool { return b.OnlyQueue == "" || b.OnlyQueue == queue }
 
-// maxOverviewQueues is the number of queues that the overview shows without a click.
+// maxOverviewQueues is the number of queues in the overview's table. The others are collapsed.
 const maxOverviewQueues = 10
 
-// First returns the board with only its first queues.
+// First returns a copy of the dashboard with only the queues that are always visible.
 func (b *dashboard) First() *dashboard {
 	return b.withQueues(b.Queues[:min(len(b.Queues), maxOverviewQueues)])
 }
 
-// Rest returns the board with the queues that First lacks, or nil.
+// Rest returns a copy of the dashboard with only the collapsed queues, or nil if there are none.
 func (b *dashboard) Rest() *dashboard {
 	if len(b.Queues) <= maxOverviewQueues {
 		return nil
@@ -91,7 +96,8 @@ func (b *dashboard) withQueues(queues []consumerQueue) *dashboard {
 	return &other
 }
 
-// StaleSince returns the time of numbers that are from an earlier visit, or zero; see [memo].
+// StaleSince returns when the cached numbers of retries and timers were counted, if that was at
+// least a minute ago. Otherwise it returns the zero time.
 func (b *dashboard) StaleSince() (at time.Time) {
 	if b.Journal != nil {
 		at = b.Journal.At
@@ -105,7 +111,8 @@ func (b *dashboard) StaleSince() (at time.Time) {
 	return at
 }
 
-// FailedTrend says how the queues that have failed messages have changed in the period of the backlogs.
+// FailedTrend describes how the number of failed messages has changed, such as "up 5 in the last
+// hour". It ignores failed queues that are empty now.
 func (b *dashboard) FailedTrend() string {
 	var change int64
 	for _, q := range b.failedQueues {
@@ -127,7 +134,7 @@ func (b *dashboard) FailedTrend() string {
 	return "no change" + period
 }
 
-// Trend says where the sum of ready messages is heading.
+// Trend describes whether the total of ready messages is rising or falling.
 func (b *dashboard) Trend() string {
 	switch {
 	case !b.HasStats:
@@ -142,11 +149,12 @@ func (b *dashboard) Trend() string {
 	return "not changing"
 }
 
-// maxTroubledQueues limits the queues that the overview names above its numbers.
+// maxTroubledQueues limits the alerts about queues at the top of the overview.
 const maxTroubledQueues = 3
 
-// Troubled returns the queues that hold back or have a backlog, the fullest first. A paused queue has
-// a finding instead.
+// Troubled returns the queues that have a backlog, or whose consumers hold back because a
+// dependency is down. The fullest queue comes first. Paused queues are omitted, because the page
+// already lists them among the inspection's findings.
 func (b *dashboard) Troubled() []consumerQueue {
 	all := slices.DeleteFunc(slices.Clone(b.Queues), func(q consumerQueue) bool { return q.Paused || q.HoldBack == nil && !q.HasBacklog() })
 	slices.SortStableFunc(all, func(a, b consumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })

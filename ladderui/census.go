@@ -13,45 +13,48 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// This file groups whole failed and parking queues. A sample would not do: RabbitMQ changes the order
-// of messages that were read, so each load would show other groups.
+// This file groups the messages of failed queues by reason, and those of parking queues by
+// destination. It always scans a whole queue. RabbitMQ reorders requeued messages, so a sample
+// would show different groups on each page load.
 
 const (
-	// A queue is grouped up to this size.
+	// A queue with more messages or bytes than this is not grouped.
 	maxGroupedMessages = 10_000
 	maxGroupedBytes    = 256 << 20
-	maxGroupedQueues   = 50               // the fullest
-	groupingTimeout    = 10 * time.Second // after which a request begins to read no more queues
-	maxConcurrentScans = 4                // each has a connection
-	// Up to this many messages and queues are read at each load, although they seem unchanged.
+	maxGroupedQueues   = 50               // the fullest queues are chosen
+	groupingTimeout    = 10 * time.Second // after this time, a request starts no more scans
+	maxConcurrentScans = 4                // each scan uses a connection
+	// Small queues are scanned on every page load, even if their cached groups seem valid. These
+	// constants limit that extra work.
 	maxRescanMessages, maxRescanQueues = 1000, 8
-	maxRescanBytes                     = 4 << 20 // of each
+	maxRescanBytes                     = 4 << 20 // per queue
 )
 
 var errOtherReader = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
 
-// A groupedQueue queue has the groups of all its messages, or none.
+// A groupedQueue is a queue with the groups of all its messages. It has no groups if the queue
+// could not be scanned completely.
 type groupedQueue struct {
 	Queue queue
 	groupSummary
 	TooLarge bool
 }
 
-// Link returns the address of the queue's messages.
+// Link returns the URL of the queue's message list.
 func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", g.Queue.Name) }
 
-// Ungrouped reports whether the queue may have messages, but no groups.
+// Ungrouped reports whether the queue has no groups although it may contain messages.
 func (g groupedQueue) Ungrouped() bool {
 	return len(g.Groups) == 0 && (g.Queue.length() != 0 || g.Queue.Err != nil)
 }
 
-// A groupCache remembers the groups of queues, so that a load reads only the queues that have changed.
+// A groupCache stores each queue's groups, so that a page load need not scan unchanged queues.
 type groupCache struct {
 	mu      sync.Mutex
 	byQueue map[string]cachedGroups
 }
 
-// A cachedGroups is a queue's groups at one time.
+// cachedGroups is the result of one scan of a queue.
 type cachedGroups struct {
 	groupSummary
 	tooLarge  bool
@@ -60,11 +63,11 @@ type cachedGroups struct {
 	version   queueVersion
 }
 
-// A queueVersion changes with the messages of a queue. A replay whose messages fail again restores the
-// length, but not the number of published messages.
+// A queueVersion detects that a queue's contents have changed. The length alone is not enough: if
+// replayed messages fail again, the length is the same, but the publish count has grown.
 type queueVersion struct {
 	length    int
-	published int64 // 0 if the broker does not tell
+	published int64 // total of messages published to the queue, or 0 if unknown
 }
 
 func (c *groupCache) get(queue string) cachedGroups {
@@ -83,14 +86,14 @@ func (c *groupCache) set(queue string, r cachedGroups) {
 	c.byQueue[queue] = r
 }
 
-// invalidate makes the next load read a queue.
 func (c *groupCache) invalidate(queue string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.byQueue, queue)
 }
 
-// isValidFor reports whether a reading still describes a queue.
+// isValidFor reports whether the groups can be reused for a queue with the given version. They
+// expire sooner if the publish count is unknown, because a change can then go unnoticed.
 func (r cachedGroups) isValidFor(state queueVersion) bool {
 	if state.published == 0 {
 		return r.version == state && time.Since(r.scannedAt) < maxCacheAge
@@ -98,7 +101,7 @@ func (r cachedGroups) isValidFor(state queueVersion) bool {
 	return r.version == state && time.Since(r.scannedAt) < time.Hour
 }
 
-// groupQueues returns the queues that may have messages, the fullest first.
+// groupQueues groups the messages of each queue that may have any. The fullest queue comes first.
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
 		if q.length() != 0 || q.Err != nil {
@@ -112,7 +115,7 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			defer h.glances.invalidate() // a glance meanwhile has missed new messages
+			defer h.glances.invalidate() // counts taken during the scan miss the unacked messages
 			if time.Since(began) > groupingTimeout {
 				return
 			}
@@ -126,7 +129,8 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 	return all
 }
 
-// fillFromCache fills in the groups that the census has, and returns the queues that must be read.
+// fillFromCache sets the groups of the queues whose cache entry can be used. It returns the queues
+// that must be scanned.
 func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Backlog) map[*groupedQueue]queueVersion {
 	toRead := map[*groupedQueue]queueVersion{}
 	chosen, reread, budget := 0, 0, maxRescanMessages
@@ -149,7 +153,8 @@ func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Back
 	return toRead
 }
 
-// addBindingHints says for each destination of parked messages whether it has a queue by now.
+// addBindingHints tells the user, for the largest groups of parked messages, whether a queue is now
+// bound to the group's destination.
 func (g groupedQueue) addBindingHints(report *ops.Report) {
 	if g.Queue.Sibling || report.Destinations == nil {
 		return
@@ -166,7 +171,8 @@ func (g groupedQueue) addBindingHints(report *ops.Report) {
 	}
 }
 
-// setGroups copies the groups of a reading, because their buttons depend on the user.
+// setGroups copies cached groups into g. Requests cannot share a group, because its buttons depend
+// on the user's permissions.
 func (g *groupedQueue) setGroups(r cachedGroups) {
 	g.groupSummary, g.TooLarge, g.Groups = r.groupSummary, r.tooLarge, nil
 	if !r.tooLarge {
@@ -179,7 +185,8 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 	}
 }
 
-// scanAndGroup groups a queue, unless another request has just done so.
+// scanAndGroup scans a queue and caches its groups. If another request has scanned the queue while
+// this one waited for the lock, that result is reused.
 func (h *handler) scanAndGroup(ctx context.Context, q queue, state queueVersion) (cachedGroups, error) {
 	asked := time.Now()
 	end, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)

@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// A chart has a stacked bar for each of some periods that follow each other.
+// A chart is a stacked bar chart over consecutive time intervals.
 type chart struct {
 	Title  string
 	Series []series
 	Bars   []bar
-	// IsGauge is true if the bars are states, whose sum means nothing.
+	// IsGauge is true if the bars are samples, such as queue lengths, whose total is meaningless.
 	IsGauge bool
 	end     time.Time
 }
 
-// A series is one colour of a chart. Class is "main", "second", "warn" or "bad".
+// A series is a data series of a chart. Class is the CSS class of its colour: "main", "second",
+// "warn" or "bad".
 type series struct{ Name, Class string }
 
 // A bar has a number for each series. Link is optional.
@@ -46,7 +47,7 @@ func evenEdges(from time.Time, length time.Duration, n int) (edges []time.Time) 
 	return edges
 }
 
-// add adds n to a series in the bar that covers a time, if there is one.
+// add adds n to a series in the bar that contains at. It ignores times outside the chart.
 func (c chart) add(at time.Time, series, n int) {
 	i, begins := slices.BinarySearchFunc(c.Bars, at, func(b bar, at time.Time) int { return b.From.Compare(at) })
 	if !begins {
@@ -65,8 +66,8 @@ func (c chart) Total(series int) (total int) {
 	return total
 }
 
-// Daily reports whether each bar is a day. page.js shows the times of other charts in the reader's
-// zone.
+// Daily reports whether each bar covers a day. If not, page.js converts the chart's labels to the
+// browser's time zone.
 func (c chart) Daily() bool { return c.barLength() > 20*time.Hour }
 
 func (c chart) barLength() time.Duration {
@@ -84,10 +85,10 @@ func (c chart) Label(b bar) string {
 	return b.From.UTC().Format("15:04")
 }
 
-// A chartLayout has the shapes of a chart. Its numbers are percentages of the area, so that it fits any
-// width without stretching its texts.
+// A chartLayout holds the SVG shapes of a chart. Coordinates are percentages, so that the chart
+// fits any width without stretching its text.
 type chartLayout struct {
-	Top, Half int // the numbers on the axis
+	Top, Half int // labels at the top and the middle of the y axis
 	Columns   []column
 }
 
@@ -95,12 +96,12 @@ type column struct {
 	Bar      bar
 	X, Width string
 	Segments []segment
-	Labelled bool // on the axis
+	Labelled bool // the column has a label on the x axis
 }
 
 type segment struct{ Class, Y, Height string }
 
-// Layout lays the chart out.
+// Layout computes the position and size of each bar.
 func (c chart) Layout() chartLayout {
 	highest := 0
 	for _, b := range c.Bars {
@@ -114,7 +115,7 @@ func (c chart) Layout() chartLayout {
 		y := 100.0
 		for s, n := range b.Values {
 			if n > 0 {
-				height := max(1.5, 100*float64(n)/float64(d.Top)) // one message among thousands stays visible
+				height := max(1.5, 100*float64(n)/float64(d.Top)) // the minimum height keeps tiny values visible
 				y -= height
 				col.Segments = append(col.Segments, segment{c.Series[s].Class, formatPercent(y), formatPercent(height)})
 			}
@@ -124,7 +125,8 @@ func (c chart) Layout() chartLayout {
 	return d
 }
 
-// hasLabel chooses a few bars that begin at round times, and leave room for their text.
+// hasLabel reports whether bar i is labelled on the x axis. Only a few bars that start at round
+// times are, and none near the right edge, where the text would not fit.
 func (c chart) hasLabel(i int) bool {
 	if i > len(c.Bars)*9/10 {
 		return false
@@ -160,13 +162,13 @@ func sum(values []int) (total int) {
 	return total
 }
 
-// A sparkline is a small line without axes. It begins at zero.
+// A sparkline is a small line chart without axes. Its vertical scale starts at zero.
 type sparkline []int
 
-// Points returns the line in an area of 100 by 20.
+// Points returns the points of an SVG polyline in a view box of 100 by 20.
 func (s sparkline) Points() string {
 	var points []string
-	top := max(10, slices.Max(s)) // a single message is no peak
+	top := max(10, slices.Max(s)) // the minimum keeps a single message from looking like a spike
 	for i, n := range s {
 		x, y := 100*float64(i)/float64(max(1, len(s)-1)), 19-18*float64(n)/float64(top)
 		points = append(points, strconv.FormatFloat(x, 'f', 1, 64)+","+strconv.FormatFloat(y, 'f', 1, 64))
@@ -174,7 +176,7 @@ func (s sparkline) Points() string {
 	return strings.Join(points, " ")
 }
 
-// Text says what the line shows.
+// Text describes the line for tooltips and screen readers.
 func (s sparkline) Text() string {
 	return "from " + formatNumber(s[0]) + " to " + formatNumber(s[len(s)-1]) + ", at most " + formatNumber(slices.Max(s))
 }

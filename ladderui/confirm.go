@@ -16,44 +16,47 @@ import (
 
 const (
 	maxConfirmGroups = 20
-	minReplayRate    = 0.001 // as in [ops.Operator.Rate]
-	// maxReplayDuration is well within the hour of [request.lasting]. It is also below RabbitMQ's
-	// consumer_timeout of 30 minutes, which ends a replay that holds skipped messages for so long.
+	minReplayRate    = 0.001 // messages per second; the minimum of [ops.Operator.Rate]
+	// maxReplayDuration is well below the one-hour timeout of [request.detachedContext]. It is also
+	// below RabbitMQ's consumer_timeout of 30 minutes, which matters because a replay leaves the
+	// messages that it skips unacked.
 	maxReplayDuration = 25 * time.Minute
 )
 
-// A confirmPage shows the messages that a replay or a drop would take, and asks.
+// A confirmPage summarizes the messages that a replay or drop would affect, and asks the user to
+// confirm.
 type confirmPage struct {
 	Queue       queue
 	Selection   selection
 	Verb        string
-	CheckedKeys []string // keys; without any, the page is about the whole selection
-	// NeedsConfirmation is true if the messages are counted, and nothing has been done to them.
+	CheckedKeys []string // messages that the user has checked; empty means the whole selection
+	// NeedsConfirmation is true if the messages have been counted, but not yet replayed or dropped.
 	NeedsConfirmation bool
 	Scan              ops.Scan
-	Unsearchable      int // as in a listPage
+	Unsearchable      int // number of messages omitted because they could not be searched
 	groupSummary
 	Fingerprint fingerprint
-	// Unroutable is the number of messages whose destination or queue does not exist. Missing has the
-	// first of those names. Suggestion is one of the Targets that do exist, or "".
+	// Unroutable counts the messages whose target (a destination or queue) does not exist.
+	// MissingTargets lists the first few such targets, and Targets lists the existing ones.
+	// Suggestion is the existing target that was probably meant, or "".
 	Unroutable     int
 	MissingTargets []string
 	Targets        []string
 	Suggestion     string
-	// The form, as it was typed.
+	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
 	keys         []messageKey
-	checkedNames []string // of ticked messages
+	checkedNames []string // IDs of the checked messages, for the journal
 }
 
-// Link returns the address of this page.
+// Link returns the URL of this page.
 func (p *confirmPage) Link() template.URL {
 	return withCheckedKeys(p.Selection.Link("confirm", "do", p.Verb), p.CheckedKeys)
 }
 
-// showConfirm counts the messages of a selection. For a POST it replays or drops those that an earlier
-// request has counted.
+// showConfirm counts the selected messages and asks for confirmation. On a POST, it replays or
+// drops the messages that the user has confirmed.
 func (h *handler) showConfirm(r *request) (any, error) {
 	q, end, err := h.lockQueue(r)
 	if err != nil {
@@ -86,7 +89,8 @@ func (h *handler) showConfirm(r *request) (any, error) {
 	return p, nil
 }
 
-// countSelected reads the whole queue, or up to the last ticked message.
+// countSelected counts and groups the selected messages. It scans the whole queue, or stops once it
+// has found all checked messages.
 func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (err error) {
 	checked := pendingKeys{}
 	for _, text := range p.CheckedKeys {
@@ -95,7 +99,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 		}
 	}
 	ctx := r.Context()
-	if r.isPost() { // the action follows even if the browser leaves
+	if r.isPost() { // a confirmed action must run even if the browser disconnects
 		detached, cancel := r.detachedContext()
 		defer cancel()
 		ctx = detached
@@ -117,7 +121,8 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	if err != nil {
 		return err
 	}
-	// The numbers are exact for what the button takes. The groups get no buttons of their own.
+	// The button affects only the counted messages, so an empty Scan marks the counts as exact.
+	// MayChange is cleared to hide each group's own replay button.
 	shown := p.Queue
 	shown.MayChange = false
 	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, all.summarize(maxConfirmGroups, len(p.keys), ops.Scan{}, shown, p.Selection), fingerprintOf(p.keys)
@@ -138,7 +143,8 @@ func (p *confirmPage) add(m message, t *replayTargets) {
 	}
 }
 
-// suggestTargets offers other targets. It suggests one only if all messages lack the same one.
+// suggestTargets lists the targets that the user can replay to. It preselects a similarly named
+// target only if all messages have the same missing target.
 func (p *confirmPage) suggestTargets(t *replayTargets) {
 	p.Targets = t.names()
 	switch {
@@ -150,7 +156,8 @@ func (p *confirmPage) suggestTargets(t *replayTargets) {
 	}
 }
 
-// parseAction checks the form. Its messages are those of the fingerprint, without later ones.
+// parseAction validates the submitted form and returns its action. The action covers only the
+// messages that the user confirmed, which the fingerprint identifies. Newer messages are left out.
 func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (o messageAction, err error) {
 	seen, ok := parseFingerprint(fingerprint)
 	if !ok {
@@ -162,7 +169,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (o messa
 	case len(o.keys) == 0 || fingerprintOf(o.keys) != seen:
 		return o, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.CheckedKeys) == 0:
-		var labels []string // the link of an earlier version can name several groups
+		var labels []string // a group ID in a URL from an earlier version can match several groups
 		for _, g := range p.Groups {
 			labels = append(labels, g.Label)
 		}
@@ -181,7 +188,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (o messa
 	return o, err
 }
 
-// parseRate returns the typed rate, or 0 if there is none.
+// parseRate returns the rate that the user entered, or 0 if the field is empty.
 func (p *confirmPage) parseRate(messages int) (float64, error) {
 	if p.Rate == "" {
 		return 0, nil
@@ -200,12 +207,14 @@ func (p *confirmPage) parseRate(messages int) (float64, error) {
 		replayCommandPrefix.ReplaceAllString(p.Queue.ReplayCommand, "${0}"+flags))
 }
 
-// replayCommandPrefix matches a command up to its verb, which can also occur in the name of a ladder.
+// replayCommandPrefix matches a command line up to "failed replay" or "parking replay". It skips
+// quoted text, because a ladder's name can contain the same words.
 var replayCommandPrefix = regexp.MustCompile(`^(?:'[^']*'|\\'|[^'\\])*? (?:failed|parking) replay`)
 
-// A fingerprint stands for the messages that a page has counted, however many they are.
+// A fingerprint identifies a set of messages with a fixed size. The confirmation form sends it
+// back, so that the POST can detect that the messages have changed since they were counted.
 type fingerprint struct {
-	newest  int64 // the time of the last one
+	newest  int64 // time of the newest message, in Unix milliseconds
 	count   int
 	hashSum uint64
 }

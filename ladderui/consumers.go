@@ -16,18 +16,19 @@ import (
 // A consumerQueue is a row of the table of queues.
 type consumerQueue struct {
 	ops.ConsumerQueue
-	ID       string // of its cells
+	ID       string // HTML id of the row, by which page.js refreshes it
 	HoldBack *ops.Hold
-	Stats    *ops.Backlog // nil without statistics
+	Stats    *ops.Backlog // recent lengths and rates, or nil if the broker has no statistics
 	Retrying int
 	Failed   *int64
 	now      time.Time
 }
 
 const (
-	// maxStatsQueues limits what a page asks the management API. The fullest queues are chosen.
+	// maxStatsQueues limits the queues whose statistics are fetched from the management API. The
+	// fullest queues are chosen.
 	maxStatsQueues = 100
-	// backlogThreshold is the number of ready messages from which a page says where a queue is heading.
+	// A queue with at least backlogThreshold ready messages is shown as having a backlog.
 	backlogThreshold = 20
 	maxStatsAge      = 20 * time.Second
 )
@@ -55,15 +56,15 @@ func newConsumerQueues(report *ops.Report, d *journalSummary, stats map[string]o
 	return all
 }
 
-// Link returns the address of the queue's page.
+// Link returns the URL of the queue's page.
 func (q consumerQueue) Link() template.URL { return pageURL("queue", "name", q.Queue) }
 
-// FailedLink returns the address of the queue's failed messages.
+// FailedLink returns the URL of the queue's failed messages.
 func (q consumerQueue) FailedLink() template.URL {
 	return pageURL("messages", "queue", ladder.FailedQueue(q.Queue))
 }
 
-// A stateBadge says whether a queue's messages are being handled. Class is that of its badge.
+// A stateBadge shows whether a queue's messages are being handled. Class is a CSS class.
 type stateBadge struct{ Name, Class, Detail string }
 
 // State returns the queue's state.
@@ -79,7 +80,9 @@ func (q consumerQueue) State() stateBadge {
 		return stateBadge{"holding back", "warn", ""}
 	case q.Consumers == nil:
 		return stateBadge{"not paused", "note", ""}
-	case *q.Consumers > 0 || q.Stats != nil && q.Stats.Out > 0: // under a slow rate, consumers subscribe only for their turns
+	// With a low rate limit, consumers unsubscribe between messages. A queue without consumers is
+	// therefore also running if messages are leaving it.
+	case *q.Consumers > 0 || q.Stats != nil && q.Stats.Out > 0:
 		return stateBadge{"running", "good", ""}
 	case orZero(q.Ready) > 0:
 		return stateBadge{"no consumer", "bad", "unless it holds back or waits for its rate"}
@@ -87,7 +90,7 @@ func (q consumerQueue) State() stateBadge {
 	return stateBadge{"no consumer", "note", ""}
 }
 
-// urgency puts the queues that need a look first.
+// urgency is the table's sort key. It is higher for queues that need attention.
 func (q consumerQueue) urgency() int {
 	switch {
 	case q.Paused || q.HoldBack != nil || orZero(q.Ready) >= backlogThreshold:
@@ -98,7 +101,7 @@ func (q consumerQueue) urgency() int {
 	return 0
 }
 
-// Sparkline returns the queue's lengths.
+// Sparkline returns the queue's length over time.
 func (q consumerQueue) Sparkline() (line sparkline) {
 	if q.Stats != nil {
 		for _, n := range q.Stats.Lengths {
@@ -108,7 +111,7 @@ func (q consumerQueue) Sparkline() (line sparkline) {
 	return line
 }
 
-// HasBacklog reports whether enough messages wait to say where the queue is heading.
+// HasBacklog reports whether the queue has statistics and at least backlogThreshold ready messages.
 func (q consumerQueue) HasBacklog() bool {
 	return q.Stats != nil && orZero(q.Ready) >= backlogThreshold
 }
@@ -116,7 +119,8 @@ func (q consumerQueue) HasBacklog() bool {
 // IsGrowing reports whether a backlog is getting larger.
 func (q consumerQueue) IsGrowing() bool { return q.HasBacklog() && q.Stats.Growth > 0 }
 
-// DrainedAt returns when the backlog is gone at the present rates. It is zero if that is not in sight.
+// DrainedAt estimates when the backlog will be gone at the current rates. It returns the zero time
+// if the backlog is not shrinking, or would take over 30 days.
 func (q consumerQueue) DrainedAt() time.Time {
 	if !q.HasBacklog() || q.Stats.Growth >= 0 || q.Paused || q.HoldBack != nil {
 		return time.Time{}
@@ -128,7 +132,7 @@ func (q consumerQueue) DrainedAt() time.Time {
 	return q.now.Add(time.Duration(math.Ceil(seconds)) * time.Second)
 }
 
-// backlogChart returns the sum of the queues' lengths.
+// backlogChart charts the total length of the queues. known is false if no queue has statistics.
 func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, known bool) {
 	p = p.ForBacklogs()
 	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"ready or in a handler", "main"})
@@ -139,7 +143,8 @@ func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, kno
 		}
 		known = true
 		for i, b := range c.Bars {
-			// A length is from the end of its step. The statistics can be older than the last bar.
+			// Use the sample at the end of the bar. Clamp the index, because the statistics can end
+			// before the last bar.
 			at := int(b.From.Add(p.barLength).Sub(q.Stats.From) / q.Stats.Step)
 			c.Bars[i].Values[0] += int(q.Stats.Lengths[max(0, min(at, len(q.Stats.Lengths)-1))])
 		}
@@ -147,10 +152,11 @@ func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, kno
 	return c, known
 }
 
-// backlogStats returns the past of the consumers' queues and of their failed queues.
+// backlogStats returns the recent lengths and rates of the consumers' queues and their failed
+// queues, by queue name.
 func (h *handler) backlogStats(ctx context.Context, report *ops.Report, p period) (map[string]ops.Backlog, error) {
 	if report.Queues == nil {
-		return nil, nil //nolint:nilnil // the page says that the management API is lacking
+		return nil, nil //nolint:nilnil // the page itself warns that there is no management API
 	}
 	p = p.ForBacklogs()
 	return h.statsCaches[slices.Index(periods[:], p)].get(ctx, &h.background, maxStatsAge, func(ctx context.Context) (map[string]ops.Backlog, error) {

@@ -10,22 +10,23 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A journalSummary has the sums of the journal. It never changes.
+// A journalSummary holds totals from the journal, the stream in which consumers record failed
+// attempts. It is immutable once built.
 type journalSummary struct {
 	At time.Time
-	// Retrying counts the waiting retries, of which Overdue should have come. Last is when the last
-	// of the others is due.
+	// Retrying counts the messages that wait for a retry, and Overdue counts those among them whose
+	// retry is late. Last is the latest due time of a retry that is not overdue.
 	Retrying, Overdue int
 	Last              time.Time
 
 	retriesByQueue                 map[string]int
 	retriesByReason                map[reasonKey]*retryGroup
 	holdBacks                      []ops.Hold
-	recentFailures, hourlyFailures []ops.Failures // of the last hour, and of all time
+	recentFailures, hourlyFailures []ops.Failures // the last hour in 10 s buckets; the whole journal in 1 h buckets
 	streaks                        map[streakKey]streak
 }
 
-// A reasonKey names a group of a consumer's queue.
+// A reasonKey identifies a group: the messages of one queue that failed for the same reason.
 type reasonKey struct{ queue, label string }
 
 // A retryGroup counts the waiting retries of a group.
@@ -34,10 +35,11 @@ type retryGroup struct {
 	hosts, words valueCounter
 }
 
-// A streak is a series of failed attempts. A quiet hour ends it, or more if its retries wait longer.
+// A streak is a run of failed attempts without a long gap. It ends after an hour without a failure,
+// or after 1.5 times maxRetryDelay if that is longer.
 type streak struct {
 	first, last   time.Time
-	maxRetryDelay time.Duration // of the retries that wait now
+	maxRetryDelay time.Duration // longest delay among the retries that are waiting now
 }
 
 func (s streak) isOngoingAt(t time.Time) bool {
@@ -51,8 +53,9 @@ type streakKey struct {
 
 // readJournal returns the journal as it is now, or nil if the ladder has none.
 func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
-	// Reading a missing journal leaves an error in the broker's log. Without the management API, so does
-	// looking for one that exists.
+	// Reading a journal that does not exist makes the broker log an error, so check first. Without
+	// the management API, the check itself logs an error if the journal does exist, so remember a
+	// positive answer.
 	if !h.hasJournal.Load() {
 		if exists, err := h.Operator.HasJournal(ctx); !exists {
 			if err == nil {
@@ -64,16 +67,16 @@ func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
 	j, err := h.journal.Read(ctx)
 	h.hasJournal.Store(!errors.Is(err, ops.ErrNoJournal))
 	if errors.Is(err, ops.ErrNoJournal) {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // a missing journal is not an error
 	}
 	return j, err
 }
 
-// loadJournalSummary returns nil if the ladder has no journal. It looks for a new one once a minute, because
-// the broker can log the look.
+// loadJournalSummary returns nil if the ladder has no journal. It then checks again at most once a
+// minute, because each check can add a line to the broker's log.
 func (h *handler) loadJournalSummary(ctx context.Context) (*journalSummary, error) {
 	if at := h.journalMissingAt.Load(); at != nil && time.Since(*at) < time.Minute && !h.hasJournal.Load() {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // a missing journal is not an error
 	}
 	j, err := h.readJournal(ctx)
 	if j == nil {
@@ -82,8 +85,8 @@ func (h *handler) loadJournalSummary(ctx context.Context) (*journalSummary, erro
 	return summarizeJournal(j, ops.Query{}, func(ops.Note) {}), nil
 }
 
-// summarizeJournal sums up the journal. It calls each with the selected retries, the next one first. The
-// query does not limit the failed attempts.
+// summarizeJournal builds a summary, and passes every waiting retry that matches the query to the
+// callback, in order of due time. The counts of failed attempts ignore the query.
 func summarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *journalSummary {
 	d := &journalSummary{
 		At: j.At, retriesByQueue: map[string]int{}, retriesByReason: map[reasonKey]*retryGroup{}, streaks: map[streakKey]streak{}, holdBacks: j.Holds(ops.Query{}),
@@ -124,7 +127,7 @@ func (d *journalSummary) addRetry(n ops.Note, p parsedCause) {
 		_, words := cause.Of(n.Reason)
 		g.words.add(words, 1, time.Time{})
 	} else if g.messages > maxGroupedMessages {
-		g.words = nil // counts of a part would be wrong
+		g.words = nil // too many messages to count all words, and partial counts would mislead
 	}
 }
 
@@ -146,7 +149,7 @@ func (d *journalSummary) findStreaks(known causeCache) {
 	}
 }
 
-// failures returns counts that are fine enough for the bars of a period.
+// failures returns the counts of failed attempts, in buckets no longer than the bars of p's chart.
 func (d *journalSummary) failures(p period) []ops.Failures {
 	if p.barLength < time.Hour {
 		return d.recentFailures
@@ -154,13 +157,14 @@ func (d *journalSummary) failures(p period) []ops.Failures {
 	return d.hourlyFailures
 }
 
-// A parsedCause is a cause of the journal, split like the reason of a failed message.
+// A parsedCause is an error text from the journal, split into the hosts of its URLs and the
+// remaining text, which labels its group.
 type parsedCause struct {
 	label string
 	hosts []string
 }
 
-// causeCache has patterns by their cause, because many notes share one.
+// A causeCache avoids parsing the same error text again, because many journal notes share one.
 type causeCache map[string]parsedCause
 
 func (known causeCache) parse(general string) parsedCause {

@@ -19,13 +19,14 @@ func (h *handler) downloadMessages(w http.ResponseWriter, r *request) {
 		httpError(w, http.StatusBadRequest, errorText(err))
 		return
 	}
-	// The first write follows the whole scan, and cannot renew a deadline that has passed by then.
+	// Clear the server's write deadline. Nothing is written until the scan has finished, and a
+	// deadline that has expired by then cannot be extended.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	file := &attachment{ResponseWriter: deadlineWriter{w}, filename: s.Queue + ".csv"}
 	switch err := h.writeMessagesCSV(file, r, s); {
 	case err == nil:
 	case file.started:
-		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
+		panic(http.ErrAbortHandler) // abort, so that the browser does not save a truncated file
 	default:
 		httpError(w, http.StatusServiceUnavailable, errorText(err))
 	}
@@ -65,7 +66,8 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 	return out.Close()
 }
 
-// An attachment makes a response a file with its first write. Until then it can be an error.
+// An attachment sets the headers of a CSV download on its first write. Until then, the handler can
+// still respond with an error page.
 type attachment struct {
 	http.ResponseWriter
 	filename string

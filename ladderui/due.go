@@ -9,7 +9,7 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// An timerSummary has the numbers of all timers and schedules, and what is due soon.
+// A timerSummary holds the total numbers of timers and schedules, and a chart of the next 24 hours.
 type timerSummary struct {
 	Timers, Schedules int
 	DayChart          chart
@@ -26,7 +26,7 @@ func (h *handler) loadTimerSummary(ctx context.Context) (timerSummary, error) {
 	return timerSummary{totals[0], schedules, day, time.Now()}, err
 }
 
-// The series of a chart of what is due.
+// Indexes of the two series in a chart from newDueChart.
 const (
 	timerSeries = iota
 	runSeries
@@ -36,8 +36,8 @@ func newDueChart(title string, edges []time.Time) chart {
 	return newChart(title, edges, series{"timers", "main"}, series{"scheduled runs", "second"})
 }
 
-// hourlyChart returns an empty chart of the next 24 hours. Its bars follow the hours in the zone of
-// now, so the first and the last are shorter.
+// hourlyChart returns an empty chart of the next 24 hours. The bars are aligned to full hours in
+// now's time zone, so the first and the last bar can be shorter.
 func hourlyChart(l *listing, now time.Time) chart {
 	now = now.Truncate(time.Minute)
 	edges := evenEdges(now.Add(-time.Duration(now.Minute())*time.Minute), time.Hour, 25)
@@ -51,11 +51,11 @@ func hourlyChart(l *listing, now time.Time) chart {
 	return c
 }
 
-// dailyChart returns an empty chart of today and the following 29 days, in the zone of now.
+// dailyChart returns an empty chart of today and the following 29 days, in now's time zone.
 func dailyChart(l *listing, now time.Time) chart {
 	edges := make([]time.Time, 31)
 	for i := range edges {
-		start, _ := commandline.ParseTime(dateAfter(now, i), now.Location()) // it knows days without a midnight
+		start, _ := commandline.ParseTime(dateAfter(now, i), now.Location()) // handles days on which DST skips midnight
 		edges[i] = start.In(now.Location())
 	}
 	zone := now.Location().String()
@@ -66,13 +66,13 @@ func dailyChart(l *listing, now time.Time) chart {
 	return c
 }
 
-// dateAfter returns the date that is some days after that of now.
+// dateAfter returns the date the given number of days after now, as YYYY-MM-DD.
 func dateAfter(now time.Time, days int) string {
 	return time.Date(now.Year(), now.Month(), now.Day()+days, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
 }
 
-// fillDueCharts fills charts with the timers and runs that a filter selects, whatever its period. It
-// returns the number of selected schedules.
+// fillDueCharts adds the timers and scheduled runs that match the filter to the charts. The charts'
+// time range replaces that of the filter. It returns the number of matching schedules.
 func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
 	var edges []time.Time
 	for _, c := range charts {

@@ -9,20 +9,21 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// A duePeriod is a quick link to what is due in a period. The link has the period's name, not its
-// dates: those depend on the zone that page.js adds, and on the day of the click.
+// A duePeriod is a tab, such as "Tomorrow", that filters timers by due time. Its URL contains the
+// period's name instead of dates, because the dates depend on the browser's time zone and on the
+// day of the click.
 type duePeriod struct {
 	Title   string
 	Link    template.URL
 	Current bool
 }
 
-// selectPeriod sets the filter and the quick links. A period's name replaces Since and Until. It
-// returns the time in the reader's zone.
+// selectPeriod sets p.Filter and p.Periods. A named period overrides p.Since and p.Until. It
+// returns the current time in the user's time zone.
 func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	zone, err := parseZone(p.Zone)
 	if err != nil {
-		p.Zone = "" // the form would repeat it
+		p.Zone = "" // otherwise the form would submit the invalid zone again
 		return now, err
 	}
 	now = time.Now().In(zone)

@@ -8,8 +8,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
-// An explainPage describes the way of a message through the ladder. page.js computes the same in
-// the browser.
+// An explainPage shows which of the ladder's delay queues (levels) a message passes through for a
+// given delay. page.js repeats the computation in the browser while the user types.
 type explainPage struct {
 	DelayInput, Destination string
 	Problem                 error
@@ -17,10 +17,10 @@ type explainPage struct {
 	Route                   ladder.Route
 	RoundedDelay            time.Duration
 	Levels                  []levelRow
-	Waiting                 *waitingSummary // nil if the broker does not answer at once
+	Waiting                 *waitingSummary // nil if the broker has not answered in time
 }
 
-// A levelRow is a level. On is true if the message waits in it.
+// A levelRow describes one level. Used is true if the message waits in that level.
 type levelRow struct {
 	Wait  time.Duration
 	Queue string
@@ -39,8 +39,10 @@ func (h *handler) showExplain(r *request) (any, error) {
 	for k := l.Config().Levels - 1; k >= 0; k-- {
 		e.Levels = append(e.Levels, levelRow{l.Config().Unit << k, l.Level(k), e.Route.Units>>k&1 == 1})
 	}
-	r.write("done", "")        // the frame asks the broker
-	if r.brokerReport != nil { // the explanation needs no broker
+	// The first write renders the page header, which tries to fetch r.brokerReport. The rest of
+	// this page also works without the broker.
+	r.write("done", "")
+	if r.brokerReport != nil {
 		e.Waiting = new(newWaitingSummary(r.brokerReport))
 	}
 	return e, nil

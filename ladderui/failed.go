@@ -20,14 +20,14 @@ func (h *handler) showFailed(r *request) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), optionalDataTimeout)
 	defer cancel()
-	stats, _ := h.backlogStats(ctx, report, requestedPeriod(r)) // without them, queues are read more often
+	stats, _ := h.backlogStats(ctx, report, requestedPeriod(r)) // optional: statistics only avoid some scans
 	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.ParkingLadder != nil })
 	return groupsPage{h.groupQueues(r, queues, stats), report.FailedQueues == nil}, nil
 }
 
 func (h *handler) showParked(r *request) (_ any, err error) {
 	var report *ops.Report
-	r.runWithProgress("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }) // a glance has no bindings
+	r.runWithProgress("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }) // unlike queueCounts, Survey lists the bindings
 	if err != nil {
 		return nil, err
 	}

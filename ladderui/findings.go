@@ -10,26 +10,26 @@ import (
 
 type findingsPage struct {
 	Findings      []finding
-	More          int // findings that are left out
+	More          int // number of findings that are not shown
 	Notes, Unseen []string
 }
 
-// A finding has a button if the page can repair it.
+// A finding is a problem that an inspection has found, with the buttons and links that help to fix
+// it.
 type finding struct {
 	ops.Finding
 	CanRealign    bool
-	QueueToResume string        // the paused queue
-	QueueToReplay *groupedQueue // the queue with failed or parked messages
-	SeeAlso       []link        // pages that help
+	QueueToResume string
+	QueueToReplay *groupedQueue
+	SeeAlso       []link
 }
 
-// An findingCount is the number of findings at one time, for the navigation.
+// A findingCount records how many problems an inspection found, for display in the navigation.
 type findingCount struct {
 	at       time.Time
 	findings int
 }
 
-// showFindings shows all findings.
 func (h *handler) showFindings(r *request) (any, error) {
 	_, page, err := h.inspect(r)
 	if err != nil {
@@ -57,7 +57,8 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 	return report, page, nil
 }
 
-// inspectBroker reads no messages while another request does so.
+// inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
+// request is reading those queues, it falls back to Survey, which reads no messages.
 func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
 	if end, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
 		defer end()
@@ -73,8 +74,8 @@ func hasFinding(report *ops.Report, code ops.Code) bool {
 	return slices.ContainsFunc(report.Findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
-// newFindings returns all findings. Those of failed and parked messages come last, because
-// there can be one for each queue.
+// newFindings merges the findings about the broker and the timers. Findings about failed and parked
+// messages come last, because there can be one for every queue.
 func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange bool) findingsPage {
 	byObject := map[string]queue{}
 	for _, q := range queues {
@@ -102,8 +103,8 @@ func (f finding) isAboutMessages() bool {
 	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty
 }
 
-// forOverview returns the first findings, except those about failed and parked messages. The
-// overview says more about these itself.
+// forOverview returns at most limit findings. It omits findings about failed and parked messages,
+// because the overview has its own sections for those messages.
 func (p findingsPage) forOverview(limit int) findingsPage {
 	all := slices.DeleteFunc(slices.Clone(p.Findings), finding.isAboutMessages)
 	p.Findings, p.More = all[:min(limit, len(all))], max(0, len(all)-limit)

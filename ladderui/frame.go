@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A pageHeader is the data for the head of each page.
+// A pageHeader is the template data for the title and navigation of every page.
 type pageHeader struct {
 	Title       string
 	Environment environment
@@ -16,7 +16,8 @@ type pageHeader struct {
 	ReadOnly    bool
 }
 
-// A environment tells production from staging. Only Ladder is known without the broker.
+// An environment identifies the installation, so that users don't mistake production for staging.
+// Cluster and VHost are empty until the broker has answered once.
 type environment struct{ Cluster, VHost, Ladder string }
 
 func (h *handler) environment() environment {
@@ -27,28 +28,30 @@ func (h *handler) environment() environment {
 	return p
 }
 
-// A link leads to another page.
+// A link points to another page. Name is the relative URL.
 type link struct{ Name, Title string }
 
-// A navLink is a link of the navigation. Count is "" if it is unknown, and Class colours it.
+// A navLink is a link in the navigation. Count is "" if unknown, and Class is the count's CSS
+// class.
 type navLink struct {
 	link
 	Count, Class string
 	Current      bool
 }
 
-// headerTimeout is how long a page waits for the numbers in its navigation. page.js adds those that
-// come later.
+// headerTimeout is how long a page waits for the counts in its navigation. page.js fills in late
+// counts on its next refresh.
 const headerTimeout = 700 * time.Millisecond
 
-// newPageHeader returns the frame of a page. It asks the broker only if the page has not, and holds no
-// messages: they would be missing from the numbers.
+// newPageHeader builds the header, and fetches the queue counts if the request has none yet. A
+// request that is writing progress may have unacked messages, which the counts would miss. For such
+// a request, the broker is asked only if it has never answered.
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
 	if r.brokerReport == nil && (!r.writingProgress || h.glances.known.Load() == nil) {
 		ctx, cancel := context.WithTimeout(r.Context(), headerTimeout)
 		defer cancel()
-		r.brokerReport, _ = h.queueCounts(ctx) // the page reports a broker that it needs
+		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves
 	}
 	f := pageHeader{Title: pages[name].title, Environment: h.environment(), ReadOnly: !r.mayChange}
 	f.Links = h.navLinks(r.brokerReport, waitForExtras())
@@ -58,7 +61,7 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	return f
 }
 
-// navSection returns the page of the navigation that a page belongs to.
+// navSection returns the name of the navigation link to highlight for a page.
 func (h *handler) navSection(r *request, name string) string {
 	switch name {
 	case "messages", "message", "confirm":

@@ -19,22 +19,22 @@ type group struct {
 	Messages    int
 	First, Last time.Time
 	Attempts    int
-	// Values are the most frequent of the parts that Why leaves out.
+	// Values lists the most frequent hosts or words among those that Label replaces with "…".
 	Values []valueCount
-	// Hint says where parked messages can go.
+	// Hint tells the user whether a queue is bound to the destination of parked messages.
 	Hint         string
 	IsLowerBound bool // the queue has messages that were not counted
-	// Queue and Selection are for the group's links and buttons.
+	// Queue and Selection are used to build the group's links and buttons.
 	Queue     queue
 	Selection selection
 
 	hosts, words valueCounter
 }
 
-// groupSet has groups by their ID. It keeps no messages.
+// A groupSet maps group IDs to groups. It holds only counts, not the messages.
 type groupSet map[string]*group
 
-// maxGroups limits the memory of a queue in which each message has another reason.
+// maxGroups limits memory use if every message of a queue has a different reason.
 const maxGroups = 10_000
 
 func (all groupSet) add(m message) {
@@ -56,14 +56,14 @@ func (all groupSet) add(m message) {
 	g.words.add(m.words, 1, time.Time{})
 }
 
-// A groupSummary has the largest groups of some messages.
+// A groupSummary holds the largest groups of a set of messages.
 type groupSummary struct {
 	Messages int
 	Groups   []*group
-	Others   int // messages that are in none of them
+	Others   int // number of messages that are not in Groups
 }
 
-// maxVisibleGroups is the number of groups that a table shows without a click.
+// maxVisibleGroups is the number of groups that a table shows. The others are collapsed.
 const maxVisibleGroups = 10
 
 // Largest returns the summary with at most n groups.
@@ -76,11 +76,11 @@ func (s groupSummary) Largest(n int) groupSummary {
 	return s
 }
 
-// Head and Tail split the groups into those that a table shows at once, and the rest.
+// Head returns the groups that are always visible, and Tail the collapsed ones.
 func (s groupSummary) Head() []*group { return s.Largest(maxVisibleGroups).Groups }
 func (s groupSummary) Tail() []*group { return s.Groups[len(s.Head()):] }
 
-// summarize summarizes the selected messages of a queue in at most n groups.
+// summarize returns the n largest groups. messages is the total number of selected messages.
 func (all groupSet) summarize(n, messages int, scan ops.Scan, q queue, s selection) groupSummary {
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *group) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Label, b.Label), cmp.Compare(a.ID, b.ID))
@@ -92,7 +92,7 @@ func (all groupSet) summarize(n, messages int, scan ops.Scan, q queue, s selecti
 		g.Values = mostFrequent(g.hosts, g.words, g.Messages)
 		for i := range g.Values {
 			if g.IsLowerBound {
-				g.Values[i].Since = time.Time{} // an unread message can be older
+				g.Values[i].Since = time.Time{} // unknown, because a message that was not scanned may be older
 			}
 		}
 		result.Others -= g.Messages
@@ -102,21 +102,23 @@ func (all groupSet) summarize(n, messages int, scan ops.Scan, q queue, s selecti
 
 const noReason = "no reason recorded: RabbitMQ moved them here itself"
 
-// splitReason returns the text that a reason shares with its group, and the parts that this lacks.
+// splitReason removes the variable parts from a failure's reason: the hosts of URLs, and words with
+// digits. It returns the remaining text, which labels the group, and the removed parts.
 func splitReason(reason string) (why string, hosts, words []string) {
 	general, words := cause.Of(reason)
 	why, hosts = cause.WithoutHosts(general)
 	return cmp.Or(why, noReason), hosts, words
 }
 
-// splitCause is split for a cause of the journal.
+// splitCause is like splitReason for an error text from the journal, whose words with digits have
+// already been removed.
 func splitCause(general string) (why string, hosts []string) {
 	why, hosts = cause.WithoutHosts(general)
 	return cmp.Or(why, "no reason given"), hosts
 }
 
-// groupID returns the name of a group in addresses. It begins with a letter that is no hexadecimal
-// digit, unlike the names in the links of earlier versions.
+// groupID returns a group's ID for URLs. The prefix "g" distinguishes it from the purely
+// hexadecimal IDs of earlier versions, whose links must keep working.
 func groupID(why string) string { return "g" + strconv.FormatUint(hash(nil, why), 16) }
 
 func (s selection) inGroup(m message) bool {
@@ -129,8 +131,8 @@ func (s selection) inGroup(m message) bool {
 	return "g"+s.Group == groupID(cmp.Or(legacyLabel(m.Reason), m.Label))
 }
 
-// legacyLabel returns the text by which earlier versions grouped a reason: without the words that
-// have a digit or an @.
+// legacyLabel returns the label by which earlier versions grouped a reason. It replaces each word
+// that contains a digit or an @ with "…".
 func legacyLabel(reason string) string {
 	var b strings.Builder
 	for reason != "" {

@@ -15,17 +15,18 @@ type historyPage struct {
 	Journal *ops.Journal
 	Tabs    []tab
 	Chart   chart
-	// Actions has the latest of TotalActions, the newest first. They are not limited to the period.
+	// Actions lists the operators' latest actions, newest first, regardless of the selected period.
 	Actions      []ops.Action
 	TotalActions int
-	// Waiting is the retry that the selected message waits for, if any.
+	// Waiting is the pending retry of the selected message, or nil.
 	Waiting *ops.Note
 }
 
-// maxShownActions limits the actions on a page. The download has all.
+// maxShownActions limits the actions on the page. The CSV download is not limited.
 const maxShownActions = 20
 
-// showHistory shows failed attempts, actions and the latest notes, or the timeline of one message.
+// showHistory shows a chart of failed attempts, the operators' actions and the latest journal
+// notes. If the URL has a message ID, it shows that message's timeline instead.
 func (h *handler) showHistory(r *request) (any, error) {
 	s, err := parseNoteSearch(r, "history")
 	if err != nil {
@@ -51,7 +52,7 @@ func (h *handler) showHistory(r *request) (any, error) {
 	return page, nil
 }
 
-// readNotes fills the page. Page 0 has the latest notes.
+// readNotes counts all journal notes, and keeps those of the requested page. Page 0 has the newest.
 func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
 	keep := (l.Search.PageIndex + 1) * notesPerPage
 	var latest []ops.Note
@@ -65,7 +66,7 @@ func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
 	l.Notes = latest[max(0, len(latest)-keep):max(0, len(latest)-keep+notesPerPage)]
 }
 
-// periodQuery limits the query to the period. A message's timeline has no limit.
+// periodQuery returns the query, limited to the selected period unless it is for a message ID.
 func (s noteSearch) periodQuery(j *ops.Journal) ops.Query {
 	q := s.query()
 	if s.ID == "" {
@@ -78,7 +79,6 @@ func (s noteSearch) history(j *ops.Journal) iter.Seq[ops.Note] {
 	return s.filterByGroup(j.History(s.periodQuery(j)))
 }
 
-// filterByGroup yields the notes of the selected group.
 func (s noteSearch) filterByGroup(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 	return func(yield func(ops.Note) bool) {
 		inGroup := s.groupMatcher()
@@ -90,7 +90,7 @@ func (s noteSearch) filterByGroup(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 	}
 }
 
-// journalDownloads has the downloads from the journal, which are all ordered by time.
+// journalDownloads maps the name of each CSV file to the function that writes it, in time order.
 var journalDownloads = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
 	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
 		return sheet.WriteAll(sheet.Retries(to, zone), s.filterByGroup(j.Retries(s.query())))
@@ -119,6 +119,6 @@ func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string
 	case j == nil:
 		httpError(w, http.StatusNotFound, "This ladder has no journal.")
 	case journalDownloads[name](&attachment{ResponseWriter: deadlineWriter{w}, filename: name}, zone, j, s) != nil:
-		panic(http.ErrAbortHandler) // the browser must not take a part of the list for the whole
+		panic(http.ErrAbortHandler) // abort, so that the browser does not save a truncated file
 	}
 }

@@ -14,28 +14,31 @@ const (
 	maxOverviewFindings = 5
 )
 
-// overviewPage is the upper part of the overview, which is sent before any message is read.
+// An overviewPage is the upper part of the overview. It is sent to the browser before the failed
+// and parking queues are scanned.
 type overviewPage struct {
 	*dashboard
 	Tabs     []tab
 	Findings findingsPage
-	// Healthy is true if nothing is wrong.
-	Healthy bool
-	// NoManagementAPI is true without the management API, and Unreachable if that has failed.
+	Healthy  bool
+	// NoManagementAPI is true if the API is not configured or has failed. APIUnreachable is true
+	// only if it has failed.
 	NoManagementAPI, APIUnreachable bool
 }
 
-// A reasonsSection says why messages have failed or are parked.
+// A reasonsSection is the lower part of the overview. It shows why messages failed or were parked.
 type reasonsSection struct {
 	Reasons reasonTable
-	// Failed has the first queues whose messages are not all in Reasons, and MoreFailed counts the rest.
+	// Failed lists the first few failed queues that Reasons does not fully cover. MoreFailed counts
+	// the other such queues.
 	Failed     []groupedQueue
 	MoreFailed int
 	Parked     []groupedQueue
 	Unseen     []string
 }
 
-// showOverview shows what is wrong, the numbers, the queues and the reasons, after a repair for a POST.
+// showOverview shows the findings, totals, queues and failure reasons. On a POST, it first performs
+// the requested action, such as pausing a queue.
 func (h *handler) showOverview(r *request) (any, error) {
 	if r.isPost() {
 		r.writeResult(h.repair(r))
@@ -57,7 +60,8 @@ func (h *handler) showOverview(r *request) (any, error) {
 	return why, nil
 }
 
-// newReasonsSection groups the messages of some queues, and joins them with the journal.
+// newReasonsSection groups the messages of the queues, and adds the retries and failed attempts
+// that the journal has recorded.
 func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard, queues []queue) (page reasonsSection) {
 	for _, g := range h.groupQueues(r, queues, b.stats) {
 		if g.Queue.ParkingLadder != nil {

@@ -11,9 +11,10 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// This file tells the journal who has changed what.
+// This file records who has changed what in the journal, a RabbitMQ stream that serves as the audit
+// log.
 
-// The kinds of the actions on timers and schedules. Package ops has the others.
+// The kinds of actions on timers and schedules. Package ops defines those on messages and queues.
 const (
 	actionAddTimers      ops.ActionKind = "schedule timers"
 	actionCancelTimers   ops.ActionKind = "cancel timers"
@@ -25,8 +26,8 @@ const (
 	actionEndSchedule    ops.ActionKind = "end schedule"
 )
 
-// auditedOperator returns the operator for the change that a request makes. filter says in words what the
-// user has chosen.
+// auditedOperator returns an Operator that records its changes in the journal under the name of the
+// request's user. filter describes what the user has selected.
 func (h *handler) auditedOperator(r *request, filter string) *ops.Operator {
 	return h.Operator.With(h.newIntent(r, filter, r.describeClient()))
 }
@@ -39,7 +40,7 @@ func (h *handler) newIntent(r *request, filter, note string) ops.Intent {
 	return intent
 }
 
-const maxNoteRunes = 500 // characters
+const maxNoteRunes = 500
 
 func checkNote(note string) error {
 	if n := utf8.RuneCountInString(note); n > maxNoteRunes {
@@ -50,31 +51,32 @@ func checkNote(note string) error {
 
 func (r *request) describeClient() string { return "with ladderui from " + r.RemoteAddr }
 
-// writeJournalError says once that the journal lacks the change, if it does.
+// writeJournalError warns the user, at most once, if the change could not be recorded in the
+// journal.
 func (r *request) writeJournalError() {
 	if err := r.journalErr.Swap(nil); err != nil {
 		r.write("unnoted", *err)
 	}
 }
 
-// describeMessage names the message with a key. A form has only a hash of its ID, so describe reads the
-// queue up to the message, unless there is no journal.
+// describeMessage returns the journal's description of the message with key k, or "" if there is no
+// journal. The key contains only a hash, so the queue is scanned to find the message's ID.
 func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 	ctx, end := r.detachedContext()
 	defer end()
 	checkCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if exists, _ := h.Operator.HasJournal(checkCtx); !exists { // the action reports an error
+	if exists, _ := h.Operator.HasJournal(checkCtx); !exists { // the replay or drop that follows reports broker errors
 		return ""
 	}
 	m, err := h.findMessage(ctx, r, q, k)
-	if err != nil { // the action reports a queue that cannot be read
+	if err != nil { // the replay or drop that follows reports an unreadable queue
 		return describeIDs(nil)
 	}
 	return describeIDs([]string{m.Name()})
 }
 
-// describe describes a selection. why is the text of its group.
+// describe returns the selection in words. label is the label of the selected group.
 func (s selection) describe(q queue, why string) string {
 	words := []string{"all messages"}
 	add := func(given bool, label, text string) {
@@ -92,7 +94,7 @@ func (s selection) describe(q queue, why string) string {
 	return strings.Join(words, ", ")
 }
 
-// describeIDs describes messages by their IDs. It does not escape them, so that a search finds them.
+// describeIDs lists message IDs. They are not escaped, so that a search of the journal finds them.
 func describeIDs(ids []string) string {
 	if len(ids) == 0 {
 		return "selected messages that were not found"
@@ -100,7 +102,6 @@ func describeIDs(ids []string) string {
 	return pluralize(len(ids), "message") + ": " + strings.Join(ids, ", ")
 }
 
-// describeKeys describes timers or a schedule.
 func describeKeys(destination string, keys ...string) string {
 	if len(keys) == 0 {
 		return "destination " + destination

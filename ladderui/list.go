@@ -13,8 +13,9 @@ const (
 	previewBytes     = 4000
 	maxListGroups    = 100
 	previewLineBytes = 200
-	// Without a search, the list of a queue with over maxGroupedMessages is a sample. It ends at that
-	// number or at this size, once its page is full.
+	// Unless the user searches or asks for a full count, a queue with more than maxGroupedMessages
+	// is only sampled. The scan stops after maxGroupedMessages or maxSampleBytes, but not before it
+	// has found enough messages to fill the page.
 	maxSampleBytes = 256 << 20
 )
 
@@ -22,24 +23,24 @@ const (
 type listPage struct {
 	Queue     queue
 	Selection selection
-	// Loaded is true if the rest is valid.
+	// Loaded is true if the scan has succeeded and set the fields below.
 	Loaded bool
 	Scan   ops.Scan
-	// Unsearchable is the number of messages that are missing because their body could not be searched.
+	// Unsearchable counts the messages that are omitted because their body could not be searched.
 	Unsearchable int
 	groupSummary
 	Rows []messageRow
-	// From and To are the numbers of the first and the last shown message.
+	// From and To are the positions of the first and last row in the whole list, counted from 1.
 	From, To       int
 	Previous, Next template.URL
-	all, after     string // the parameters of the page
+	all, after     string // URL parameters: scan the whole queue; start after this message key
 }
 
-// A messageRow message has a preview in place of its body.
+// A messageRow is a message in the list. To save memory, it keeps only a preview of the body.
 type messageRow struct {
 	message
 	Preview string
-	// Unroutable is true if its destination or its queue does not exist.
+	// Unroutable is true if the destination or queue that a replay needs does not exist.
 	Unroutable bool
 }
 
@@ -48,7 +49,7 @@ func (s messageRow) PreviewLine() string {
 	return shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
 }
 
-// HistoryLink returns the address of the message's history, or "" if it cannot have one.
+// HistoryLink returns the URL of the message's history, or "" if it cannot have one.
 func (m message) HistoryLink() template.URL {
 	if m.MessageID == "" || m.Attempts == 0 {
 		return ""
@@ -56,7 +57,7 @@ func (m message) HistoryLink() template.URL {
 	return pageURL("history", "id", m.MessageID)
 }
 
-// Link returns the address of this page. more is as for [selection.Link].
+// Link returns the URL of this page. more has name-value pairs that add or replace parameters.
 func (p *listPage) Link(more ...string) template.URL {
 	return p.Selection.Link("messages", append([]string{"all", p.all, "after", p.after}, more...)...)
 }
@@ -64,12 +65,12 @@ func (p *listPage) Link(more ...string) template.URL {
 // Complete reports whether the page has counted all messages of the selection.
 func (p *listPage) Complete() bool { return p.Scan.Unread == 0 && !p.Scan.Shared }
 
-// Unroutable reports whether a shown message cannot be replayed as it is.
+// Unroutable reports whether any row is unroutable.
 func (p *listPage) Unroutable() bool {
 	return slices.ContainsFunc(p.Rows, func(s messageRow) bool { return s.Unroutable })
 }
 
-// showMessages shows messages, after replaying or dropping one for a POST.
+// showMessages lists messages. On a POST, it first replays or drops one message.
 func (h *handler) showMessages(r *request) (any, error) {
 	q, end, err := h.lockQueue(r)
 	if err != nil {
@@ -84,17 +85,17 @@ func (h *handler) showMessages(r *request) (any, error) {
 		r.writeResult(h.replayOrDropOne(r, q, page.Selection))
 	}
 	err = h.fillListPage(r, page)
-	h.glances.invalidate() // a glance during the scan has missed the messages
+	h.glances.invalidate() // counts taken during the scan miss the unacked messages
 	return page, err
 }
 
-// fillListPage fills a page. Of the messages that it does not show, it keeps only the keys.
+// fillListPage scans the queue. For messages on other pages of the list, it keeps only the keys.
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.after)
 	whole := page.all != "" || page.Selection.HasFilter()
 	all, progress, targets := groupSet{}, r.progressCounter("Read"), h.loadReplayTargets(r, page.Queue)
 	var keys []messageKey
-	var first []messageRow // of the list, in case nothing follows the key
+	var first []messageRow // the first page, which is shown if the requested page is empty
 	read, size := 0, 0
 	page.Scan, err = page.Queue.scan(r.Context(), h.Operator, page.Selection, func(m message, selected bool) bool {
 		read, size = read+1, size+m.Size
@@ -119,13 +120,13 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 		page.Rows, page.after = first, ""
 	}
 	page.Loaded, page.groupSummary = true, all.summarize(maxListGroups, len(keys), page.Scan, page.Queue, page.Selection)
-	if page.Scan.Unread == 0 { // the next page would be from another sample
+	if page.Scan.Unread == 0 { // a sample has no page links, because each load would sample other messages
 		page.paginate(keys)
 	}
 	return nil
 }
 
-// insertIfOldest adds a message to a page if it is among the oldest.
+// insertIfOldest inserts m into the sorted rows, and keeps only the oldest messagesPerPage of them.
 func insertIfOldest(page []messageRow, m message, unroutable bool) []messageRow {
 	at, _ := slices.BinarySearchFunc(page, m.Key, func(s messageRow, k messageKey) int { return s.Key.compare(k) })
 	if at == messagesPerPage {
@@ -137,7 +138,7 @@ func insertIfOldest(page []messageRow, m message, unroutable bool) []messageRow 
 	return page[:min(len(page), messagesPerPage)]
 }
 
-// paginate finds the place of the page among the keys of all selected messages.
+// paginate sets From, To, Previous and Next, given the keys of all selected messages.
 func (p *listPage) paginate(keys []messageKey) {
 	if len(keys) == 0 {
 		return

@@ -10,21 +10,21 @@ import (
 // keysPerPage is the size of a page of timers or schedules.
 const keysPerPage = 100
 
-// A listing is a page of timers or schedules.
+// A listing holds the filter and the pagination of a list of timers or schedules.
 type listing struct {
 	Destinations               []string
 	Destination, Search        string // Destination is "" for all
 	Unsendable, Stopped        bool
-	Since, Until, Zone         string // as typed; only timers have a period
+	Since, Until, Zone         string // the user's input; used only for timers
 	MayChange                  bool
 	Next                       template.URL
 	pageName                   string
-	afterDestination, afterKey string // the destination and the key that the previous page ended with
-	afterDue, afterID          string // for timers, also its due time and its message's id
+	afterDestination, afterKey string // the last entry of the previous page
+	afterDue, afterID          string // that entry's due time and message ID; used only for timers
 }
 
 func newListing(r *request, page string) listing {
-	query := r.URL.Query() // a form has the destination of one entry
+	query := r.URL.Query() // not r.Form: a POST body has its own "destination", that of the entry to change
 	return listing{
 		Unsendable: page == "timers" && isOn(query.Get("unsendable")), Stopped: page == "schedules" && isOn(query.Get("stopped")),
 		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), MayChange: r.mayChange,
@@ -33,12 +33,12 @@ func newListing(r *request, page string) listing {
 	}
 }
 
-// Link returns the address of this page, with some parameters changed.
+// Link returns the URL of this page, with some parameters changed.
 func (l *listing) Link(changes ...string) template.URL {
 	return l.First(append([]string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}, changes...)...)
 }
 
-// First is Link for the first page of the list.
+// First is like Link, but returns the URL of the list's first page.
 func (l *listing) First(changes ...string) template.URL {
 	pairs := []string{"destination", l.Destination, "search", l.Search, "since", l.Since, "until", l.Until, "zone", l.Zone}
 	if l.Unsendable {
@@ -53,7 +53,8 @@ func (l *listing) First(changes ...string) template.URL {
 // HasPrevious reports whether this page is not the first.
 func (l *listing) HasPrevious() bool { return l.afterDestination != "" }
 
-// selectedDestinations returns the destination that the user has selected, or else all.
+// selectedDestinations returns the destination that the user has selected, or else all
+// destinations.
 func (l *listing) selectedDestinations() []string {
 	if l.Destination != "" {
 		return []string{l.Destination}
@@ -85,11 +86,11 @@ func (l *listing) fill(add func(destination string, options timer.ListOptions) (
 	return nil
 }
 
-// A keyResult result is a text about a timer or a schedule. The key is apart, so that backticks and
-// times in it stay as they are.
+// A keyResult tells the user the result of changing a timer or schedule. The template formats
+// backticks and times in Text. Key is a separate field so that it is shown verbatim.
 type keyResult struct{ Key, Text string }
 
-// writeKeyResult is report for the change of one timer or schedule.
+// writeKeyResult shows the result of changing one timer or schedule.
 func (r *request) writeKeyResult(key, done string, err error) {
 	if err != nil {
 		r.write("error", err)

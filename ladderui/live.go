@@ -14,23 +14,25 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// liveUpdate has the parts of a page that page.js refreshes.
+// A liveUpdate holds the parts of a page that page.js polls for.
 type liveUpdate struct {
 	Environment environment
 	Notice      changeNotice
 	Links       []navLink
 	Waiting     waitingSummary
-	Dashboard   *dashboard // if the page has one
+	Dashboard   *dashboard // nil for pages without a dashboard
 }
 
-// changeNotice says what has happened since the page was loaded. Text has no numbers, because a screen
-// reader reads each change aloud. Refresh is the address that compares with this moment.
+// A changeNotice tells the user what has happened since the page was loaded. Text contains no
+// numbers, because a screen reader would announce every change of them. Refresh is the URL to poll,
+// which carries the current counts as the baseline for later notices.
 type changeNotice struct {
 	Text    string
 	Refresh template.URL
 }
 
-// newChangeNotice compares a report with the numbers in an address. Both can be nil.
+// newChangeNotice compares the counts in report with the baseline counts in the URL parameters
+// before. Either argument can be nil.
 func newChangeNotice(report *ops.Report, before url.Values) changeNotice {
 	var pairs, texts []string
 	for _, t := range watchedCounts(report) {
@@ -42,7 +44,7 @@ func newChangeNotice(report *ops.Report, before url.Values) changeNotice {
 	return changeNotice{strings.Join(texts, " "), pageURL("waiting", pairs...)}
 }
 
-// A watchedCount is a number whose growth is news.
+// A watchedCount is a number with the notice to show when the number grows.
 type watchedCount struct {
 	name, notice string
 	n            int64
@@ -71,8 +73,8 @@ func watchedCounts(report *ops.Report) []watchedCount {
 	}
 }
 
-// serveLiveUpdate writes the parts of the page that page.js refreshes. A page with a board sends its
-// period.
+// serveLiveUpdate answers a poll from page.js. Only pages with a dashboard send the parameter
+// "period".
 func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, err := h.queueCounts(r.Context())
@@ -97,7 +99,8 @@ type glances struct {
 // invalidate makes the next glance a new one.
 func (g *glances) invalidate() { g.changed.Store(true) }
 
-// queueCounts returns the depths of the queues, at most a second old.
+// queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
+// many open pages cost the broker no more than one.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 	end, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
 	if errors.Is(err, errBusy) {
@@ -118,7 +121,8 @@ func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 	return g.last, nil
 }
 
-// queueCountsForPage is glance for a page, whose frame then shows the same numbers.
+// queueCountsForPage calls queueCounts, and saves the report in r so that the page header shows the
+// same numbers as the content.
 func (h *handler) queueCountsForPage(r *request) (report *ops.Report, err error) {
 	r.runWithProgress("Asking the broker.", func() { report, err = h.queueCounts(r.Context()) })
 	r.brokerReport = report

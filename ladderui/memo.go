@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// A cache keeps the result of a question whose answer can take long, such as the number of a million
-// timers. Its zero value is empty.
+// A cache holds one value that can be slow to load, such as the count of a million timers. The zero
+// value is an empty cache.
 //
-// A result is reused for a second. If it was slow to make, later requests also get it at once, while a
-// new one is made in the background.
+// Every result is reused for a second.
 type cache[T any] struct {
 	mu            sync.Mutex
 	last, loading *cacheEntry[T]
@@ -28,8 +27,9 @@ const (
 	maxCacheAge       = 5 * time.Minute
 )
 
-// get returns a result of ask that is younger than oldest. If ctx ends first, ask goes on for the next
-// request.
+// get returns a result of load that is younger than maxAge. If the last load was slow, get returns
+// the cached result at once and refreshes it in the background. If ctx ends while get waits, the
+// load continues, so that a later request can use its result.
 func (m *cache[T]) get(ctx context.Context, in *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) (value T, err error) {
 	a := m.pickEntry(ctx, in, maxAge, load)
 	select {
@@ -44,13 +44,15 @@ func (m *cache[T]) get(ctx context.Context, in *backgroundTasks, maxAge time.Dur
 	}
 }
 
+// pickEntry returns the cached entry or the one that is loading. It starts a load if one is needed.
 func (m *cache[T]) pickEntry(ctx context.Context, in *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) *cacheEntry[T] {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var took, age time.Duration
 	if m.last != nil {
 		took, age = m.last.finishedAt.Sub(m.last.startedAt), time.Since(m.last.finishedAt)
-		// An open page keeps the question running for a fifth of the time at most.
+		// Reuse a value for four times as long as it took to load, so that a polling page keeps
+		// load running for at most a fifth of the time.
 		if age < time.Second || m.last.err == nil && age < min(4*took, maxAge) {
 			return m.last
 		}
@@ -77,7 +79,7 @@ func (m *cache[T]) fill(ctx context.Context, a *cacheEntry[T], load func(context
 	}
 }
 
-// invalidate makes the next request wait for a new result.
+// invalidate discards the cached result, and also the result of a load that is still running.
 func (m *cache[T]) invalidate() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

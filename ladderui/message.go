@@ -22,27 +22,28 @@ import (
 // A message is a failed or parked message.
 type message struct {
 	Key messageKey
-	// Label is the text that the messages of a group share: the reason of their failure, or their
-	// destination.
+	// Label is the text by which messages are grouped. It is Reason without its variable parts for
+	// a failed message, and the destination for a parked message.
 	Label, Reason          string
 	MessageID, Destination string
 	Attempts               int
 	First, Last            time.Time
 	Size                   int
 	ContentType, Encoding  string
-	Origin                 sheet.Origin // of a failed message
+	Origin                 sheet.Origin // set only for failed messages
 
-	hosts, words []string // the parts of Reason that Why lacks
+	hosts, words []string // the variable parts of Reason, which Label omits
 
 	headers      amqp.Table
-	body         []byte // as in the message; see decoded
-	unsearchable bool   // a search could not decide about it
+	body         []byte // possibly compressed; see decodeBody
+	unsearchable bool   // the search failed on this message, for example on an undecodable body
 }
 
-// A messageKey identifies a message within its queue, and orders it by time. Identical messages share one.
-// A place in the queue would not do: RabbitMQ can change the order of messages that were read.
+// A messageKey identifies a message within its queue, and sorts messages by time. Identical
+// messages share a key. A position cannot serve as the key, because RabbitMQ can reorder requeued
+// messages.
 type messageKey struct {
-	unixMilli int64 // ms since 1970
+	unixMilli int64 // when the message last failed, or when a parked message was due
 	hash      uint64
 }
 
@@ -76,7 +77,8 @@ func newParkedMessage(p ops.Parked) message {
 	}.withKey(p.Message.CorrelationId)
 }
 
-// withKey adds the key. That covers all that a search can tell apart.
+// withKey returns m with Size and Key set. The hash covers every searchable field, so a search
+// matches either all messages with a key or none.
 func (m message) withKey(correlationID string) message {
 	m.Size, m.Key = len(m.body), messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, m.Encoding, fmt.Sprint(m.headers))}
 	return m
@@ -91,10 +93,10 @@ func hash(body []byte, parts ...string) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// Name returns what the page calls the message.
+// Name returns the message's ID for display, or a placeholder.
 func (m message) Name() string { return cmp.Or(shorten(m.MessageID, 255), "message without ID") }
 
-// decodeBody returns the body without its compression, or as it is with an error.
+// decodeBody decompresses the body. On failure it returns the raw body and an error.
 func (m message) decodeBody() ([]byte, error) { return content.Decode(m.Encoding, m.body) }
 
 // preview returns the body's first bytes, with JSON indented.
@@ -113,7 +115,7 @@ func (m message) preview(limit int) string {
 	return shorten(string(text[:min(len(text), limit+1)]), limit)
 }
 
-// shorten returns the first bytes of a text, as valid UTF-8.
+// shorten truncates text to limit bytes plus an ellipsis, and makes it valid UTF-8.
 func shorten(text string, limit int) string {
 	if len(text) > limit {
 		return strings.ToValidUTF8(text[:limit], "") + "…"
@@ -121,8 +123,8 @@ func shorten(text string, limit int) string {
 	return strings.ToValidUTF8(text, "\uFFFD")
 }
 
-// nestingDepth returns how deeply brackets are nested. Indentation makes the text grow with the square of
-// it.
+// nestingDepth returns how deeply brackets are nested. Deeply nested JSON is not indented, because
+// the output would grow with the square of the depth.
 func nestingDepth(text []byte) (deepest int) {
 	depth := 0
 	for _, c := range text {

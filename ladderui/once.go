@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// maxRememberedForms is the number of forms whose results the page keeps.
 const maxRememberedForms = 1000
 
-// formDeduplicator has the results of the latest forms that must not take effect twice. Each of them has a
-// random field "once".
+// A formDeduplicator remembers the results of recent form submissions, so that a form that is
+// submitted twice takes effect only once. A hidden random field named "once" makes each rendered
+// form unique.
 type formDeduplicator struct {
 	mu      sync.Mutex
 	results map[formID]formResult
@@ -27,20 +27,20 @@ type (
 	formResult func() (template.URL, error)
 )
 
-// once calls change, which returns the address of the page with its result. If the same form comes
-// again, as after a double click, once waits for the first result instead.
+// once calls change, which returns the URL of its result page. If the same form is submitted again,
+// as after a double click, once waits for the first call and returns its result.
 func (f *formDeduplicator) once(r *request, change func(context.Context) (template.URL, error)) (template.URL, error) {
 	if r.PostForm.Get("once") == "" {
 		return "", errors.New("nothing was done: the form is incomplete")
 	}
 	result, again := f.loadOrStore(sha256.Sum256([]byte(r.Form.Encode())), sync.OnceValues(func() (template.URL, error) {
-		ctx, cancel := r.detachedContext() // the second click ends the first request
+		ctx, cancel := r.detachedContext() // on a second click, the browser cancels the first request
 		defer cancel()
 		to, err := change(ctx)
 		if r.journalErr.Load() != nil {
 			to += "&unnoted=1"
 		}
-		return to + template.URL("&at="+strconv.FormatInt(time.Now().Unix(), 10)), err //nolint:gosec // G203: a number
+		return to + template.URL("&at="+strconv.FormatInt(time.Now().Unix(), 10)), err //nolint:gosec // G203: a number needs no escaping
 	}))
 	to, err := result()
 	switch {
@@ -52,7 +52,7 @@ func (f *formDeduplicator) once(r *request, change func(context.Context) (templa
 	return to, nil
 }
 
-// loadOrStore returns the result that a form already has, or else stores the fresh one.
+// loadOrStore returns the form's existing result and true, or else stores and returns fresh.
 func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result formResult, again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -70,13 +70,14 @@ func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result form
 	return fresh, false
 }
 
-// A receipt is what once adds to an address. The time shows that a reload has done nothing new.
+// A receipt holds the parameters that formDeduplicator.once adds to the URL of a result page. The
+// page shows the time of the change, so that users can see that a reload has not repeated it.
 type receipt struct {
 	At                       time.Time
 	Duplicate, JournalFailed bool
 }
 
-// parseReceipt returns nil if the address has no receipt.
+// parseReceipt returns nil if the URL has no receipt.
 func parseReceipt(query url.Values) *receipt {
 	at, err := strconv.ParseInt(query.Get("at"), 10, 64)
 	if err != nil {

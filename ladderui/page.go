@@ -41,14 +41,15 @@ type Config struct {
 	// of messages.
 	Authorize func(*http.Request) bool
 
-	// MayChange reports whether the user of a request may also change things. The others get a
-	// read-only page. It is called for every request that Authorize has allowed. Defaults to nil:
-	// all may.
+	// MayChange reports whether the user of a request may also change things. Other users get a
+	// read-only page. It is called for every request that Authorize has allowed. Defaults to nil,
+	// which lets every user make changes.
 	MayChange func(*http.Request) bool
 
-	// User returns the name of the user of a request. It is called for each change. The name goes into
-	// the ladder's journal, if the broker has one, and into the log lines of deletions and corrections.
-	// Defaults to the name that the Operator has from [ops.Operator.With], as does an empty result.
+	// User returns the name of the user of a request. It is called for each change. The name goes
+	// into the ladder's journal, if the broker has one, and into the log lines of deletions and
+	// corrections. If User is nil or returns "", the page uses the name that the Operator got from
+	// [ops.Operator.With].
 	User func(*http.Request) string
 
 	// ReadOnly disables all changes, whatever MayChange reports. Defaults to false.
@@ -65,7 +66,8 @@ type Config struct {
 // New returns the handler of the page. Mount it under any path that ends with a slash, with or
 // without [http.StripPrefix]. An error wraps [ladder.ErrInvalidConfig].
 //
-// The page can go on counting notes and timers for up to a minute after a request has ended.
+// The handler may keep reading the journal and counting timers in the background for up to a minute
+// after a request has ended.
 func New(config Config) (http.Handler, error) {
 	h, err := newHandler(config)
 	if err != nil {
@@ -89,16 +91,16 @@ func newHandler(config Config) (*handler, error) {
 type handler struct {
 	Config
 	crossOrigin http.CrossOriginProtection
-	queueLocks  keyedLock // to read a queue
-	taskLocks   keyedLock // to glance, and to read the levels
+	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
+	taskLocks   keyedLock // "glance" for fetching queue counts, "levels" for reading the delay queues
 	glances     glances
 	forms       formDeduplicator
 
-	// What follows only saves time: no request depends on an earlier one.
+	// The fields below are only for caching. No request depends on an earlier one.
 	background       backgroundTasks
 	journal          *ops.JournalReader
 	hasJournal       atomic.Bool
-	journalMissingAt atomic.Pointer[time.Time] // when the broker last said so
+	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
 	journalCache     cache[*journalSummary]
 	timerCache       cache[timerSummary]
 	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
@@ -123,7 +125,6 @@ type asset struct{ contentType, text string }
 
 var assets = map[string]asset{"page.css": {"text/css", concatFiles("*.css")}, "page.js": {"text/javascript", concatFiles("page.js")}}
 
-// concatFiles returns the embedded files that match a pattern as one.
 func concatFiles(pattern string) string {
 	var all strings.Builder
 	names, _ := fs.Glob(files, pattern)
@@ -136,13 +137,13 @@ func concatFiles(pattern string) string {
 
 var templates = template.Must(template.New("").Funcs(templateFuncs).ParseFS(files, "*.html"))
 
-// pages has the pages by the last part of the path.
+// pages maps the last segment of a URL path to its page.
 var pages = map[string]struct {
 	title string
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
-	// redirect handles a POST that a reload must not repeat, and returns the address of its result.
-	// Without an address, show follows.
+	// redirect, if set, handles a POST that a reload must not repeat. It returns the URL to
+	// redirect to. If it returns "", show renders the page as usual.
 	redirect    func(*handler, *request) (template.URL, error)
 	needsTimers bool
 }{
@@ -163,7 +164,6 @@ var pages = map[string]struct {
 	"explain":   {title: "Explain a delay", show: (*handler).showExplain},
 }
 
-// hasPage reports whether the handler serves a page.
 func (h *handler) hasPage(name string) bool {
 	page, known := pages[name]
 	return known && (!page.needsTimers || h.Timers != nil)
@@ -183,7 +183,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mayChange := !h.ReadOnly && (h.MayChange == nil || h.MayChange(r))
-	h.route(w, &request{Request: r, mayChange: mayChange}) //nolint:contextcheck // the request has it
+	h.route(w, &request{Request: r, mayChange: mayChange}) //nolint:contextcheck // r carries the context
 }
 
 func (h *handler) route(w http.ResponseWriter, r *request) {
@@ -197,7 +197,7 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		httpError(w, http.StatusForbidden, "This page is read-only for you.")
 	case !r.isPost() && r.Method != http.MethodGet && r.Method != http.MethodHead:
 		httpError(w, http.StatusMethodNotAllowed, "This page accepts only GET and POST.")
-	case r.ParseForm() != nil: // a part of a search could match more than the whole
+	case r.ParseForm() != nil: // a partly parsed filter could select more messages than the user meant
 		httpError(w, http.StatusBadRequest, "Nothing was done: the address or the form is malformed, or the form has over 10 MB.")
 	case assets[name].text != "":
 		w.Header().Set("Content-Type", assets[name].contentType)
@@ -220,8 +220,8 @@ func httpError(w http.ResponseWriter, status int, why string) {
 	_, _ = io.WriteString(w, "<!doctype html><title>ladder</title><p>"+html.EscapeString(why))
 }
 
-// servePage writes each part of a page as soon as it is known. The frame comes with the first one, so
-// that its numbers show the result of a change.
+// servePage streams a page, flushing each part as soon as it is ready. The header is not rendered
+// until the first part is written, so that its counts include the change that a POST has made.
 func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	out := deadlineWriter{w}
 	var failure error
@@ -231,7 +231,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 			h.timerCache.invalidate()
 			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
 			w.WriteHeader(http.StatusSeeOther)
-			_, _ = out.Write(nil) // renews the deadline
+			_, _ = out.Write(nil) // extends the write deadline
 			return
 		}
 	}
@@ -251,7 +251,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if failure != nil {
 		write("error", failure)
 	}
-	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // a POST's frame must follow its change
+	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // on a POST, this write would render the header before the change
 		write("error", err)
 	}
 	if pages[name].needsTimers && !r.isPost() {
@@ -270,14 +270,16 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if content != nil {
 		write("page-"+name, content)
 	}
-	write("bottom", newChangeNotice(r.brokerReport, nil)) // a slow page had no report yet for its frame
+	// The change notice comes last, because a slow page has no report yet when it writes its
+	// header.
+	write("bottom", newChangeNotice(r.brokerReport, nil))
 }
 
-// invalidateCaches drops what a change on a page can have outdated.
+// invalidateCaches discards the cached data that a POST to the named page may have made stale.
 func (h *handler) invalidateCaches(r *request, name string) {
 	h.glances.invalidate()
 	h.groupCache.invalidate(r.FormValue("queue"))
-	if r.brokerReport == nil { // or the page has just inspected the ladder
+	if r.brokerReport == nil { // a request with a report has just inspected the ladder, so the count is current
 		h.lastFindingCount.Store(nil)
 	}
 	if pages[name].needsTimers {
@@ -293,8 +295,9 @@ func render(name string, data any) []byte {
 	return b.Bytes()
 }
 
-// A deadlineWriter writer gives each write a minute. The server's timeout may be too short for a long
-// queue, and without any a stalled browser would keep messages from other readers.
+// A deadlineWriter sets a one-minute deadline before each write. The server's WriteTimeout may be
+// too short for scanning a long queue. But without any deadline, a stalled browser would block the
+// scan, whose unacked messages no other reader can see.
 type deadlineWriter struct{ http.ResponseWriter }
 
 func (p deadlineWriter) Write(b []byte) (int, error) {

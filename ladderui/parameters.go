@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// isOn reads a parameter that turns something on. Any text does that, unless it says no.
+// isOn parses a boolean URL parameter. Unknown values count as true.
 func isOn(value string) bool {
 	return !slices.Contains([]string{"", "0", "false", "no", "off"}, strings.ToLower(strings.TrimSpace(value)))
 }
 
-// checkParameters returns an error for the first parameter of an address that a page would replace by a
-// default, or read only in part. The page shows the error above its content.
+// checkParameters returns an error for the first URL parameter that the page would silently ignore
+// because it is invalid or repeated. The page shows the error above its content.
 func checkParameters(query url.Values, page string) error {
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		values := query[name]

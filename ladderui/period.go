@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A period is the past that the charts of a page show.
+// A period is the time range of a page's charts, such as the last hour.
 type period struct {
 	Name, Title       string
 	Length, barLength time.Duration
@@ -29,7 +29,7 @@ func requestedPeriod(r *request) period {
 	return periods[1]
 }
 
-// ForBacklogs returns the period of the queues' lengths, which the broker keeps for an hour.
+// ForBacklogs caps the period at an hour, because the broker keeps queue lengths only that long.
 func (p period) ForBacklogs() period {
 	if p.Length > time.Hour {
 		return periods[1]
@@ -37,12 +37,13 @@ func (p period) ForBacklogs() period {
 	return p
 }
 
-// edges returns the edges of the bars. The last bar covers now.
+// edges returns the start of each bar of a chart, and the end of the last bar, which contains now.
 func (p period) edges(now time.Time) []time.Time {
 	return evenEdges(now.Truncate(p.barLength).Add(p.barLength-p.Length), p.barLength, int(p.Length/p.barLength))
 }
 
-// failureChart counts failed attempts. Their own periods must fit into the bars.
+// failureChart charts the failed attempts for which keep returns true. The time bucket of each
+// element of failures must lie within one bar.
 func (p period) failureChart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
 	c := newChart("Failed attempts", p.edges(now), series{"retried", "warn"}, series{"given up", "bad"})
 	for _, f := range failures {

@@ -24,14 +24,14 @@ const sampleSize = 5
 type prefixPage struct {
 	Destinations                []string
 	Destination, Prefix, Action string
-	ByInput                     string // By, as it was typed
+	ByInput                     string // By, as the user typed it
 	By                          time.Duration
 	MayChange                   bool
 
 	NeedsConfirmation bool
 	Count             int
 	Sample            []timer.Entry
-	Sentinel          timer.Entry // a waiting timer, whose time shows a move
+	Sentinel          timer.Entry // one of the timers; if its due time changes, the timers were already moved
 
 	Receipt *receipt
 	Changes timer.Changes
@@ -45,7 +45,7 @@ func newPrefixPage(r *request) *prefixPage {
 	}
 }
 
-// Link returns the address of this page, with some parameters changed.
+// Link returns the URL of this page, with some parameters changed.
 func (p *prefixPage) Link(changes ...string) template.URL {
 	return pageURL("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.ByInput}, changes...)...)
 }
@@ -58,7 +58,7 @@ func (p *prefixPage) Shift() string {
 	return commandline.InWords(p.By) + " later"
 }
 
-// validate validates the request, and sets By.
+// validate checks the user's input, and sets By.
 func (p *prefixPage) validate() (err error) {
 	switch {
 	case p.Destination == "" || p.Prefix == "":
@@ -74,7 +74,8 @@ func (p *prefixPage) validate() (err error) {
 	return nil
 }
 
-// showPrefix shows the form, a confirmation or a result. After a POST that has failed, it asks again.
+// showPrefix shows the form, the confirmation or the result. After a failed POST, it asks for
+// confirmation again.
 func (h *handler) showPrefix(r *request) (_ any, err error) {
 	page, query := newPrefixPage(r), r.URL.Query()
 	if !page.MayChange {
@@ -84,7 +85,7 @@ func (h *handler) showPrefix(r *request) (_ any, err error) {
 		err = page.validate()
 	}
 	switch done := parseReceipt(query); {
-	case err != nil && r.isPost(): // changeByPrefix has reported it
+	case err != nil && r.isPost(): // changeByPrefix has already reported this error
 	case err != nil:
 		r.write("error", err)
 	case page.Action == "":
@@ -111,7 +112,7 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 	if page.Count, err = h.Timers.Count(ctx, h.Database, page.Destination, page.Prefix); err != nil {
 		return err
 	}
-	for _, e := range entries { // the one that is due last is the least likely to be sent meanwhile
+	for _, e := range entries { // choose the timer due last, which is least likely to be sent before the POST
 		if isMovable(e) && e.Due.After(page.Sentinel.Due) {
 			page.Sentinel = e
 		}
@@ -120,7 +121,7 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 	return nil
 }
 
-// changeByPrefix cancels or moves the timers of a confirmation.
+// changeByPrefix cancels or moves the timers after the user has confirmed.
 func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 	page := newPrefixPage(r)
 	if err := page.validate(); err != nil {
@@ -155,8 +156,9 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 	})
 }
 
-// checkUnchanged returns an error if there are more timers than the confirmation has counted, or if
-// they have moved since. Unlike forms.once, it also notices a move by another replica or operator.
+// checkUnchanged returns an error if there are more timers than the user has confirmed, or if they
+// have been moved since. h.forms.once only catches a form that reaches this process twice. This
+// check also catches a move by another replica or user.
 func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url.Values) error {
 	counted, err := strconv.Atoi(form.Get("count"))
 	if err != nil {

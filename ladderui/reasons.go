@@ -11,22 +11,23 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// reasonTable is the table that says why messages fail. It joins the journal and the failed queues.
+// A reasonTable shows why messages fail. It combines the retries that the journal has recorded with
+// the messages in the failed queues.
 type reasonTable struct {
 	Rows            []*reasonRow
 	More            int
 	Period          period
 	HasJournal      bool
-	HasFailedColumn bool // it has the column of failed messages
+	HasFailedColumn bool
 }
 
-// A reasonRow is a group of one consumer's queue.
+// A reasonRow describes a group: the messages of one queue that failed for the same reason.
 type reasonRow struct {
 	ID, Label, Queue string
 	Retrying, Failed int
 	// Ungrouped is true if the failed queue has messages that were not grouped.
 	Ungrouped bool
-	Trend     sparkline // failed attempts
+	Trend     sparkline // failed attempts over time
 	Since     time.Time
 	Values    []valueCount
 
@@ -36,7 +37,7 @@ type reasonRow struct {
 	hosts, words valueCounter
 }
 
-// RetryingLink and FailedLink return the addresses of the group's messages.
+// RetryingLink and FailedLink return the URLs of the group's messages.
 func (r *reasonRow) RetryingLink() template.URL {
 	return pageURL("retrying", "queue", r.Queue, "group", r.ID)
 }
@@ -45,7 +46,8 @@ func (r *reasonRow) FailedLink() template.URL {
 	return pageURL("messages", "queue", cmp.Or(r.failedQueue, ladder.FailedQueue(r.Queue)), "group", r.ID)
 }
 
-// Link returns the address that says most about the group.
+// Link returns the URL of the group's failed messages if there are any, else of its retries, else
+// of its history.
 func (r *reasonRow) Link(p period) template.URL {
 	switch {
 	case r.Failed > 0:
@@ -56,7 +58,7 @@ func (r *reasonRow) Link(p period) template.URL {
 	return pageURL("history", "queue", r.Queue, "group", r.ID, "period", p.Name)
 }
 
-// A reasonSet has reasons by queue and ID.
+// A reasonSet collects the table's rows, keyed by queue name and group ID.
 type reasonSet map[[2]string]*reasonRow
 
 func (all reasonSet) getOrAdd(queue, id, why string) *reasonRow {
@@ -74,7 +76,6 @@ func (all reasonSet) getOrAddByKey(key reasonKey) *reasonRow {
 	return r
 }
 
-// addRetries adds the waiting retries.
 func (all reasonSet) addRetries(d *journalSummary) {
 	for key, g := range d.retriesByReason {
 		r := all.getOrAddByKey(key)
@@ -99,7 +100,8 @@ func (all reasonSet) addAttempts(d *journalSummary, p period) {
 	}
 }
 
-// addFailed adds the groups of failed queues, under the names of their consumers' queues.
+// addFailed adds the groups of failed queues. Each group is listed under the queue in which its
+// messages failed.
 func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 	owners, ungrouped := map[string]string{}, map[string]bool{}
 	for _, q := range report.Queues {
@@ -112,7 +114,7 @@ func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 			r := all.getOrAdd(owner, g.ID, g.Label)
 			r.Failed, r.Since, r.failedQueue = g.Messages, g.First, q.Queue.Name
 			if r.Retrying > maxGroupedMessages {
-				r.words = nil // the retries' words were not counted
+				r.words = nil // the words of so many retries are not counted, so totals would be wrong
 			} else {
 				r.words.merge(g.words)
 			}
@@ -148,7 +150,8 @@ func (r *reasonRow) sortWeight() int {
 	return r.Retrying + r.Failed
 }
 
-// addHistory adds the trend, and says since when the group and its hosts have been failing.
+// addHistory sets the row's Trend, and the times since which the group and each of its hosts have
+// been failing.
 func (r *reasonRow) addHistory(d *journalSummary, p period, known causeCache) {
 	c := p.failureChart(d.At, d.failures(p), func(f ops.Failures) bool { return f.Queue == r.key.queue && known.parse(f.Cause).label == r.key.label })
 	for _, b := range c.Bars {

@@ -11,7 +11,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// repair realigns the ladder, or pauses or resumes a queue.
+// repair handles the overview's buttons. It pauses or resumes a queue, or realigns the ladder,
+// which puts waiting messages back on schedule, for example after a broker restart.
 func (h *handler) repair(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
@@ -35,14 +36,16 @@ func (h *handler) repair(r *request) (done string, err error) {
 	return done, nil
 }
 
-// pause pauses a queue for the time in a form, or else without an end.
+// pause pauses a queue for the duration in the form, or indefinitely if there is none.
 func (h *handler) pause(ctx context.Context, r *request, queue string) (done string, err error) {
 	const then = " Its consumers stop taking messages within 20 seconds."
 	typed, note := strings.TrimSpace(r.PostForm.Get("for")), strings.TrimSpace(r.PostForm.Get("note"))
 	if err := checkNote(note); err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note)) // the queue's page shows this note, so it lacks the origin
+	// Other actions record the client's address in the note. A pause records it as the filter,
+	// because the queue's page displays the note.
+	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note))
 	if typed == "" || typed == "ever" {
 		return queue + " is paused." + then, operator.Pause(ctx, queue)
 	}
@@ -66,7 +69,8 @@ func (h *handler) realign(r *request) (done string, err error) {
 	return describeResult(result, "back on time", err)
 }
 
-// describeResult says what an operation has done, and returns its first errors.
+// describeResult returns a sentence such as "3 messages replayed.", and joins err with the first
+// ten errors of the result.
 func describeResult(result ops.Result, done string, err error) (string, error) {
 	if result.Shared {
 		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))

@@ -10,15 +10,16 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A list of retries or notes ends after some pages. Its download has all.
+// These constants limit the lists of retries and journal notes. The CSV downloads are not limited.
 const notesPerPage, maxNotePages = 50, 200
 
-// A noteSearch is the notes that an address names.
+// A noteSearch holds the URL parameters that select journal notes. A note records one event, such
+// as a failed attempt to handle a message.
 type noteSearch struct {
 	Page                   string
 	Queue, Group, Text, ID string
 	Period                 period
-	PageIndex              int // of the page, from 0
+	PageIndex              int // counted from 0
 }
 
 func parseNoteSearch(r *request, page string) (s noteSearch, err error) {
@@ -46,7 +47,8 @@ func (s noteSearch) query() ops.Query {
 	return q
 }
 
-// groupMatcher returns a function that reports whether a cause belongs to the selected group.
+// groupMatcher returns a function that reports whether a note's error text belongs to the group of
+// failures that s.Group selects. The function caches its answers.
 func (s noteSearch) groupMatcher() func(cause string) bool {
 	answers := map[string]bool{}
 	return func(cause string) bool {
@@ -68,26 +70,28 @@ func (s noteSearch) urlParams() []string {
 	return []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "id", s.ID}
 }
 
-// Link returns the address of a page with this search. more is as for [selection.Link].
+// Link returns the URL of a page with this search. more has name-value pairs that add or replace
+// parameters.
 func (s noteSearch) Link(page string, more ...string) template.URL {
 	return pageURL(page, append(append(s.urlParams(), "period", s.Period.Name), more...)...)
 }
 
-// HasFilter reports whether the search leaves notes out.
+// HasFilter reports whether any search field is set.
 func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
 
-// A noteList is a page of notes.
+// A noteList is one page of a list of journal notes.
 type noteList struct {
 	Search noteSearch
 	Notes  []ops.Note
 	Total  int
 }
 
-// From and To return the numbers of the first and the last note on the page.
+// From and To return the positions of the page's first and last note in the list, counted from 1.
 func (l noteList) From() int { return l.Search.PageIndex*notesPerPage + 1 }
 func (l noteList) To() int   { return l.From() + len(l.Notes) - 1 }
 
-// PageLink returns the address of a page that is some pages away, or "" if there is none.
+// PageLink returns the URL of the next page for 1 and of the previous page for -1, or "" if that
+// page does not exist.
 func (l noteList) PageLink(by int) template.URL {
 	if n := l.Search.PageIndex + by; n >= 0 && n < maxNotePages && n*notesPerPage < l.Total {
 		return l.Search.Link(l.Search.Page, "page", strconv.Itoa(n))
@@ -102,7 +106,8 @@ type retryingPage struct {
 	HoldBacks []ops.Hold
 }
 
-// openJournal returns the journal. If the ladder has none, it says how to turn it on, and returns nil.
+// openJournal reads the journal. If the ladder has none, openJournal writes instructions for
+// enabling it to the page, and returns nil.
 func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
 	r.runWithProgress("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
 	if j == nil && err == nil {
@@ -111,7 +116,7 @@ func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
 	return j, err
 }
 
-// showRetrying shows the waiting retries by reason, and one by one.
+// showRetrying shows the messages that wait for a retry, both grouped by reason and as a list.
 func (h *handler) showRetrying(r *request) (any, error) {
 	s, err := parseNoteSearch(r, "retrying")
 	if err != nil {

@@ -29,7 +29,7 @@ type listedSchedule struct {
 // Missed reports whether a paused schedule has missed a run.
 func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
 
-// showSchedules shows schedules, after pausing, resuming or ending one for a POST.
+// showSchedules lists schedules. On a POST, it first pauses, resumes or ends one.
 func (h *handler) showSchedules(r *request) (any, error) {
 	if query := r.URL.Query(); r.isPost() && r.PostForm.Get("do") != "run" {
 		r.writeKeyResult(h.changeSchedule(r))
@@ -50,7 +50,9 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return err
 	}
-	if len(page.Destinations) == 0 { // Destinations ignores a missing table or grant
+	// Destinations returns no error if the table of schedules is missing or may not be read. Query
+	// that table directly, so that the user sees such an error.
+	if len(page.Destinations) == 0 {
 		if _, err := h.Timers.Schedules(ctx, h.Database, "any", timer.ListOptions{Limit: 1}); err != nil {
 			return err
 		}
@@ -89,7 +91,8 @@ func (h *handler) changeSchedule(r *request) (key, done string, err error) {
 	return key, done, nil
 }
 
-// runNow adds a run of the schedule that a form names. It leaves other forms to schedules.
+// runNow handles the button "Run now", which adds an extra run of a schedule. For other buttons it
+// returns "", and showSchedules handles them.
 func (h *handler) runNow(r *request) (template.URL, error) {
 	if r.PostForm.Get("do") != "run" {
 		return "", nil

@@ -15,20 +15,21 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A selection is the messages of a queue that an address names. Lists, downloads and buttons all
-// use it, so they mean the same messages.
+// A selection holds the URL parameters that select messages of a queue. Lists, downloads and
+// buttons all use it, so that they agree on which messages are selected.
 type selection struct {
 	Queue, Group string
-	// The search, as it was typed.
+	// The search form's fields, as the user typed them.
 	Text, Except, Since, Until, Zone string
 
 	filter ops.Filter
 	zone   *time.Location
 }
 
-const maxSearchBytes = 1000 // bytes
+const maxSearchBytes = 1000
 
-// parseSelection returns the selection of a request. It has the typed texts even after an error.
+// parseSelection returns the request's selection. The text fields are set even after an error, so
+// that the form can show the user's input again.
 func parseSelection(r *request) (s selection, err error) {
 	typed := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	s = selection{
@@ -47,8 +48,9 @@ func parseSelection(r *request) (s selection, err error) {
 	return s, err
 }
 
-// toAbsoluteTime replaces a duration such as "2h" or "2h ago" with the time that long ago. A button must
-// mean the same period as the list above it.
+// toAbsoluteTime converts input such as "2h" or "2h ago" to a timestamp, and returns other input
+// unchanged. With a relative time, a button pressed later would affect other messages than the list
+// showed.
 func toAbsoluteTime(typed string, zone *time.Location) string {
 	if _, err := commandline.ParseTime(typed, zone); err == nil {
 		return typed
@@ -69,17 +71,18 @@ func parseZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// HasFilter reports whether the selection has a text or a period.
+// HasFilter reports whether the user searches by text or by time.
 func (s selection) HasFilter() bool { return s.Text+s.Except+s.Since+s.Until != "" }
 
-// Link returns the address of a page with the selection. more has pairs of names and values that
+// Link returns the URL of a page with the selection. more has pairs of names and values that
 // are added or replaced.
 func (s selection) Link(page string, more ...string) template.URL {
 	pairs := []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
 	return pageURL(page, append(pairs, more...)...)
 }
 
-// pageURL returns a relative address with pairs of names and values. It omits empty values.
+// pageURL returns a relative URL whose query has the given name-value pairs. A later pair overrides
+// an earlier one, and empty values are omitted.
 func pageURL(page string, pairs ...string) template.URL {
 	query := url.Values{}
 	for pair := range slices.Chunk(pairs, 2) {

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// extras has what a page shows beside the broker's report. Each part can be lacking.
+// extras holds the optional summaries that a page shows in addition to the queue counts.
 type extras struct {
-	Journal      *journalSummary // nil without a journal
-	TimerSummary *timerSummary   // nil without timers
+	Journal      *journalSummary // nil if there is no journal, or it could not be read
+	TimerSummary *timerSummary   // nil if there is no database, or it could not be read
 	JournalErr   error
 }
 
-// startLoadingExtras begins to read the journal and the timers. The result waits for them, until patience has
-// passed since the beginning.
+// startLoadingExtras loads both summaries concurrently, and returns a function that waits for them.
+// The timeout counts from the call of startLoadingExtras.
 func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration) func() extras {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var s extras
@@ -31,7 +31,7 @@ func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration)
 	})
 	if h.Timers != nil {
 		wg.Go(func() {
-			if o, err := h.timerCache.get(ctx, &h.background, maxCacheAge, h.loadTimerSummary); err == nil { // the findings report the database
+			if o, err := h.timerCache.get(ctx, &h.background, maxCacheAge, h.loadTimerSummary); err == nil { // startTimerCheck reports database errors
 				s.TimerSummary = &o
 			}
 		})

@@ -14,20 +14,21 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
 
-// maxEditableBytes is the largest body that the page shows whole.
+// maxEditableBytes is the size of the largest body that the page shows in full and lets users edit.
 const maxEditableBytes = 1 << 20
 
 type messagePage struct {
 	Queue      queue
 	Selection  selection
-	Message    *message // nil if it is gone
+	Message    *message // nil if the message is no longer in the queue
 	Headers    [][2]string
 	Body       string
 	Editable   bool
-	Unroutable bool // its queue does not exist, so a correction could not be replayed
+	Unroutable bool // the queue that the message failed in is gone, so a correction cannot be replayed
 }
 
-// showMessage shows a message with its headers. For a POST it replays it with another body.
+// showMessage shows a message with its headers. On a POST, it replays the message with the edited
+// body.
 func (h *handler) showMessage(r *request) (any, error) {
 	q, end, err := h.lockQueue(r)
 	if err != nil {
@@ -54,7 +55,7 @@ func (h *handler) showMessage(r *request) (any, error) {
 	case !page.Editable || !r.PostForm.Has("body"):
 		return page, errUnknownAction(r)
 	}
-	page.Body = r.PostForm.Get("body") // after an error, the work is not lost
+	page.Body = r.PostForm.Get("body") // keep the user's edits in the form if the replay fails
 	if err := h.replayCorrected(r, q, m, page.Body); err != nil {
 		return page, err
 	}
@@ -63,7 +64,6 @@ func (h *handler) showMessage(r *request) (any, error) {
 	return page, nil
 }
 
-// findMessage returns the message with a key.
 func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (found *message, err error) {
 	read, progress := 0, r.progressCounter("Read")
 	_, err = q.scan(ctx, h.Operator, selection{}, func(m message, _ bool) bool {
@@ -83,7 +83,7 @@ func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted m
 func (p *messagePage) setMessage(m *message) {
 	p.Message, p.Body = m, m.preview(maxEditableBytes)
 	body, _ := m.decodeBody()
-	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // the form cannot send UTF-16
+	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // differs from body for UTF-16, which a form cannot submit
 	if p.Editable = p.Queue.MayChange && p.Queue.ParkingLadder == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes; p.Editable {
 		p.Body = string(body)
 	}
@@ -92,7 +92,7 @@ func (p *messagePage) setMessage(m *message) {
 		if text, ok := value.([]byte); ok {
 			value = string(text)
 		}
-		if !sheet.IsOurs(name) { // the page says those in words
+		if !sheet.IsOurs(name) { // skip ladder's own headers, whose contents the page shows elsewhere
 			p.Headers = append(p.Headers, [2]string{shorten(name, 255), shorten(fmt.Sprint(value), previewBytes)})
 		}
 	}
@@ -101,7 +101,7 @@ func (p *messagePage) setMessage(m *message) {
 // replayCorrected replays a failed message with the body from a form.
 func (h *handler) replayCorrected(r *request, q queue, m *message, typed string) error {
 	old, _ := m.decodeBody()
-	if !bytes.Contains(old, []byte("\r\n")) { // browsers send each line break like that
+	if !bytes.Contains(old, []byte("\r\n")) { // browsers submit every line break as CRLF
 		typed = strings.ReplaceAll(typed, "\r\n", "\n")
 	}
 	if typed == "" {

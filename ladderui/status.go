@@ -10,15 +10,17 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// optionalDataTimeout keeps a silent database from delaying the findings about the broker.
+// optionalDataTimeout limits the wait for data that a page can do without. For example, an
+// unresponsive database must not hold up the findings about the broker.
 const optionalDataTimeout = 3 * time.Second
 
-// databaseTimeout limits a page that only shows timers or schedules.
+// databaseTimeout limits a GET request for a page of timers or schedules.
 const databaseTimeout = 30 * time.Second
 
 var errDatabaseTimeout = errors.New("the database has not answered within 30 seconds: check it, or narrow the search")
 
-// startTimerCheck begins to check timers and schedules. The channel delivers the findings once.
+// startTimerCheck looks for problems with timers and schedules in a goroutine. Receive from the
+// channel once to get the findings.
 func (h *handler) startTimerCheck(ctx context.Context) <-chan []finding {
 	found := make(chan []finding, 1)
 	if h.Timers == nil {

@@ -10,15 +10,17 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// replayTargets knows where the messages of a queue can go: parked ones to a bound destination, and
-// failed ones to a consumer's queue. Whatever is unknown counts as possible.
+// replayTargets knows where the messages of a queue can be replayed to. The target of a parked
+// message is a destination with a binding, and that of a failed message is a consumer's queue. If
+// the report lacks the information, a target is assumed to exist.
 type replayTargets struct {
 	from   queue
 	report *ops.Report
-	exists map[string]bool // the answers so far
+	exists map[string]bool // cached results of the method has
 }
 
-// loadReplayTargets looks for the targets of a queue's messages, if the user may replay them.
+// loadReplayTargets fetches the existing targets from the broker, if the user may replay q's
+// messages.
 func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 	t := &replayTargets{from: q, report: &ops.Report{}, exists: map[string]bool{}}
 	if !q.MayChange {
@@ -26,7 +28,7 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 	}
 	getReport := h.queueCounts
 	if q.ParkingLadder != nil {
-		getReport = h.Operator.Survey // a glance has no bindings
+		getReport = h.Operator.Survey // unlike queueCounts, Survey lists the bindings
 	}
 	if report, err := getReport(r.Context()); err == nil {
 		t.report = report
@@ -34,13 +36,14 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 	return t
 }
 
-// missingTarget returns the destination or the queue that a replay of the message needs, if that does
-// not exist.
+// missingTarget returns the destination or queue that m would be replayed to, and whether it is
+// missing.
 func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
 	if t.from.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
 	}
-	// A failed queue with a name of its own can serve queues that the report lacks.
+	// A failed queue with a custom name may belong to queues that the report does not list. So a
+	// target counts as missing only if the failed queue has the default name.
 	name, _ = m.headers[ladder.HeaderFailureQueue].(string)
 	return name, ladder.FailedQueue(name) == t.from.Name && !t.has(name)
 }
@@ -61,7 +64,7 @@ func (t *replayTargets) has(name string) bool {
 	return exists
 }
 
-// names returns the targets that a form offers.
+// names returns the existing targets, for the user to choose from.
 func (t *replayTargets) names() (names []string) {
 	if t.from.ParkingLadder != nil {
 		return boundDestinations(t.report)
@@ -72,8 +75,9 @@ func (t *replayTargets) names() (names []string) {
 	return names
 }
 
-// suggestDestination reports whether a queue is bound to a destination, or may be because the report has no
-// Destinations. If none is, it suggests the bound destination that was probably meant, or "".
+// suggestDestination reports whether a queue is bound to the destination, and assumes so if the
+// report has no Destinations. For an unbound destination, it suggests the bound one that was
+// probably meant, or "".
 func suggestDestination(destination string, report *ops.Report) (suggestion string, bound bool) {
 	if isBound(destination, report) {
 		return "", true
@@ -83,7 +87,7 @@ func suggestDestination(destination string, report *ops.Report) (suggestion stri
 
 func isBound(destination string, report *ops.Report) bool {
 	if report.Destinations == nil || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
-		return true // a report has no hashes
+		return true // the report cannot tell: it lists no bindings, or no hashed retry destinations
 	}
 	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
 		switch {
@@ -92,7 +96,8 @@ func isBound(destination string, report *ops.Report) bool {
 		case isPattern(d):
 			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
 		}
-		// In ladders of other formats, the key for billing also matches sales.billing.
+		// Ladders in other formats bind with keys such as "#.billing", which also match
+		// "sales.billing".
 		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
 	})
 }
@@ -118,7 +123,8 @@ func matchesTopic(bindingKey, routingKey string) bool {
 	return matched || err != nil
 }
 
-// boundDestinations returns the destinations that users have bound by name, sorted.
+// boundDestinations returns the bound destinations, sorted, without wildcard patterns and the
+// internal destinations for retries.
 func boundDestinations(report *ops.Report) (names []string) {
 	for _, d := range report.Destinations {
 		if !isPattern(d) && !entry.IsRetry(d.Destination) {
@@ -129,8 +135,8 @@ func boundDestinations(report *ops.Report) (names []string) {
 	return slices.Compact(names)
 }
 
-// closestName returns the name that a typing error can have turned into this one. It returns "" if
-// there is none, or if several are equally near.
+// closestName returns the name of which typed is most likely a misspelling. It returns "" if no
+// name is close enough, or if several are equally close.
 func closestName(typed string, names []string) (found string) {
 	letters := []rune(strings.ToLower(typed))
 	least := min(len(letters)/4, 3) + 1

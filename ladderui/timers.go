@@ -13,7 +13,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// timerPreviewBytes is the number of bytes that the page shows of a timer's body.
 const timerPreviewBytes = 2 << 10
 
 type timerPage struct {
@@ -21,16 +20,17 @@ type timerPage struct {
 	Filter                 timer.Filter
 	Periods                []duePeriod
 	Charts                 []chart
-	Loaded                 bool // Total and Timers are known
+	Loaded                 bool // Total and Timers are valid
 	Total                  int
 	Timers                 []listedTimer
-	Forecast               *timer.Forecast // of the selected period, if there is one
-	UnsendableDestinations []string        // destinations with unsendable timers
+	Forecast               *timer.Forecast // scheduled runs in the selected period, or nil without a period
+	UnsendableDestinations []string        // destinations with timers that relays have given up on
 	MoreUnsendable         bool
 	ResendPrompt           *resendPrompt
 }
 
-// Runs returns the first runs of the schedules that the page names.
+// Runs returns the first run of each schedule in the selected period, for at most keysPerPage
+// schedules.
 func (p *timerPage) Runs() []timer.Run {
 	return p.Forecast.First[:min(len(p.Forecast.First), keysPerPage)]
 }
@@ -40,7 +40,7 @@ type listedTimer struct{ timer.DueEntry }
 // Text returns the beginning of the body.
 func (t listedTimer) Text() string {
 	body, cut := t.Body, t.Size > len(t.Body)
-	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // the cut can split a character
+	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // truncation may have split a UTF-8 sequence
 		body = t.Body[:len(t.Body)-i]
 	}
 	text := message{ContentType: t.ContentType, body: body}.preview(2 * timerPreviewBytes)
@@ -50,7 +50,7 @@ func (t listedTimer) Text() string {
 	return text
 }
 
-// showTimers shows timers, after changing one for a POST.
+// showTimers lists timers. On a POST, it first changes one.
 func (h *handler) showTimers(r *request) (_ any, err error) {
 	ctx, page := r.Context(), &timerPage{listing: newListing(r, "timers")}
 	if r.isPost() {
@@ -69,7 +69,7 @@ func (h *handler) showTimers(r *request) (_ any, err error) {
 	if err == nil && !page.Unsendable {
 		err = h.addForecast(ctx, page, now)
 	}
-	return page, err // the form stays, so that the user can correct it
+	return page, err // show the page even after an error, so that the user can correct the search
 }
 
 // listTimers adds the timers of this page, and the total of all pages.
@@ -98,8 +98,8 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 	return nil
 }
 
-// pageCursor returns the timer that the previous page ended with. If a link has only its key and the
-// timer is gone, the list starts again.
+// pageCursor returns the last timer of the previous page. If the URL has no due time, the timer is
+// looked up by its key. If that timer no longer exists, the list starts from the beginning.
 func (h *handler) pageCursor(ctx context.Context, l *listing) (e timer.DueEntry, err error) {
 	e.Destination, e.Key, e.MessageID = l.afterDestination, l.afterKey, l.afterID
 	switch {
@@ -133,7 +133,7 @@ func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Tim
 	return err
 }
 
-// changeTimer changes the timer that a form names.
+// changeTimer cancels, moves or resends the timer that the form names.
 func (h *handler) changeTimer(r *request, page *timerPage) (key, done string, err error) {
 	ctx, destination := r.Context(), r.PostForm.Get("destination")
 	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
@@ -202,21 +202,22 @@ func (h *handler) moveTimer(r *request, destination, key string) (string, error)
 	return done, nil
 }
 
-// timersWithKey returns the timers with a key. One may wait while older ones are being sent, or are
-// unsendable.
+// timersWithKey returns all timers with the key. There can be several, because a new timer can wait
+// while older ones are being sent or are unsendable.
 func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([]timer.Entry, error) {
-	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // a page never splits a key
+	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // List returns all timers of a key, even beyond Limit
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
 
-// isMovable is false for a resent timer, which waits with the error of its last attempt.
+// isMovable reports whether a timer's due time can be changed. A timer that an operator has resent
+// also waits, but cannot be moved. Such a timer still has the Error of its last attempt.
 func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// parseDueTime parses a delay from now, or a time in a zone.
+// parseDueTime parses either a delay from now or a time in the named zone. It rejects past times.
 func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err error) {
 	zone, err := parseZone(zoneName)
 	if err != nil {

@@ -9,17 +9,17 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// setLockTimeoutSQL keeps a change from waiting for an hour with the locks that it already has, which
-// would hold up those timers. A limit of the database's user stays.
+// setLockTimeoutSQL sets a lock timeout for the transaction, unless one is already configured.
+// Without a timeout, a change could wait an hour for one row, and the timers that it has already
+// locked could not be sent meanwhile.
 const setLockTimeoutSQL = `SELECT set_config('lock_timeout', '30s', true) WHERE current_setting('lock_timeout') = '0'`
 
-// A txBeginner is a database of pgx that can begin a transaction.
 type txBeginner interface {
 	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
 }
 
-// inTransaction calls change, in a transaction if the database can begin one. After an error, unsure
-// reports whether the change may have taken effect nevertheless.
+// inTransaction calls change, in a transaction if the database can begin one. After an error,
+// maybeApplied reports whether the change may have taken effect nevertheless.
 func (h *handler) inTransaction(ctx context.Context, change func(timer.DB) error) (maybeApplied bool, err error) {
 	pool, ok := h.Database.(txBeginner)
 	if !ok {
@@ -36,8 +36,8 @@ func (h *handler) inTransaction(ctx context.Context, change func(timer.DB) error
 	return true, t.tx.Commit(ctx)
 }
 
-// A lazyTx begins with its first statement. The Timers of package timertest have none, and
-// their pool can be nil.
+// A lazyTx begins its transaction on the first query. The in-memory Timers of package timertest run
+// no queries, so their pool, which may be nil, is never used.
 type lazyTx struct {
 	pool txBeginner
 	tx   pgx.Tx
@@ -61,7 +61,7 @@ type errorRow struct{ err error }
 
 func (r errorRow) Scan(...any) error { return r.err }
 
-// wrapTxError adds to an error of inTransaction what has become of the timers.
+// wrapTxError adds to an error of inTransaction whether the timers may have changed.
 func wrapTxError(maybeApplied bool, err error) error {
 	if maybeApplied {
 		return fmt.Errorf("the change may have taken effect, so check the timers before you try again: %w", err)

@@ -7,22 +7,21 @@ import (
 	"time"
 )
 
-// keyedLock lets one request at a time do a task, such as reading a queue. Messages that one request is
-// reading would be missing for another.
+// A keyedLock is a set of mutexes, one for each key. For example, requests lock a queue's name
+// before they scan the queue, because one scan would miss the messages that another has fetched.
 type keyedLock struct {
 	mu     sync.Mutex
-	locked map[string]chan struct{} // by task; closed at the end of the turn
+	locked map[string]chan struct{} // each channel is closed when its key is unlocked
 }
 
-// How long a request waits for its turn.
 const (
 	lockTimeout      = 20 * time.Second
-	shortLockTimeout = time.Second // if it can do without
+	shortLockTimeout = time.Second // for requests that can continue without the lock
 )
 
 var errBusy = errors.New("another request is reading or replaying these messages: try again when it has finished")
 
-// lock waits for the turn to do a task. Call end afterwards.
+// lock waits until it has locked the key. It returns errBusy if that takes longer than wait.
 func (t *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (end func(), err error) {
 	for timeout := time.After(wait); ; {
 		end, released := t.tryLock(key)

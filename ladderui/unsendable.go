@@ -8,14 +8,16 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// maxUnsendableDestinations is the number of destinations that the notice about unsendable timers names.
+// maxUnsendableDestinations limits the destinations that the warning about unsendable timers lists.
+// A timer is unsendable if the relays, which publish due timers, have given up on it.
 const maxUnsendableDestinations = 5
 
 var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
 
-// findUnsendable finds the first destinations with unsendable timers among the selected ones.
+// findUnsendable adds to the page the first few selected destinations that have unsendable timers.
 func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
-	// Status also reads the schedules. If that fails, the search may still work.
+	// Status is only a shortcut, so its error is ignored. Status also reads the schedules, and can
+	// therefore fail although the queries below work.
 	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
 		return nil
 	}
@@ -35,7 +37,8 @@ func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
 	return nil
 }
 
-// deleteUnsendable spares a waiting timer with the same key, which may be the correction.
+// deleteUnsendable cancels an unsendable timer. It refuses if a waiting timer has the same key,
+// because Cancel would also remove that timer, which may be a corrected replacement.
 func (h *handler) deleteUnsendable(r *request, destination, key string) (string, error) {
 	entries, err := h.timersWithKey(r.Context(), destination, key)
 	switch {
@@ -49,8 +52,8 @@ func (h *handler) deleteUnsendable(r *request, destination, key string) (string,
 	return h.cancelTimer(r, destination, key)
 }
 
-// resendPrompt has the unsendable timers whose keys are longer than Key and begin with it. Resend takes
-// a prefix, so the operator must agree to send them too.
+// A resendPrompt asks the user whether to resend other timers too. Timers.Resend takes a key
+// prefix, so resending Key also resends Others, the unsendable timers whose keys begin with Key.
 type resendPrompt struct {
 	Destination, Key string
 	Others           []timer.Entry
@@ -68,7 +71,7 @@ func (h *handler) newResendPrompt(ctx context.Context, destination, key string) 
 
 func (h *handler) resend(r *request, destination, key string) (string, error) {
 	ctx := r.Context()
-	entries, err := h.timersWithKey(ctx, destination, key) // this also rules out the empty prefix
+	entries, err := h.timersWithKey(ctx, destination, key) // no timer has an empty key, which would make Resend match all timers
 	if err != nil {
 		return "", err
 	}

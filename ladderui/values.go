@@ -8,25 +8,26 @@ import (
 	"time"
 )
 
-// A valueCount is a part of a reason that differs within a group, such as a host.
+// A valueCount counts the messages whose error text contains a certain value, such as a host name.
+// Values are the parts in which otherwise equal error texts differ.
 type valueCount struct {
 	Text     string
 	Messages int
 	Since    time.Time
 }
 
-// A valueCounter counts values by their text. Its zero value is empty.
+// A valueCounter counts values by their text. A nil valueCounter is ready to use.
 type valueCounter map[string]valueCount
 
 const (
 	maxShownValues     = 4
 	maxValuesPerReason = 5
-	// maxValues limits the memory of a tally. The failed messages and the retries that the overview
-	// merges cannot reach it.
+	// maxValues limits the memory of a valueCounter. It leaves room for all values of the two sets
+	// that the overview merges: failed messages and retries.
 	maxValues = 2 * maxValuesPerReason * maxGroupedMessages
 )
 
-// add counts the values of n messages.
+// add records that n messages contain each of the texts.
 func (t *valueCounter) add(texts []string, n int, since time.Time) {
 	for i, text := range texts[:min(len(texts), maxValuesPerReason)] {
 		v, known := (*t)[text]
@@ -43,15 +44,15 @@ func (t *valueCounter) add(texts []string, n int, since time.Time) {
 	}
 }
 
-// merge adds the counts of another tally.
 func (t *valueCounter) merge(other valueCounter) {
 	for _, v := range other {
 		t.add([]string{v.Text}, v.Messages, v.Since)
 	}
 }
 
-// mostFrequent returns the most frequent hosts of some messages. Without hosts it returns the words that
-// many of them share, which leaves out identifiers.
+// mostFrequent returns the most frequent hosts. If there are no hosts, it returns the most frequent
+// words instead. A word must occur in a tenth of the messages and at least twice, which excludes
+// unique IDs.
 func mostFrequent(hosts, words valueCounter, messages int) []valueCount {
 	all := slices.Collect(maps.Values(hosts))
 	if len(all) == 0 {
@@ -63,7 +64,7 @@ func mostFrequent(hosts, words valueCounter, messages int) []valueCount {
 	return slices.Clone(all[:min(len(all), maxShownValues)])
 }
 
-// earlier returns the earlier of two times. A zero time is unknown.
+// earlier returns the earlier of two times, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b

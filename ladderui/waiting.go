@@ -10,26 +10,27 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// waitingSummary has the numbers of the messages that are not due yet.
+// A waitingSummary counts the delayed messages in the ladder.
 type waitingSummary struct {
 	Messages, StuckMessages int64
 	IsLowerBound            bool      // some queues were not counted
-	AllDueBy                time.Time // when the last one is due at the latest, or zero if that is unknown
+	AllDueBy                time.Time // when the last message is due at the latest, or zero if unknown
 	Siblings                []ops.Sibling
-	StuckWarning            string      // names the queues that do not take their messages
-	Levels                  []levelBar  // those that may have messages, longest wait first
+	StuckWarning            string      // describes due messages that are not being delivered, or ""
+	Levels                  []levelBar  // the delay queues that may have messages, longest wait first
 	Holding                 *holdingBar // nil without holding queues
 }
 
-// holdingBar is the row for all holding queues together.
+// A holdingBar is the table row for all holding queues together. In a holding queue (RabbitMQ 4.4),
+// a message waits for its whole delay.
 type holdingBar struct {
 	Messages     string
-	AllDueWithin time.Duration // until the last one is due, or 0 if unknown
+	AllDueWithin time.Duration // 0 if unknown
 	Width        int
 }
 
 type levelBar struct {
-	Wait, AllDueWithin time.Duration // Total includes the levels below
+	Wait, AllDueWithin time.Duration // AllDueWithin is Wait plus the waits of all lower levels
 	Ready              string
 	// Width is the width of the level's bar, from 0 to 100, on a logarithmic scale.
 	Width int
@@ -68,7 +69,7 @@ func newWaitingSummary(report *ops.Report) waitingSummary {
 
 func stuckWarning(report *ops.Report) string {
 	var b strings.Builder
-	const blockedThreshold = 32 // dead letters
+	const blockedThreshold = 32 // a queue with this many unconfirmed dead letters forwards no more
 	var due, stuck int64
 	count := func(dead *int64, staying int64) {
 		stuck += staying
@@ -107,7 +108,6 @@ func stuckWarning(report *ops.Report) string {
 	return b.String() + "See Findings for what to do."
 }
 
-// addIfKnown adds to a number unless that is unknown.
 func addIfKnown(n *int64, more int64) *int64 {
 	if n == nil {
 		return nil
@@ -117,7 +117,8 @@ func addIfKnown(n *int64, more int64) *int64 {
 
 func barWidth(messages int64) int { return min(100, 5*bits.Len64(uint64(messages))) }
 
-// timeUntilLastHeldDue returns the time until the last message in the holding queues is due, in whole seconds.
+// timeUntilLastHeldDue returns the time until the last message in the holding queues is due,
+// rounded up to seconds.
 func timeUntilLastHeldDue(report *ops.Report) (longest time.Duration, known bool) {
 	for _, q := range report.Holding {
 		if q.LastDue != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
-// templateFuncs has the functions for the templates.
 var templateFuncs = template.FuncMap{
 	"words":    commandline.InWords,
 	"count":    pluralize,
@@ -32,15 +31,16 @@ var templateFuncs = template.FuncMap{
 	"random":   rand.Text,
 }
 
-// A textPart is a piece of a text for people: plain, a command, or a time that page.js shows in the
-// reader's zone.
+// A textPart is a piece of a displayed text: plain text, code, or a time that page.js converts to
+// the browser's time zone.
 type textPart struct {
 	Text string
 	Code bool
 	Time time.Time
 }
 
-// markupPattern matches quoted texts too. They come from users, and stay as they are.
+// markupPattern matches code in backticks and timestamps. It also matches double-quoted strings, so
+// that splitText can skip them: they contain user input, which must be shown verbatim.
 var markupPattern = regexp.MustCompile(commandline.Pattern + "|\\B`[\\w.-]+`\\B|" + `\B"(?:[^"\\]|\\.)*"\B|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d (UTC|[+-]\d\d:\d\d)`)
 
 func splitText(text string) (all []textPart) {
@@ -50,7 +50,7 @@ func splitText(text string) (all []textPart) {
 		if found[0] == '"' {
 			continue
 		}
-		t, _ := commandline.ParseTime(found, time.UTC) // zero for a command
+		t, _ := commandline.ParseTime(found, time.UTC) // the zero time if the match is code
 		all, end = append(all, textPart{Text: text[end:at[0]]}, textPart{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
 	}
 	return append(all, textPart{Text: text[end:]})
@@ -63,7 +63,7 @@ func formatShortTime(t time.Time) string {
 	return strings.TrimPrefix(formatUTC(t), time.Now().UTC().Format(time.DateOnly+" "))
 }
 
-// errorText returns an error without the prefix of the library's errors.
+// errorText returns the error's message without prefixes such as "ladder: ".
 func errorText(err error) string { return commandline.WithoutPrefixes(err.Error()) }
 
 // pluralize returns "1 message" or "2,000 messages".

@@ -66,9 +66,10 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 // Close waits for the running publishes. Further ones fail.
 func (p *Publisher) Close() error { return p.publisher.Close(context.Background()) }
 
-// delayOf returns the delay in a message's metadata. The time there is truncated to whole seconds,
-// and the duration counts from when it was set. So a second after that time is never too early, and
-// neither is the full duration from now. The earlier of the two is closer to the requested time.
+// delayOf returns the delay in a message's metadata, which can hold both a due time and a duration.
+// Neither is exact: the due time is truncated to seconds, and part of the duration has already
+// passed. The due time plus a second is never too early, and neither is the full duration from now,
+// so delayOf uses the earlier of these two.
 func delayOf(metadata message.Metadata) (time.Duration, error) {
 	until, duration := metadata.Get(delay.DelayedUntilKey), metadata.Get(delay.DelayedForKey)
 	if until == "" && duration == "" {

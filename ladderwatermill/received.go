@@ -14,11 +14,12 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// deliveryState is stored in the context of a message.
+// A deliveryState links a Watermill message to its delivery and to its handler's result. It is
+// stored in the message's context.
 type deliveryState struct {
 	delivery   *ladder.Delivery
-	handling   sync.WaitGroup // runs while PassErrors calls the handler
-	handlerErr error          // the handler's, from PassErrors
+	handling   sync.WaitGroup // nonzero while PassErrors calls the handler
+	handlerErr error          // set by PassErrors
 }
 
 type deliveryStateKey struct{}
@@ -58,9 +59,10 @@ func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 // uuidHeader is the header that watermill-amqp uses for a message's UUID.
 const uuidHeader = "_watermill_message_uuid"
 
-// toMessage converts the delivery for Watermill. All headers become strings. The ladder's headers are
-// dropped; DeliveryOf has them. Delays are dropped because a message that is passed on must not
-// wait again, and CC because the ladder refuses it.
+// toMessage converts the delivery to a Watermill message, with its headers as string metadata. It
+// drops the "ladder-" headers, which remain available through DeliveryOf. Because a handler may
+// publish the message again, it also drops the original delay, which would apply twice, and CC,
+// which the publisher rejects.
 func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 	m := message.NewMessage(r.delivery.MessageId, r.delivery.Body)
 	for key, value := range r.delivery.Headers {
@@ -86,7 +88,8 @@ func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 
 var errNacked = errors.New("nacked without an error from PassErrors")
 
-// nackError returns the reason of a nack, with the delay that the handler requested.
+// nackError returns the error for a nacked message, including any retry delay that the handler has
+// set in the metadata.
 func (r *deliveryState) nackError(m *message.Message) error {
 	r.handling.Wait() // a handler can nack first, and change the metadata before it returns
 	err := r.handlerErr
@@ -119,8 +122,9 @@ func (e *retryDelayError) Error() string {
 
 func (e *retryDelayError) Unwrap() error { return e.error }
 
-// previousDelayMarker marks the delay of the last retry. middleware.DelayOnError needs it to compute the next
-// one.
+// previousDelayMarker is a dummy value for DelayedUntilKey. It shows that DelayedForKey still holds
+// the previous retry's delay, and not a new one from the handler. middleware.DelayOnError needs the
+// previous delay to compute the next.
 const previousDelayMarker = "1970-01-01T00:00:00Z"
 
 // previousDelay returns the delay that the handler requested after the last attempt, or "".
@@ -136,7 +140,7 @@ func previousDelay(failure *ladder.Failure) string {
 	return duration
 }
 
-// handlerDelayPolicy is a retry policy that uses the delay requested by the handler, if there is one.
+// A handlerDelayPolicy uses the retry delay that the handler has requested, if there is one.
 type handlerDelayPolicy struct{ ladder.RetryPolicy }
 
 func (r handlerDelayPolicy) Next(attempt int, err error) (time.Duration, bool) {

@@ -22,7 +22,7 @@ type Subscriber struct {
 
 	ctx           context.Context
 	cancel        context.CancelFunc
-	mu            sync.Mutex // held to close, and to begin a subscription
+	mu            sync.Mutex // keeps Subscribe from adding a subscription once Close is waiting
 	subscriptions sync.WaitGroup
 }
 
@@ -58,12 +58,11 @@ func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig)
 	if _, err := s.newConsumer("topic"); err != nil {
 		return nil, err
 	}
-	s.config.Retry = handlerDelayPolicy{config.Retry} // after the check, which depends on the policy's type
+	s.config.Retry = handlerDelayPolicy{config.Retry} // wrap only now, because NewConsumer validates a policy by its type
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
 
-// queueName returns the name of a topic's queue.
 func (s *Subscriber) queueName(topic string) (string, error) {
 	if s.group != "" {
 		return topic + "_" + s.group, nil
@@ -106,7 +105,8 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 	})
 }
 
-// startTimeout limits the wait for the broker, during which a Router cannot be closed.
+// startTimeout limits how long subscribing waits for the broker, because Watermill's Router cannot
+// be closed during that wait.
 const startTimeout = 30 * time.Second
 
 // Subscribe declares, binds and consumes the queue of a topic, and returns a channel with its
@@ -161,7 +161,7 @@ func (s *Subscriber) Close() error {
 type subscription struct {
 	out          chan *message.Message
 	runCtx       context.Context
-	graceExpired chan struct{} // closed when unsettled messages go back to the queue
+	graceExpired chan struct{} // closed when handlers have run out of time to ack or nack during shutdown
 }
 
 // handle passes a message to Watermill, and returns nil if it is acked.
@@ -182,7 +182,7 @@ func (s *subscription) handle(ctx context.Context, d *ladder.Delivery) error {
 	case <-m.Nacked():
 	case <-s.graceExpired:
 	}
-	select { // a message that was settled just before the end counts
+	select { // prefer an ack or nack if the grace period has expired at the same time
 	case <-m.Acked():
 		return nil
 	case <-m.Nacked():

@@ -87,7 +87,9 @@ func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string
 	if err != nil {
 		return err
 	}
-	entry := operator.Ladder().EntryQueue(queue) // only the management API would find it
+	// Delete the entry queue, which ladder puts in front of the consumer's queue. Without the
+	// management API, RemoveByForce would not find it.
+	entry := operator.Ladder().EntryQueue(queue)
 	if err := ch.ExchangeDelete(entry, false, false); err != nil {
 		return err
 	}
@@ -96,5 +98,5 @@ func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string
 			return err
 		}
 	}
-	return operator.Resume(ctx, queue) // a visitor may have paused it
+	return operator.Resume(ctx, queue) // a visitor may have paused the queue
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// This file is an invented shop with the troubles that the page helps with.
+// This file simulates a shop whose services fail in ways that the page helps to diagnose.
 
 // A service is a queue, its handler, and the messages that the shop sends to it.
 type service struct {
 	queue, destination string
-	publishInterval    time.Duration // between two messages
+	publishInterval    time.Duration
 	maxDelay           time.Duration
-	handle             func(order int, uptime time.Duration) error // age is that of the program
+	handle             func(order int, uptime time.Duration) error
 }
 
 var services = []service{
@@ -29,7 +29,8 @@ var services = []service{
 	{"example.mailer", "email.welcome", 200 * time.Millisecond, 10 * time.Minute, sendMail},
 }
 
-// isFaultActive reports whether a fault is on. Each comes back every four minutes.
+// isFaultActive reports whether uptime is within a simulated outage, which repeats every four
+// minutes.
 func isFaultActive(uptime, from, until time.Duration) bool {
 	uptime %= 4 * time.Minute
 	return from <= uptime && uptime < until
@@ -48,7 +49,8 @@ func callCustomer(order int, uptime time.Duration) error {
 	return nil
 }
 
-// capturePayment has a provider that is down for a minute. The queue then needs some time to catch up.
+// capturePayment simulates a provider that is down for a minute. The queue then needs some time to
+// catch up.
 func capturePayment(order int, uptime time.Duration) error {
 	if isFaultActive(uptime, 20*time.Second, 80*time.Second) {
 		return ladder.Unavailable(errors.New("the payment provider does not answer"))
