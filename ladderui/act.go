@@ -83,61 +83,61 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 	if verb == "" || !ok {
 		return "", errUnknownAction(r)
 	}
-	o := messageAction{verb: verb, keys: []messageKey{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
-	return h.replayOrDrop(r, q, s, o)
+	action := messageAction{verb: verb, keys: []messageKey{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
+	return h.replayOrDrop(r, q, s, action)
 }
 
 // replayOrDrop performs the action on q, and returns a sentence that describes the result.
-func (h *handler) replayOrDrop(r *request, q queue, s selection, o messageAction) (done string, err error) {
+func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageAction) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	defer h.glances.invalidate()
 	progress := r.progressCounter("Checked")
-	if o.rate > 0 {
+	if action.rate > 0 {
 		progress = func(int) {} // a count would mislead: messages are checked long before they are sent
-		stop := r.startCountdown(o)
+		stop := r.startCountdown(action)
 		defer stop()
 	}
-	if o.verb == verbReplay && o.to != "" {
-		o.filter = "to " + o.to + ": " + o.filter
+	if action.verb == verbReplay && action.to != "" {
+		action.filter = "to " + action.to + ": " + action.filter
 	}
 	note := r.describeClient()
-	if o.note != "" {
-		note = o.note + " (" + note + ")"
+	if action.note != "" {
+		note = action.note + " (" + note + ")"
 	}
-	c, read := newPendingKeys(o.keys), 0
+	c, read := newPendingKeys(action.keys), 0
 	takes := func(m message, selected bool) bool {
 		read++
 		progress(read)
 		return selected && c.take(m.Key)
 	}
-	operator := h.Operator.With(h.newIntent(r, o.filter, note)).Until(c.isEmpty).Rate(o.rate)
+	operator := h.Operator.With(h.newIntent(r, action.filter, note)).Until(c.isEmpty).Rate(action.rate)
 	takeFailed := func(d *ladder.Delivery) bool { return takes(s.matchFailed(d)) }
 	takeParked := func(p ops.Parked) bool { return takes(s.matchParked(p)) }
 	var result ops.Result
 	switch {
-	case o.verb == verbDrop && q.ParkingLadder == nil:
+	case action.verb == verbDrop && q.ParkingLadder == nil:
 		result, err = operator.DropFailed(ctx, q.Name, note, takeFailed)
-	case o.verb == verbDrop:
+	case action.verb == verbDrop:
 		result, err = operator.DropParked(ctx, note, takeParked)
 	case q.ParkingLadder == nil:
-		result, err = operator.To(o.to).ReplayFailed(ctx, q.Name, takeFailed)
+		result, err = operator.To(action.to).ReplayFailed(ctx, q.Name, takeFailed)
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""
 			}
-			return cmp.Or(o.to, p.Destination)
+			return cmp.Or(action.to, p.Destination)
 		}, nil)
 	}
-	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[o.verb], err)
+	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[action.verb], err)
 }
 
 // startCountdown writes the remaining time of a rate-limited replay to the page every second. The
 // caller must not write to the page until stop has returned.
-func (r *request) startCountdown(o messageAction) (stop func()) {
+func (r *request) startCountdown(action messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
-	end := time.Now().Add(time.Duration(float64(len(o.keys)) / o.rate * float64(time.Second)))
+	end := time.Now().Add(time.Duration(float64(len(action.keys)) / action.rate * float64(time.Second)))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for ticks := time.Tick(time.Second); ctx.Err() == nil; {
@@ -145,7 +145,7 @@ func (r *request) startCountdown(o messageAction) (stop func()) {
 			if left := time.Until(end).Round(time.Second); left > 0 {
 				rest = "That takes about " + commandline.InWords(left) + " more."
 			}
-			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", pluralize(len(o.keys), "message"), o.rate, rest))
+			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", pluralize(len(action.keys), "message"), action.rate, rest))
 			select {
 			case <-ticks:
 			case <-ctx.Done():

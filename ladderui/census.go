@@ -94,11 +94,11 @@ func (c *groupCache) invalidate(queue string) {
 
 // isValidFor reports whether the groups can be reused for a queue with the given version. They
 // expire sooner if the publish count is unknown, because a change can then go unnoticed.
-func (r cachedGroups) isValidFor(state queueVersion) bool {
-	if state.published == 0 {
-		return r.version == state && time.Since(r.scannedAt) < maxCacheAge
+func (r cachedGroups) isValidFor(version queueVersion) bool {
+	if version.published == 0 {
+		return r.version == version && time.Since(r.scannedAt) < maxCacheAge
 	}
-	return r.version == state && time.Since(r.scannedAt) < time.Hour
+	return r.version == version && time.Since(r.scannedAt) < time.Hour
 }
 
 // groupQueues groups the messages of each queue that may have any. The fullest queue comes first.
@@ -111,7 +111,7 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
 	var wg sync.WaitGroup
 	readers, began := make(chan struct{}, maxConcurrentScans), time.Now()
-	for g, state := range h.groupCache.fillFromCache(all, stats) {
+	for g, version := range h.groupCache.fillFromCache(all, stats) {
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
@@ -120,7 +120,7 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 				return
 			}
 			var fresh cachedGroups
-			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), g.Queue, state); g.Queue.Err == nil {
+			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), g.Queue, version); g.Queue.Err == nil {
 				g.setGroups(fresh)
 			}
 		})
@@ -140,15 +140,15 @@ func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Back
 			continue
 		}
 		chosen++
-		state := queueVersion{g.Queue.length(), stats[g.Queue.Name].Published}
-		if last := c.get(g.Queue.Name); last.isValidFor(state) {
-			if reread == maxRescanQueues || state.length > budget || last.bytes > maxRescanBytes || g.Queue.Unacked > 0 {
+		version := queueVersion{g.Queue.length(), stats[g.Queue.Name].Published}
+		if last := c.get(g.Queue.Name); last.isValidFor(version) {
+			if reread == maxRescanQueues || version.length > budget || last.bytes > maxRescanBytes || g.Queue.Unacked > 0 {
 				g.setGroups(last)
 				continue
 			}
-			reread, budget = reread+1, budget-state.length
+			reread, budget = reread+1, budget-version.length
 		}
-		toRead[g] = state
+		toRead[g] = version
 	}
 	return toRead
 }
@@ -187,13 +187,13 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 
 // scanAndGroup scans a queue and caches its groups. If another request has scanned the queue while
 // this one waited for the lock, that result is reused.
-func (h *handler) scanAndGroup(ctx context.Context, q queue, state queueVersion) (cachedGroups, error) {
+func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersion) (cachedGroups, error) {
 	asked := time.Now()
-	end, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)
+	unlock, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)
 	if err != nil {
 		return cachedGroups{}, err
 	}
-	defer end()
+	defer unlock()
 	if last := h.groupCache.get(q.Name); last.scannedAt.After(asked) {
 		return last, nil
 	}
@@ -209,8 +209,8 @@ func (h *handler) scanAndGroup(ctx context.Context, q queue, state queueVersion)
 	case scan.Shared:
 		return cachedGroups{}, errOtherReader
 	}
-	state.length = scan.Read + scan.Unread
-	fresh := cachedGroups{tooLarge: scan.Unread > 0 || size > maxGroupedBytes, scannedAt: time.Now(), version: state, bytes: size}
+	version.length = scan.Read + scan.Unread
+	fresh := cachedGroups{tooLarge: scan.Unread > 0 || size > maxGroupedBytes, scannedAt: time.Now(), version: version, bytes: size}
 	if !fresh.tooLarge {
 		fresh.groupSummary = all.summarize(maxGroups, scan.Read, scan, q, s)
 	}

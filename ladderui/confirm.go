@@ -58,11 +58,11 @@ func (p *confirmPage) Link() template.URL {
 // showConfirm counts the selected messages and asks for confirmation. On a POST, it replays or
 // drops the messages that the user has confirmed.
 func (h *handler) showConfirm(r *request) (any, error) {
-	q, end, err := h.lockQueue(r)
+	q, unlock, err := h.lockQueue(r)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer unlock()
 	typed := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	p := &confirmPage{Queue: q, Verb: typed("do"), CheckedKeys: r.Form["id"], To: typed("to"), Rate: typed("rate"), Note: typed("note")}
 	if p.Verb != verbReplay && p.Verb != verbDrop {
@@ -79,13 +79,13 @@ func (h *handler) showConfirm(r *request) (any, error) {
 		p.suggestTargets(t)
 		return p, nil
 	}
-	o, err := p.parseAction(r.PostForm.Get("seen"), t)
+	action, err := p.parseAction(r.PostForm.Get("seen"), t)
 	if err != nil {
 		p.suggestTargets(t)
 		return p, fmt.Errorf("nothing was done: %w", err)
 	}
 	p.NeedsConfirmation = false
-	r.writeResult(h.replayOrDrop(r, q, p.Selection, o))
+	r.writeResult(h.replayOrDrop(r, q, p.Selection, action))
 	return p, nil
 }
 
@@ -158,34 +158,34 @@ func (p *confirmPage) suggestTargets(t *replayTargets) {
 
 // parseAction validates the submitted form and returns its action. The action covers only the
 // messages that the user confirmed, which the fingerprint identifies. Newer messages are left out.
-func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (o messageAction, err error) {
+func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action messageAction, err error) {
 	seen, ok := parseFingerprint(fingerprint)
 	if !ok {
-		return o, errors.New("the messages must be counted first")
+		return action, errors.New("the messages must be counted first")
 	}
-	o = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedNames)}
-	o.keys = slices.DeleteFunc(p.keys, func(k messageKey) bool { return k.unixMilli > seen.newest })
+	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedNames)}
+	action.keys = slices.DeleteFunc(p.keys, func(k messageKey) bool { return k.unixMilli > seen.newest })
 	switch {
-	case len(o.keys) == 0 || fingerprintOf(o.keys) != seen:
-		return o, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
+	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
+		return action, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.CheckedKeys) == 0:
 		var labels []string // a group ID in a URL from an earlier version can match several groups
 		for _, g := range p.Groups {
 			labels = append(labels, g.Label)
 		}
-		o.filter = p.Selection.describe(p.Queue, strings.Join(labels, `" or "`))
+		action.filter = p.Selection.describe(p.Queue, strings.Join(labels, `" or "`))
 	}
 	if err := checkNote(p.Note); err != nil || p.Verb == verbDrop {
-		return o, err
+		return action, err
 	}
-	switch o.to = p.To; {
-	case o.to == "" && p.Unroutable == p.Messages:
-		return o, errors.New("these messages have no queue: say where to replay them")
-	case o.to != "" && p.Queue.ParkingLadder != nil && !t.has(o.to):
-		return o, fmt.Errorf("no queue is bound to destination %.255q", o.to)
+	switch action.to = p.To; {
+	case action.to == "" && p.Unroutable == p.Messages:
+		return action, errors.New("these messages have no queue: say where to replay them")
+	case action.to != "" && p.Queue.ParkingLadder != nil && !t.has(action.to):
+		return action, fmt.Errorf("no queue is bound to destination %.255q", action.to)
 	}
-	o.rate, err = p.parseRate(len(o.keys))
-	return o, err
+	action.rate, err = p.parseRate(len(action.keys))
+	return action, err
 }
 
 // parseRate returns the rate that the user entered, or 0 if the field is empty.

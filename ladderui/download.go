@@ -33,11 +33,11 @@ func (h *handler) downloadMessages(w http.ResponseWriter, r *request) {
 }
 
 func (h *handler) writeMessagesCSV(file *attachment, r *request, s selection) error {
-	q, end, err := h.lockQueue(r)
+	q, unlock, err := h.lockQueue(r)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer unlock()
 	if q.ParkingLadder != nil {
 		return writeSheet(sheet.Parked(file, s.zone), s.matchParked, func(f func(ops.Parked) bool) (ops.Scan, error) {
 			return h.Operator.For(q.ParkingLadder).ScanParked(r.Context(), f)

@@ -60,10 +60,10 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 // inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
 // request is reading those queues, it falls back to Survey, which reads no messages.
 func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
-	if end, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
-		defer end()
-		if end, err := h.queueLocks.lock(r.Context(), h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
-			defer end()
+	if unlock, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
+		defer unlock()
+		if unlock, err := h.queueLocks.lock(r.Context(), h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
+			defer unlock()
 			return h.Operator.Inspect(r.Context())
 		}
 	}

@@ -104,22 +104,22 @@ const noReason = "no reason recorded: RabbitMQ moved them here itself"
 
 // splitReason removes the variable parts from a failure's reason: the hosts of URLs, and words with
 // digits. It returns the remaining text, which labels the group, and the removed parts.
-func splitReason(reason string) (why string, hosts, words []string) {
+func splitReason(reason string) (label string, hosts, words []string) {
 	general, words := cause.Of(reason)
-	why, hosts = cause.WithoutHosts(general)
-	return cmp.Or(why, noReason), hosts, words
+	label, hosts = cause.WithoutHosts(general)
+	return cmp.Or(label, noReason), hosts, words
 }
 
 // splitCause is like splitReason for an error text from the journal, whose words with digits have
 // already been removed.
-func splitCause(general string) (why string, hosts []string) {
-	why, hosts = cause.WithoutHosts(general)
-	return cmp.Or(why, "no reason given"), hosts
+func splitCause(general string) (label string, hosts []string) {
+	label, hosts = cause.WithoutHosts(general)
+	return cmp.Or(label, "no reason given"), hosts
 }
 
 // groupID returns a group's ID for URLs. The prefix "g" distinguishes it from the purely
 // hexadecimal IDs of earlier versions, whose links must keep working.
-func groupID(why string) string { return "g" + strconv.FormatUint(hash(nil, why), 16) }
+func groupID(label string) string { return "g" + strconv.FormatUint(hash(nil, label), 16) }
 
 func (s selection) inGroup(m message) bool {
 	switch {

@@ -77,7 +77,7 @@ func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 }
 
 // describe returns the selection in words. label is the label of the selected group.
-func (s selection) describe(q queue, why string) string {
+func (s selection) describe(q queue, label string) string {
 	words := []string{"all messages"}
 	add := func(given bool, label, text string) {
 		if given {
@@ -85,8 +85,8 @@ func (s selection) describe(q queue, why string) string {
 		}
 	}
 	at := func(t time.Time) string { return t.Format(commandline.WithOffset) }
-	add(s.Group != "" && q.ParkingLadder == nil, "reason", `"`+why+`"`)
-	add(s.Group != "" && q.ParkingLadder != nil, "destination", why)
+	add(s.Group != "" && q.ParkingLadder == nil, "reason", `"`+label+`"`)
+	add(s.Group != "" && q.ParkingLadder != nil, "destination", label)
 	add(s.Text != "", "containing", `"`+s.Text+`"`)
 	add(s.Except != "", "not containing", `"`+s.Except+`"`)
 	add(s.Since != "", "from", at(s.filter.Since))

@@ -72,11 +72,11 @@ func (p *listPage) Unroutable() bool {
 
 // showMessages lists messages. On a POST, it first replays or drops one message.
 func (h *handler) showMessages(r *request) (any, error) {
-	q, end, err := h.lockQueue(r)
+	q, unlock, err := h.lockQueue(r)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer unlock()
 	page := &listPage{Queue: q, all: r.FormValue("all"), after: r.FormValue("after")}
 	if page.Selection, err = parseSelection(r); err != nil {
 		return page, err

@@ -102,14 +102,14 @@ func (g *glances) invalidate() { g.changed.Store(true) }
 // queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
 // many open pages cost the broker no more than one.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
-	end, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
+	unlock, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
 	if errors.Is(err, errBusy) {
 		return nil, errors.New("the broker has not answered for 20 seconds")
 	}
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer unlock()
 	g := &h.glances
 	if g.changed.Swap(false) || g.last == nil || time.Since(g.last.Taken) > time.Second {
 		if g.last, err = h.Operator.Glance(ctx); err != nil {

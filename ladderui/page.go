@@ -300,7 +300,7 @@ func render(name string, data any) []byte {
 // scan, whose unacked messages no other reader can see.
 type deadlineWriter struct{ http.ResponseWriter }
 
-func (p deadlineWriter) Write(b []byte) (int, error) {
-	_ = http.NewResponseController(p.ResponseWriter).SetWriteDeadline(time.Now().Add(time.Minute))
-	return p.ResponseWriter.Write(b)
+func (w deadlineWriter) Write(b []byte) (int, error) {
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(time.Minute))
+	return w.ResponseWriter.Write(b)
 }

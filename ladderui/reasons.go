@@ -61,10 +61,10 @@ func (r *reasonRow) Link(p period) template.URL {
 // A reasonSet collects the table's rows, keyed by queue name and group ID.
 type reasonSet map[[2]string]*reasonRow
 
-func (all reasonSet) getOrAdd(queue, id, why string) *reasonRow {
+func (all reasonSet) getOrAdd(queue, id, label string) *reasonRow {
 	r := all[[2]string{queue, id}]
 	if r == nil {
-		r = &reasonRow{ID: id, Label: shorten(why, 300), Queue: queue}
+		r = &reasonRow{ID: id, Label: shorten(label, 300), Queue: queue}
 		all[[2]string{queue, id}] = r
 	}
 	return r

@@ -57,11 +57,11 @@ func (h *handler) pause(ctx context.Context, r *request, queue string) (done str
 }
 
 func (h *handler) realign(r *request) (done string, err error) {
-	end, err := h.taskLocks.lock(r.Context(), "levels", lockTimeout)
+	unlock, err := h.taskLocks.lock(r.Context(), "levels", lockTimeout)
 	if err != nil {
 		return "", err
 	}
-	defer end()
+	defer unlock()
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	progress := r.progressCounter("Realigned")

@@ -57,8 +57,8 @@ func (s noteSearch) groupMatcher() func(cause string) bool {
 		}
 		in, known := answers[cause]
 		if !known {
-			why, _ := splitCause(cause)
-			if in = groupID(why) == s.Group; len(answers) < maxGroups {
+			label, _ := splitCause(cause)
+			if in = groupID(label) == s.Group; len(answers) < maxGroups {
 				answers[cause] = in
 			}
 		}

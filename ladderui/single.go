@@ -30,11 +30,11 @@ type messagePage struct {
 // showMessage shows a message with its headers. On a POST, it replays the message with the edited
 // body.
 func (h *handler) showMessage(r *request) (any, error) {
-	q, end, err := h.lockQueue(r)
+	q, unlock, err := h.lockQueue(r)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer unlock()
 	page := &messagePage{Queue: q}
 	if page.Selection, err = parseSelection(r); err != nil {
 		return nil, err

@@ -22,11 +22,11 @@ const (
 var errBusy = errors.New("another request is reading or replaying these messages: try again when it has finished")
 
 // lock waits until it has locked the key. It returns errBusy if that takes longer than wait.
-func (t *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (end func(), err error) {
+func (l *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (unlock func(), err error) {
 	for timeout := time.After(wait); ; {
-		end, released := t.tryLock(key)
-		if end != nil {
-			return end, nil
+		unlock, released := l.tryLock(key)
+		if unlock != nil {
+			return unlock, nil
 		}
 		select {
 		case <-released:
@@ -38,20 +38,20 @@ func (t *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (e
 	}
 }
 
-func (t *keyedLock) tryLock(key string) (end func(), released <-chan struct{}) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if released, taken := t.locked[key]; taken {
+func (l *keyedLock) tryLock(key string) (unlock func(), released <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if released, taken := l.locked[key]; taken {
 		return nil, released
 	}
-	if t.locked == nil {
-		t.locked = map[string]chan struct{}{}
+	if l.locked == nil {
+		l.locked = map[string]chan struct{}{}
 	}
-	t.locked[key] = make(chan struct{})
+	l.locked[key] = make(chan struct{})
 	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		close(t.locked[key])
-		delete(t.locked, key)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		close(l.locked[key])
+		delete(l.locked, key)
 	}, nil
 }
