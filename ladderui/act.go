@@ -91,7 +91,7 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageAction) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.invalidate()
+	defer h.countsCache.invalidate()
 	progress := r.progressCounter("Checked")
 	if action.rate > 0 {
 		progress = func(int) {} // a count would mislead: messages are checked long before they are sent

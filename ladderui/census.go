@@ -115,7 +115,7 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			defer h.glances.invalidate() // counts taken during the scan miss the unacked messages
+			defer h.countsCache.invalidate() // counts taken during the scan miss the unacked messages
 			if time.Since(began) > groupingTimeout {
 				return
 			}

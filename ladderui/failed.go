@@ -32,7 +32,7 @@ func (h *handler) showParked(r *request) (_ any, err error) {
 		return nil, err
 	}
 	r.brokerReport = report
-	h.glances.known.Store(report)
+	h.lastReport.Store(report)
 	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.ParkingLadder == nil })
 	page := groupsPage{Queues: h.groupQueues(r, queues, nil)}
 	for _, g := range page.Queues {

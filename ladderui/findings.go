@@ -52,7 +52,7 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 		return nil, page, err
 	}
 	r.brokerReport, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
-	h.glances.known.Store(report)
+	h.lastReport.Store(report)
 	h.lastFindingCount.Store(&findingCount{time.Now(), len(page.Findings)})
 	return report, page, nil
 }

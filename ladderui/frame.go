@@ -22,7 +22,7 @@ type environment struct{ Cluster, VHost, Ladder string }
 
 func (h *handler) environment() environment {
 	p := environment{Ladder: h.Operator.Ladder().String()}
-	if report := h.glances.known.Load(); report != nil {
+	if report := h.lastReport.Load(); report != nil {
 		p.Cluster, p.VHost = report.Broker.Cluster, report.VHost
 	}
 	return p
@@ -48,7 +48,7 @@ const headerTimeout = 700 * time.Millisecond
 // a request, the broker is asked only if it has never answered.
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
-	if r.brokerReport == nil && (!r.writingProgress || h.glances.known.Load() == nil) {
+	if r.brokerReport == nil && (!r.writingProgress || h.lastReport.Load() == nil) {
 		ctx, cancel := context.WithTimeout(r.Context(), headerTimeout)
 		defer cancel()
 		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves

@@ -85,7 +85,7 @@ func (h *handler) showMessages(r *request) (any, error) {
 		r.writeResult(h.replayOrDropOne(r, q, page.Selection))
 	}
 	err = h.fillListPage(r, page)
-	h.glances.invalidate() // counts taken during the scan miss the unacked messages
+	h.countsCache.invalidate() // counts taken during the scan miss the unacked messages
 	return page, err
 }
 

@@ -8,8 +8,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -89,16 +87,6 @@ func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 	_, _ = w.Write(render("live", l))
 }
 
-// glances remembers the last result of glance, so that many open pages cost no more than one.
-type glances struct {
-	last    *ops.Report // guarded by the turn to glance
-	changed atomic.Bool
-	known   atomic.Pointer[ops.Report] // the last that succeeded, for the name of the cluster
-}
-
-// invalidate makes the next glance a new one.
-func (g *glances) invalidate() { g.changed.Store(true) }
-
 // queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
 // many open pages cost the broker no more than one.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
@@ -110,15 +98,14 @@ func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 		return nil, err
 	}
 	defer unlock()
-	g := &h.glances
-	if g.changed.Swap(false) || g.last == nil || time.Since(g.last.Taken) > time.Second {
-		if g.last, err = h.Operator.Glance(ctx); err != nil {
-			g.last = nil
+	return h.countsCache.getFresh(ctx, func(ctx context.Context) (*ops.Report, error) {
+		report, err := h.Operator.Glance(ctx)
+		if err != nil {
 			return nil, err
 		}
-		g.known.Store(g.last)
-	}
-	return g.last, nil
+		h.lastReport.Store(report)
+		return report, nil
+	})
 }
 
 // queueCountsForPage calls queueCounts, and saves the report in r so that the page header shows the

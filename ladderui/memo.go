@@ -8,8 +8,6 @@ import (
 
 // A cache holds one value that can be slow to load, such as the count of a million timers. The zero
 // value is an empty cache.
-//
-// Every result is reused for a second.
 type cache[T any] struct {
 	mu            sync.Mutex
 	last, loading *cacheEntry[T]
@@ -27,9 +25,28 @@ const (
 	maxCacheAge       = 5 * time.Minute
 )
 
-// get returns a result of load that is younger than maxAge. If the last load was slow, get returns
-// the cached result at once and refreshes it in the background. If ctx ends while get waits, the
-// load continues, so that a later request can use its result.
+func newCacheEntry[T any]() *cacheEntry[T] {
+	return &cacheEntry[T]{startedAt: time.Now(), ready: make(chan struct{})}
+}
+
+// getFresh returns the cached value if its load succeeded and started at most a second ago.
+// Otherwise it calls load in the caller's goroutine. Concurrent callers do not share a load.
+func (c *cache[T]) getFresh(ctx context.Context, load func(context.Context) (T, error)) (T, error) {
+	c.mu.Lock()
+	if last := c.last; last != nil && last.err == nil && time.Since(last.startedAt) <= time.Second {
+		c.mu.Unlock()
+		return last.value, nil
+	}
+	entry := newCacheEntry[T]()
+	c.loading = entry
+	c.mu.Unlock()
+	c.fill(ctx, entry, load)
+	return entry.value, entry.err
+}
+
+// get returns a result of load that is younger than maxAge. Every result is reused for a second. If
+// the last load was slow, get returns its result at once and reloads in the background. If ctx ends
+// while get waits, the load continues, so that a later request can use its result.
 func (c *cache[T]) get(ctx context.Context, tasks *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) (value T, err error) {
 	entry := c.pickEntry(ctx, tasks, maxAge, load)
 	select {
@@ -58,7 +75,7 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 		}
 	}
 	if c.loading == nil {
-		entry := &cacheEntry[T]{startedAt: time.Now(), ready: make(chan struct{})}
+		entry := newCacheEntry[T]()
 		c.loading = entry
 		tasks.start(ctx, func(ctx context.Context) { c.fill(ctx, entry, load) })
 	}

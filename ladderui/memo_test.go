@@ -71,3 +71,24 @@ func TestInvalidateDiscardsARunningLoad(t *testing.T) {
 		assert.Equal(t, 2, got)
 	})
 }
+
+func TestGetFreshReusesOnlyRecentSuccesses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var c cache[int]
+		load := countingLoader(600*time.Millisecond, nil)
+		expect := func(want int, why string) {
+			got, err := c.getFresh(t.Context(), load)
+			require.NoError(t, err, why)
+			assert.Equal(t, want, got, why)
+		}
+		_, err := c.getFresh(t.Context(), countingLoader(0, errors.New("down")))
+		require.Error(t, err)
+		expect(1, "an error is not reused")
+		expect(1, "a value is reused")
+		time.Sleep(500 * time.Millisecond)
+		time.AfterFunc(time.Millisecond, c.invalidate)
+		expect(2, "the age counts from the start of the load")
+		expect(3, "the cache was invalidated during the load")
+	})
+}

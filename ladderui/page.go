@@ -93,7 +93,6 @@ type handler struct {
 	crossOrigin http.CrossOriginProtection
 	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
 	taskLocks   keyedLock // "glance" for fetching queue counts, "levels" for reading the delay queues
-	glances     glances
 	forms       formDeduplicator
 
 	// The fields below are only for caching. No request depends on an earlier one.
@@ -101,6 +100,8 @@ type handler struct {
 	journal          *ops.JournalReader
 	hasJournal       atomic.Bool
 	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
+	countsCache      cache[*ops.Report]
+	lastReport       atomic.Pointer[ops.Report] // gives the header the names of the cluster and vhost
 	journalCache     cache[*journalSummary]
 	timerCache       cache[timerSummary]
 	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
@@ -277,7 +278,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 
 // invalidateCaches discards the cached data that a POST to the named page may have made stale.
 func (h *handler) invalidateCaches(r *request, name string) {
-	h.glances.invalidate()
+	h.countsCache.invalidate()
 	h.groupCache.invalidate(r.FormValue("queue"))
 	if r.brokerReport == nil { // a request with a report has just inspected the ladder, so the count is current
 		h.lastFindingCount.Store(nil)

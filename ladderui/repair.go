@@ -16,7 +16,7 @@ import (
 func (h *handler) repair(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.invalidate()
+	defer h.countsCache.invalidate()
 	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
 	queue, err := url.QueryUnescape(escaped)
 	switch {

@@ -112,7 +112,7 @@ func (h *handler) replayCorrected(r *request, q queue, m *message, typed string)
 	}
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.glances.invalidate()
+	defer h.countsCache.invalidate()
 	result, err := h.auditedOperator(r, describeIDs([]string{m.Name()})).CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }, []byte(typed))
 	switch err = errors.Join(append(result.Errors, err)...); {
 	case err != nil && result.Done > 0:
