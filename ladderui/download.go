@@ -5,6 +5,7 @@ import (
 	"errors"
 	"mime"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -64,6 +65,39 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 		return errors.New("the list would be incomplete, because another reader has messages: try again in a few seconds")
 	}
 	return out.Close()
+}
+
+// journalDownloads maps the name of each CSV file to the function that writes it, in time order.
+var journalDownloads = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
+	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return sheet.WriteAll(sheet.Retries(to, zone), s.filterByGroup(j.Retries(s.query())))
+	},
+	"history.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return sheet.WriteAll(sheet.History(to, zone), s.history(j))
+	},
+	"actions.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
+		return sheet.WriteAll(sheet.Actions(to, zone), slices.Values(j.Actions(s.query())))
+	},
+}
+
+func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string) {
+	s, err := parseNoteSearch(r, name)
+	var zone *time.Location
+	if err == nil {
+		zone, err = parseZone(r.FormValue("zone"))
+	}
+	if err != nil {
+		httpError(w, http.StatusBadRequest, errorText(err))
+		return
+	}
+	switch j, err := h.readJournal(r.Context()); {
+	case err != nil:
+		httpError(w, http.StatusServiceUnavailable, errorText(err))
+	case j == nil:
+		httpError(w, http.StatusNotFound, "This ladder has no journal.")
+	case journalDownloads[name](&attachment{ResponseWriter: deadlineWriter{w}, filename: name}, zone, j, s) != nil:
+		panic(http.ErrAbortHandler) // abort, so that the browser does not save a truncated file
+	}
 }
 
 // An attachment sets the headers of a CSV download on its first write. Until then, the handler can

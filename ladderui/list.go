@@ -49,14 +49,6 @@ func (s messageRow) PreviewLine() string {
 	return shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
 }
 
-// HistoryLink returns the URL of the message's history, or "" if it cannot have one.
-func (m message) HistoryLink() template.URL {
-	if m.MessageID == "" || m.Attempts == 0 {
-		return ""
-	}
-	return pageURL("history", "id", m.MessageID)
-}
-
 // Link returns the URL of this page. more has name-value pairs that add or replace parameters.
 func (p *listPage) Link(more ...string) template.URL {
 	return p.Selection.Link("messages", append([]string{"all", p.all, "after", p.after}, more...)...)

@@ -85,17 +85,3 @@ func (l *listing) fill(add func(destination string, options timer.ListOptions) (
 	}
 	return nil
 }
-
-// A keyResult tells the user the result of changing a timer or schedule. The template formats
-// backticks and times in Text. Key is a separate field so that it is shown verbatim.
-type keyResult struct{ Key, Text string }
-
-// writeKeyResult shows the result of changing one timer or schedule.
-func (r *request) writeKeyResult(key, done string, err error) {
-	if err != nil {
-		r.write("error", err)
-	} else if done != "" {
-		r.write("keyed", keyResult{key, done})
-	}
-	r.writeJournalError()
-}

@@ -7,7 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"strings"
+	"html/template"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -115,14 +115,6 @@ func (m message) preview(limit int) string {
 	return shorten(string(text[:min(len(text), limit+1)]), limit)
 }
 
-// shorten truncates text to limit bytes plus an ellipsis, and makes it valid UTF-8.
-func shorten(text string, limit int) string {
-	if len(text) > limit {
-		return strings.ToValidUTF8(text[:limit], "") + "…"
-	}
-	return strings.ToValidUTF8(text, "\uFFFD")
-}
-
 // nestingDepth returns how deeply brackets are nested. Deeply nested JSON is not indented, because
 // the output would grow with the square of the depth.
 func nestingDepth(text []byte) (deepest int) {
@@ -137,4 +129,12 @@ func nestingDepth(text []byte) (deepest int) {
 		}
 	}
 	return deepest
+}
+
+// HistoryLink returns the URL of the message's history, or "" if it cannot have one.
+func (m message) HistoryLink() template.URL {
+	if m.MessageID == "" || m.Attempts == 0 {
+		return ""
+	}
+	return pageURL("history", "id", m.MessageID)
 }

@@ -13,6 +13,7 @@ package ladderui
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"embed"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"html/template"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -76,6 +78,42 @@ func New(config Config) (http.Handler, error) {
 	return h, nil
 }
 
+// Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. Serve calls
+// started with the page's address, which contains a secret. If Authorize is nil, everybody who
+// knows the address can use the page.
+func Serve(ctx context.Context, config Config, port int, started func(address string)) error {
+	if config.Authorize == nil {
+		config.Authorize = func(*http.Request) bool { return true }
+	}
+	page, err := newHandler(config)
+	if err != nil {
+		return err
+	}
+	defer page.background.stop()
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	if err != nil {
+		return err
+	}
+	path := "/" + rand.Text() + "/"
+	mux := http.NewServeMux()
+	mux.Handle(path, page)
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	ended := make(chan error, 1)
+	go func() { ended <- server.Serve(listener) }()
+	started("http://" + listener.Addr().String() + path)
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	defer cancel()
+	if server.Shutdown(shutdownCtx) != nil { // a request is still processing messages
+		return server.Close()
+	}
+	return nil
+}
+
 func newHandler(config Config) (*handler, error) {
 	switch {
 	case config.Operator == nil:
@@ -87,6 +125,15 @@ func newHandler(config Config) (*handler, error) {
 	}
 	return &handler{Config: config, journal: config.Operator.JournalReader(time.Time{})}, nil
 }
+
+// optionalDataTimeout limits the wait for data that a page can do without. For example, an
+// unresponsive database must not hold up the findings about the broker.
+const optionalDataTimeout = 3 * time.Second
+
+// databaseTimeout limits a GET request for a page of timers or schedules.
+const databaseTimeout = 30 * time.Second
+
+var errDatabaseTimeout = errors.New("the database has not answered within 30 seconds: check it, or narrow the search")
 
 type handler struct {
 	Config

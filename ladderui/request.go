@@ -1,10 +1,19 @@
 package ladderui
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"html/template"
+	"maps"
 	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
+	_ "time/tzdata" // containers often have no time zones
 
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -70,4 +79,65 @@ func (r *request) progressCounter(verb string) func(n int) {
 			r.writeProgress(verb + " " + pluralize(n, "message") + ".")
 		}
 	}
+}
+
+// A keyResult tells the user the result of changing a timer or schedule. The template formats
+// backticks and times in Text. Key is a separate field so that it is shown verbatim.
+type keyResult struct{ Key, Text string }
+
+// writeKeyResult shows the result of changing one timer or schedule.
+func (r *request) writeKeyResult(key, done string, err error) {
+	if err != nil {
+		r.write("error", err)
+	} else if done != "" {
+		r.write("keyed", keyResult{key, done})
+	}
+	r.writeJournalError()
+}
+
+// isOn parses a boolean URL parameter. Unknown values count as true.
+func isOn(value string) bool {
+	return !slices.Contains([]string{"", "0", "false", "no", "off"}, strings.ToLower(strings.TrimSpace(value)))
+}
+
+// checkParameters returns an error for the first URL parameter that the page would silently ignore
+// because it is invalid or repeated. The page shows the error above its content.
+func checkParameters(query url.Values, page string) error {
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		values := query[name]
+		switch value := values[0]; {
+		case name != "id" && len(slices.Compact(slices.Clone(values))) > 1:
+			return fmt.Errorf("the address has %.100q more than once: only the first value counts", name)
+		case value == "":
+		case name == "period" && page != "timers" && !slices.ContainsFunc(periods[:], func(p period) bool { return p.Name == value }):
+			return fmt.Errorf("period %.100q: must be 10m, hour, day or week, so the page shows the last hour", value)
+		case name == "page":
+			if _, err := strconv.ParseUint(value, 10, 16); err != nil {
+				return fmt.Errorf("page %.100q: must be a number from 0 to %d, so this is the first page", value, maxNotePages-1)
+			}
+		}
+	}
+	return nil
+}
+
+// parseZone returns the time zone that page.js has put into a form, or UTC.
+func parseZone(name string) (*time.Location, error) {
+	zone, err := time.LoadLocation(cmp.Or(name, "UTC"))
+	if err != nil {
+		return nil, fmt.Errorf("%.100q is not a time zone such as Europe/Berlin", name)
+	}
+	return zone, nil
+}
+
+// pageURL returns a relative URL whose query has the given name-value pairs. A later pair overrides
+// an earlier one, and empty values are omitted.
+func pageURL(page string, pairs ...string) template.URL {
+	query := url.Values{}
+	for pair := range slices.Chunk(pairs, 2) {
+		query.Set(pair[0], pair[1])
+		if pair[1] == "" {
+			query.Del(pair[0])
+		}
+	}
+	return template.URL(page + "?" + query.Encode()) //nolint:gosec // G203: page is a constant, and the rest is escaped
 }

@@ -1,11 +1,8 @@
 package ladderui
 
 import (
-	"cmp"
 	"fmt"
 	"html/template"
-	"net/url"
-	"slices"
 	"strings"
 	"time"
 	_ "time/tzdata" // containers often have no time zones
@@ -62,15 +59,6 @@ func toAbsoluteTime(typed string, zone *time.Location) string {
 	return at.In(zone).Format(commandline.WithOffset)
 }
 
-// parseZone returns the time zone that page.js has put into a form, or UTC.
-func parseZone(name string) (*time.Location, error) {
-	zone, err := time.LoadLocation(cmp.Or(name, "UTC"))
-	if err != nil {
-		return nil, fmt.Errorf("%.100q is not a time zone such as Europe/Berlin", name)
-	}
-	return zone, nil
-}
-
 // HasFilter reports whether the user searches by text or by time.
 func (s selection) HasFilter() bool { return s.Text+s.Except+s.Since+s.Until != "" }
 
@@ -79,19 +67,6 @@ func (s selection) HasFilter() bool { return s.Text+s.Except+s.Since+s.Until != 
 func (s selection) Link(page string, more ...string) template.URL {
 	pairs := []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
 	return pageURL(page, append(pairs, more...)...)
-}
-
-// pageURL returns a relative URL whose query has the given name-value pairs. A later pair overrides
-// an earlier one, and empty values are omitted.
-func pageURL(page string, pairs ...string) template.URL {
-	query := url.Values{}
-	for pair := range slices.Chunk(pairs, 2) {
-		query.Set(pair[0], pair[1])
-		if pair[1] == "" {
-			query.Del(pair[0])
-		}
-	}
-	return template.URL(page + "?" + query.Encode()) //nolint:gosec // G203: page is a constant, and the rest is escaped
 }
 
 func (s selection) matchFailed(d *ladder.Delivery) (m message, selected bool) {

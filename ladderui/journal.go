@@ -3,6 +3,8 @@ package ladderui
 import (
 	"fmt"
 	"html/template"
+	"iter"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -79,6 +81,30 @@ func (s noteSearch) Link(page string, more ...string) template.URL {
 // HasFilter reports whether any search field is set.
 func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
 
+// periodQuery returns the query, limited to the selected period unless it is for a message ID.
+func (s noteSearch) periodQuery(j *ops.Journal) ops.Query {
+	q := s.query()
+	if s.ID == "" {
+		q.Filters = append(q.Filters, ops.Filter{Since: s.Period.edges(j.At)[0]})
+	}
+	return q
+}
+
+func (s noteSearch) history(j *ops.Journal) iter.Seq[ops.Note] {
+	return s.filterByGroup(j.History(s.periodQuery(j)))
+}
+
+func (s noteSearch) filterByGroup(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
+	return func(yield func(ops.Note) bool) {
+		inGroup := s.groupMatcher()
+		for n := range notes {
+			if inGroup(n.Cause) && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
 // A noteList is one page of a list of journal notes.
 type noteList struct {
 	Search noteSearch
@@ -97,6 +123,20 @@ func (l noteList) PageLink(by int) template.URL {
 		return l.Search.Link(l.Search.Page, "page", strconv.Itoa(n))
 	}
 	return ""
+}
+
+// readNotes counts all journal notes, and keeps those of the requested page. Page 0 has the newest.
+func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
+	keep := (l.Search.PageIndex + 1) * notesPerPage
+	var latest []ops.Note
+	for n := range oldestFirst {
+		if len(latest) == 2*keep {
+			latest = append(latest[:0], latest[keep:]...)
+		}
+		latest = append(latest, n)
+		l.Total++
+	}
+	l.Notes = latest[max(0, len(latest)-keep):max(0, len(latest)-keep+notesPerPage)]
 }
 
 type retryingPage struct {
@@ -138,5 +178,47 @@ func (h *handler) showRetrying(r *request) (any, error) {
 	all := reasonSet{}
 	all.addRetries(d)
 	page.Reasons = all.table(2*maxOverviewReasons, d, s.Period, func(r *reasonRow) bool { return s.Group == "" || r.ID == s.Group })
+	return page, nil
+}
+
+type historyPage struct {
+	noteList
+	Journal *ops.Journal
+	Tabs    []tab
+	Chart   chart
+	// Actions lists the operators' latest actions, newest first, regardless of the selected period.
+	Actions      []ops.Action
+	TotalActions int
+	// Waiting is the pending retry of the selected message, or nil.
+	Waiting *ops.Note
+}
+
+// maxShownActions limits the actions on the page. The CSV download is not limited.
+const maxShownActions = 20
+
+// showHistory shows a chart of failed attempts, the operators' actions and the latest journal
+// notes. If the URL has a message ID, it shows that message's timeline instead.
+func (h *handler) showHistory(r *request) (any, error) {
+	s, err := parseNoteSearch(r, "history")
+	if err != nil {
+		return nil, err
+	}
+	j, err := h.openJournal(r)
+	if j == nil {
+		return nil, err
+	}
+	page := historyPage{noteList: noteList{Search: s}, Journal: j, Tabs: s.Period.tabs("history", s.urlParams()...), Actions: j.Actions(s.query())}
+	slices.Reverse(page.Actions)
+	page.TotalActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), maxShownActions)]
+	page.readNotes(s.history(j))
+	if s.ID != "" {
+		for n := range j.Retries(s.query()) {
+			page.Waiting = &n
+		}
+		return page, nil
+	}
+	slices.Reverse(page.Notes)
+	inGroup := s.groupMatcher()
+	page.Chart = s.Period.failureChart(j.At, j.Failures(s.periodQuery(j), s.Period.barLength, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
 	return page, nil
 }

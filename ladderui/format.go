@@ -96,3 +96,11 @@ func formatOptional(n *int64) string {
 	}
 	return formatNumber(*n)
 }
+
+// shorten truncates text to limit bytes plus an ellipsis, and makes it valid UTF-8.
+func shorten(text string, limit int) string {
+	if len(text) > limit {
+		return strings.ToValidUTF8(text[:limit], "") + "…"
+	}
+	return strings.ToValidUTF8(text, "\uFFFD")
+}
