@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -145,7 +146,6 @@ func newMeter(provider metric.MeterProvider) metric.Meter {
 	return provider.Meter(instrumentationScope, metric.WithSchemaURL(schemaURL))
 }
 
-// newBaseAttributes returns the attributes of all metrics and spans.
 func newBaseAttributes(l *ladder.Ladder, more []attribute.KeyValue) []attribute.KeyValue {
 	return append([]attribute.KeyValue{keySystem.String("rabbitmq"), keyLadder.String(l.String())}, more...)
 }
@@ -212,13 +212,7 @@ func (h headerCarrier) Get(key string) string {
 
 func (h headerCarrier) Set(key, value string) { h[key] = value }
 
-func (h headerCarrier) Keys() []string {
-	keys := make([]string, 0, len(h))
-	for key := range h {
-		keys = append(keys, key)
-	}
-	return keys
-}
+func (h headerCarrier) Keys() []string { return slices.Collect(maps.Keys(h)) }
 
 type publishSpanKey struct{}
 

@@ -27,14 +27,12 @@ type timerMetrics struct {
 	lastStopped atomic.Pointer[stoppedReport]
 }
 
-// A waitingReport holds the arguments of a call of TimersWaiting.
 type waitingReport struct {
 	at      time.Time
 	pending int64
 	overdue time.Duration
 }
 
-// A stoppedReport holds the arguments of a call of TimersStopped.
 type stoppedReport struct {
 	at                 time.Time
 	unsendable, paused int64

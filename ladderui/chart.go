@@ -60,7 +60,6 @@ func (c chart) add(at time.Time, series, n int) {
 	}
 }
 
-// Total returns the sum of a series.
 func (c chart) Total(series int) (total int) {
 	for _, b := range c.Bars {
 		total += b.Values[series]
@@ -103,7 +102,6 @@ type column struct {
 
 type segment struct{ Class, Y, Height string }
 
-// Layout computes the position and size of each bar.
 func (c chart) Layout() chartLayout {
 	highest := 0
 	for _, b := range c.Bars {

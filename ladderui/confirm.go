@@ -50,7 +50,6 @@ type confirmPage struct {
 	checkedNames []string // IDs of the checked messages, for the journal
 }
 
-// Link returns the URL of this page.
 func (p *confirmPage) Link() template.URL {
 	return withCheckedKeys(p.Selection.Link("confirm", "do", p.Verb), p.CheckedKeys)
 }

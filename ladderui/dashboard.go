@@ -207,10 +207,8 @@ func newConsumerQueues(report *ops.Report, d *journalSummary, stats map[string]o
 	return all
 }
 
-// Link returns the URL of the queue's page.
 func (q consumerQueue) Link() template.URL { return pageURL("queue", "name", q.Queue) }
 
-// FailedLink returns the URL of the queue's failed messages.
 func (q consumerQueue) FailedLink() template.URL {
 	return pageURL("messages", "queue", ladder.FailedQueue(q.Queue))
 }
@@ -218,7 +216,6 @@ func (q consumerQueue) FailedLink() template.URL {
 // A stateBadge shows whether a queue's messages are being handled. Class is a CSS class.
 type stateBadge struct{ Name, Class, Detail string }
 
-// State returns the queue's state.
 func (q consumerQueue) State() stateBadge {
 	switch {
 	case q.Paused && orZero(q.Consumers) > 0:
@@ -262,12 +259,10 @@ func (q consumerQueue) Sparkline() (line sparkline) {
 	return line
 }
 
-// HasBacklog reports whether the queue has statistics and at least backlogThreshold ready messages.
 func (q consumerQueue) HasBacklog() bool {
 	return q.Stats != nil && orZero(q.Ready) >= backlogThreshold
 }
 
-// IsGrowing reports whether a backlog is getting larger.
 func (q consumerQueue) IsGrowing() bool { return q.HasBacklog() && q.Stats.Growth > 0 }
 
 // DrainedAt estimates when the backlog will be gone at the current rates. It returns the zero time

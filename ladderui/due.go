@@ -3,7 +3,6 @@ package ladderui
 import (
 	"context"
 	"fmt"
-	"html/template"
 	"slices"
 	"time"
 
@@ -107,15 +106,6 @@ func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts
 	return forecast.Schedules, nil
 }
 
-// A duePeriod is a tab, such as "Tomorrow", that filters timers by due time. Its URL contains the
-// period's name instead of dates, because the dates depend on the browser's time zone and on the
-// day of the click.
-type duePeriod struct {
-	Title   string
-	Link    template.URL
-	Current bool
-}
-
 // selectPeriod sets p.Filter and p.Periods. A named period overrides p.Since and p.Until. It
 // returns the current time in the user's time zone.
 func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
@@ -140,8 +130,10 @@ func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 		}
 	}
 	for _, period := range periods {
+		// The URL has the period's name, because its dates depend on the browser's time zone and on
+		// the day of the click.
 		link := p.First("since", "", "until", "", "period", period.name)
-		p.Periods = append(p.Periods, duePeriod{period.title, link, p.Since == period.since && p.Until == period.until})
+		p.Periods = append(p.Periods, tab{period.title, link, p.Since == period.since && p.Until == period.until})
 	}
 	if !known {
 		return now, fmt.Errorf("period %.100q: must be hour, today, tomorrow or week", name)

@@ -74,7 +74,6 @@ type groupedQueue struct {
 	TooLarge bool
 }
 
-// Link returns the URL of the queue's message list.
 func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", g.Queue.Name) }
 
 // Ungrouped reports whether the queue has no groups although it may contain messages.

@@ -78,7 +78,6 @@ func (s noteSearch) Link(page string, more ...string) template.URL {
 	return pageURL(page, append(append(s.urlParams(), "period", s.Period.Name), more...)...)
 }
 
-// HasFilter reports whether any search field is set.
 func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
 
 // periodQuery returns the query, limited to the selected period unless it is for a message ID.

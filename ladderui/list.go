@@ -44,7 +44,6 @@ type messageRow struct {
 	Unroutable bool
 }
 
-// PreviewLine returns the start of the body as one line.
 func (s messageRow) PreviewLine() string {
 	return shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
 }
@@ -57,7 +56,6 @@ func (p *listPage) Link(more ...string) template.URL {
 // Complete reports whether the page has counted all messages of the selection.
 func (p *listPage) Complete() bool { return p.Scan.Unread == 0 && !p.Scan.Shared }
 
-// Unroutable reports whether any row is unroutable.
 func (p *listPage) Unroutable() bool {
 	return slices.ContainsFunc(p.Rows, func(s messageRow) bool { return s.Unroutable })
 }

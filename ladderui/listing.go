@@ -50,7 +50,6 @@ func (l *listing) First(changes ...string) template.URL {
 	return pageURL(l.pageName, append(pairs, changes...)...)
 }
 
-// HasPrevious reports whether this page is not the first.
 func (l *listing) HasPrevious() bool { return l.afterDestination != "" }
 
 // selectedDestinations returns the destination that the user has selected, or else all

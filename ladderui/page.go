@@ -168,7 +168,6 @@ var responseHeaders = map[string]string{
 //go:embed *.html *.css page.js
 var files embed.FS
 
-// An asset is a file that the page loads.
 type asset struct{ contentType, text string }
 
 var assets = map[string]asset{"page.css": {"text/css", concatFiles("*.css")}, "page.js": {"text/javascript", concatFiles("page.js")}}

@@ -37,7 +37,6 @@ type reasonRow struct {
 	hosts, words valueCounter
 }
 
-// RetryingLink and FailedLink return the URLs of the group's messages.
 func (r *reasonRow) RetryingLink() template.URL {
 	return pageURL("retrying", "queue", r.Queue, "group", r.ID)
 }

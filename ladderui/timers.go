@@ -19,7 +19,7 @@ const timerPreviewBytes = 2 << 10
 type timerPage struct {
 	listing
 	Filter                 timer.Filter
-	Periods                []duePeriod
+	Periods                []tab
 	Charts                 []chart
 	Loaded                 bool // Total and Timers are valid
 	Total                  int

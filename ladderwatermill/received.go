@@ -1,6 +1,7 @@
 package ladderwatermill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,10 +93,7 @@ var errNacked = errors.New("nacked without an error from PassErrors")
 // set in the metadata.
 func (r *deliveryState) nackError(m *message.Message) error {
 	r.handling.Wait() // a handler can nack first, and change the metadata before it returns
-	err := r.handlerErr
-	if err == nil {
-		err = errNacked
-	}
+	err := cmp.Or(r.handlerErr, errNacked)
 	duration := m.Metadata.Get(delay.DelayedForKey)
 	if duration == "" || m.Metadata.Get(delay.DelayedUntilKey) == previousDelayMarker {
 		return err
