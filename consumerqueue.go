@@ -16,7 +16,7 @@ import (
 )
 
 // declare declares the missing queues, binds the consumer's queue, and returns its properties.
-func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Facts, error) {
+func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.QueueInfo, error) {
 	// The journal connects only now, so that the consumer comes first if connections are limited.
 	if c.ladder.config.Journal && c.recorder.Load() == nil {
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
@@ -26,7 +26,7 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Fa
 	switch {
 	case err != nil:
 	case c.config.Passive:
-		err = c.binder.Find(ctx, on)
+		err = c.binder.UseExistingEntry(ctx, on)
 	default:
 		err = c.setUpRoutes(ctx, on, facts)
 	}
@@ -36,18 +36,18 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Fa
 	c.worker.isClassic.Store(facts.Classic)
 	c.worker.checkDeadLetterKeys(facts)
 	if len(c.config.Destinations) > 0 {
-		c.binder.WarnIfExposed(facts)
+		c.binder.WarnIfNotIsolated(facts)
 	}
 	return facts, nil
 }
 
 // examine returns the properties of the consumer's queue. It declares a missing queue, unless the
 // consumer is passive or the queue belongs to another program.
-func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.Facts, err error) {
+func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.QueueInfo, err error) {
 	if !c.config.Passive {
 		c.binder.ForgetRefusal()
 		if !c.examiner.IsForeign() {
-			err = c.binder.Prepare(ctx, on, c.config.QueueArguments)
+			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)
 		}
 		if err == nil {
 			facts, err = c.examiner.Examine(ctx, on)
@@ -61,8 +61,8 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts decl
 
 // setUpRoutes declares the entry queue and the failed queue, and binds the consumer's queue. A
 // temporary queue usually gets those two queues only when a message first needs them.
-func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.Facts) error {
-	err := c.binder.Defer(ctx, on, facts.Temporary)
+func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.QueueInfo) error {
+	err := c.binder.DeferEntry(ctx, on, facts.Temporary)
 	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
 		err = on.SetUp(ctx, c.worker.failedQueue)
 	}
@@ -82,11 +82,11 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 		}
 	}
 	if c.subscriber.WasReady() && session.Refused(err) || errors.Is(err, binder.ErrSwitching) {
-		c.binder.NoteBinding(err)
+		c.binder.SetBindErr(err)
 		return nil // better to consume without some bindings than not at all
 	}
 	if err == nil {
-		c.binder.NoteBinding(nil)
+		c.binder.SetBindErr(nil)
 	}
 	return err
 }
@@ -94,7 +94,7 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 // mayDeadLetterToFailed reports whether the broker may dead-letter messages to the failed queue,
 // which must then exist from the start. AMQP does not show policies, so a failed queue that looks
 // shared between queues is assumed to be the target of one.
-func (c *Consumer) mayDeadLetterToFailed(facts declare.Facts) bool {
+func (c *Consumer) mayDeadLetterToFailed(facts declare.QueueInfo) bool {
 	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
 	return shared || facts.Arguments == nil || facts.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
@@ -114,9 +114,9 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsIsolation reports whether the consumer would bind the destinations of an isolated queue
+// respectsMarks reports whether the consumer would bind the destinations of an isolated queue
 // only to its entry queue. Binding the queue itself too would deliver each message twice.
-func (c *Consumer) respectsIsolation() bool {
+func (c *Consumer) respectsMarks() bool {
 	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }
 

@@ -73,15 +73,15 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 	}
 	s := &journalRecorder{queue: config.Queue}
 	s.writer, s.releaseWriter = c.journals.Join(journal.Key{Stream: name, Passive: config.Passive}, journal.WriterConfig{
-		Transport: sender, Program: c.name(), Slack: l.config.Slack, Patience: time.Second, Greet: true,
-		Changed: func(err error) {
+		Transport: sender, Program: c.name(), Slack: l.config.Slack, CloseTimeout: time.Second, SendEmptyAtStart: true,
+		OnHealthChange: func(err error) {
 			if err == nil {
 				logger.Info("ladder: writing to the journal works again", "stream", name)
 				return
 			}
 			logger.Warn("ladder: cannot write to the journal, messages are not affected", program.Attributes(err, "stream", name, "error", err)...)
 		},
-		Dropped: func(notes int, cause error) {
+		OnDrop: func(notes int, cause error) {
 			logger.Warn("ladder: notes for the journal were dropped", "stream", name, "notes", notes, "error", cause, suggest.Key, l.inspectCommand())
 			if o, ok := observer.(JournalObserver); ok {
 				if err := safe.Call(func() error { o.NotesDropped(JournalEvent{Stream: name, Notes: notes, Err: cause}); return nil }); err != nil {
@@ -140,7 +140,7 @@ func (s *journalRecorder) recordLate(d *Delivery) {
 func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	return &journal.Note{
 		Kind: kind, Time: at.UnixMilli(), Queue: d.Queue, Destination: d.Destination, ID: d.MessageId, Attempt: d.Attempt,
-		Due: journal.Instant(d.NotBefore.UnixMilli()),
+		Due: journal.ValidTimeOrZero(d.NotBefore.UnixMilli()),
 	}
 }
 
@@ -155,13 +155,13 @@ func (s *journalRecorder) recordHoldBack(cause error) {
 	now, ref := time.Now().UnixMilli(), rand.Text()
 	s.holdBackNote = journal.Note{Kind: journal.Holding, Time: now, Queue: s.queue, Reason: fmt.Sprint(cause), Ref: ref, Since: now}
 	s.writer.Add(&s.holdBackNote)
-	s.repeatTimer = time.AfterFunc(journal.HoldingEvery, func() {
+	s.repeatTimer = time.AfterFunc(journal.HoldingInterval, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.holdBackNote.Kind == journal.Holding && s.holdBackNote.Ref == ref {
 			s.holdBackNote.Time = time.Now().UnixMilli()
 			s.writer.Add(&s.holdBackNote)
-			s.repeatTimer.Reset(journal.HoldingEvery)
+			s.repeatTimer.Reset(journal.HoldingInterval)
 		}
 	})
 }

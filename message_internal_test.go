@@ -25,7 +25,7 @@ func provenPacker(t *testing.T, config Config) *builder {
 	l, err := New(config)
 	require.NoError(t, err)
 	p := &holding.Prober{Decision: holding.NewDecision(l.String(), slog.New(slog.DiscardHandler))}
-	p.Note(1, nil)
+	p.RecordProbe(1, nil)
 	return &builder{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}
 }
 

@@ -90,7 +90,7 @@ type paced struct{ confirm.Sender }
 func (paced) HealthErr(confirm.Setup) error { return nil }
 
 func (paced) Send(ctx context.Context, m *confirm.Message) error {
-	m.Begin()
+	m.SignalEnqueued()
 	wait, err := time.ParseDuration(m.Publishing.MessageId)
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ type slow struct {
 
 func (s slow) Send(ctx context.Context, m *confirm.Message) error {
 	s.sent(m)
-	m.Begin()
+	m.SignalEnqueued()
 	return await.Sleep(ctx, time.Second)
 }
 

@@ -148,14 +148,14 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 		}
 		return err
 	}
-	w.binder.NeedEntry(ctx, w.publisher.session)
-	if !w.binder.TakesRetries() {
+	w.binder.DeclareDeferredEntry(ctx, w.publisher.session)
+	if !w.binder.RetriesUseEntry() {
 		return send(w.ladder.RetryDestination(d.Queue), false)
 	}
-	err := send(w.binder.Address(), true)
+	err := send(w.binder.EntryDestination(), true)
 	// A topic permission may allow only the queue's RetryDestination.
 	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
-		w.binder.Avoid(err)
+		w.binder.AvoidEntry(err)
 		return nil
 	}
 	return err
@@ -250,7 +250,7 @@ func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
 	}
 	return amqp.Table{
 		HeaderDestination:   d.Destination,
-		HeaderFailureReason: wire.Cut(reason, maxReasonBytes),
+		HeaderFailureReason: wire.Truncate(reason, maxReasonBytes),
 		HeaderFailureQueue:  d.Queue,
 		HeaderFailureFirst:  first.UnixMilli(),
 		HeaderFailureLast:   now.UnixMilli(),
@@ -289,7 +289,7 @@ func addAge(d *Delivery, headers amqp.Table) {
 // checkDeadLetterKeys warns if the queue dead-letters messages with their own routing keys, and
 // retries are likely to lose those keys. It sees only the queue's arguments. `ladder inspect` also
 // sees policies, and the bindings of the dead-letter exchange.
-func (w *worker) checkDeadLetterKeys(facts declare.Facts) {
+func (w *worker) checkDeadLetterKeys(facts declare.QueueInfo) {
 	keyed := facts.Arguments["x-dead-letter-exchange"] != nil && facts.Arguments["x-dead-letter-routing-key"] == nil
 	w.deadLettersByKey.Store(keyed)
 	switch c := w.ladder.config; {
@@ -297,7 +297,7 @@ func (w *worker) checkDeadLetterKeys(facts declare.Facts) {
 		w.warnDeadLetterKeys("messages for its destinations have only the ladder's keys")
 	case !w.ladder.format.exactBindings:
 		w.warnDeadLetterKeys("retries in a ladder of this format have only the ladder's keys")
-	case !pattern.PassesUsually("order.1.created", c.Levels, c.Unit):
+	case !pattern.BypassesLadderUpToHour("order.1.created", c.Levels, c.Unit):
 		w.warnDeadLetterKeys("in a ladder with so few levels, retries cannot carry keys that are long or have the word 0 or 1")
 	}
 }

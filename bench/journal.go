@@ -119,8 +119,8 @@ func writeNotes(ctx context.Context, l *ladder.Ladder, connection *ladder.Connec
 		var dropped error
 		w := journal.NewWriter(journal.WriterConfig{ //nolint:contextcheck // it has its own goroutine
 			Transport: &journal.Sender{Stream: journal.Stream{Name: l.JournalStream(), Session: session, Logger: connection.Logger}},
-			Program:   "bench", Patience: time.Minute, Changed: func(error) {},
-			Dropped: func(n int, cause error) { dropped = fmt.Errorf("%d notes were dropped: %w", n, cause) },
+			Program:   "bench", CloseTimeout: time.Minute, OnHealthChange: func(error) {},
+			OnDrop: func(n int, cause error) { dropped = fmt.Errorf("%d notes were dropped: %w", n, cause) },
 		})
 		for i := from; i < min(from+perWriter, notes); i++ {
 			now := time.Now().UnixMilli()

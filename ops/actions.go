@@ -181,8 +181,8 @@ func (o *Operator) openJournalWriter(ctx context.Context) *journal.Writer {
 		return nil
 	}
 	return journal.NewWriter(journal.WriterConfig{ //nolint:contextcheck // it has its own goroutine
-		Transport: &journal.Sender{Stream: o.client.Journal()}, Program: strings.TrimSuffix(o.client.Session.Name, " operate"), Patience: journalTimeout,
-		Changed: func(error) {}, Dropped: func(_ int, cause error) { reportFailure(cause) },
+		Transport: &journal.Sender{Stream: o.client.Journal()}, Program: strings.TrimSuffix(o.client.Session.Name, " operate"), CloseTimeout: journalTimeout,
+		OnHealthChange: func(error) {}, OnDrop: func(_ int, cause error) { reportFailure(cause) },
 	})
 }
 
@@ -222,7 +222,7 @@ func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) jo
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
 		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
-			n.Again, n.Due = true, journal.Instant(due) // so that readers stop listing this retry as waiting
+			n.Again, n.Due = true, journal.ValidTimeOrZero(due) // so that readers stop listing this retry as waiting
 		}
 	}
 	return n

@@ -47,7 +47,7 @@ func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 	}
 	arguments := broker.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
 	arguments["x-dead-letter-exchange"], arguments["x-expires"] = name, c.queueExpiry().Milliseconds()
-	err = c.client.Connected(ctx, func(s *session.Session) error {
+	err = c.client.WithSession(ctx, func(s *session.Session) error {
 		if err := c.declareExchange(ctx, s, c.alternateExchangeName(), "fanout", "", nil); err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (c *canary) declareExchange(ctx context.Context, s *session.Session, name, 
 	exchange := func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclare(name, kind, true, true, true, noWait, arguments)
 	}
-	return s.Pipeline(ctx, exchange, declare.Binding(name, key, c.queue))
+	return s.Pipeline(ctx, exchange, declare.BindRequest(name, key, c.queue))
 }
 
 // deleteEntry deletes the entry queue and its exchanges. The exchanges go first: deleting a quorum
@@ -121,7 +121,7 @@ func (c *canary) testParking(ctx context.Context) pathOutcome {
 	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
 	defer cancel()
 	var v pathOutcome
-	err := c.client.Connected(ctx, func(s *session.Session) error {
+	err := c.client.WithSession(ctx, func(s *session.Session) error {
 		return s.Call(ctx, func() (err error) {
 			v, err = c.publishUnroutable(ctx, s.Channel)
 			return err

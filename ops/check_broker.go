@@ -32,7 +32,7 @@ func (d *diagnosis) checkBroker() {
 	}
 	if quorum {
 		for _, flag := range []string{"quorum_queue", "stream_queue"} {
-			if state, known := d.snapshot.Broker.Flags[flag]; known && state != "enabled" {
+			if state, known := d.snapshot.Broker.FeatureFlags[flag]; known && state != "enabled" {
 				d.add(Error, FeatureFlagOff, "feature flag "+flag, "It is "+state+". Without it, quorum queues have no at-least-once dead-lettering.",
 					"Start all nodes of the cluster, then run `rabbitmqctl enable_feature_flag "+flag+"`.")
 			}
@@ -43,7 +43,7 @@ func (d *diagnosis) checkBroker() {
 		node, kind := alarm.Node, strings.TrimSuffix(alarm.Resource, " space")
 		d.add(Error, BrokerAlarm, "node "+node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", "Free "+kind+" on this node, or add more.")
 	}
-	if d.snapshot.Broker.Waited {
+	if d.snapshot.Broker.MessageSurvivedRestart {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.Broker.Version,
 			fmt.Sprintf("It started at %s, and messages that were published before that still wait. After a long outage some of them will be late, even if they are due much later.",
 				d.snapshot.Broker.Started.Format(commandline.WithOffset)),
@@ -55,7 +55,7 @@ func (d *diagnosis) checkBroker() {
 // RabbitMQ 4.3.0 has the bug, but not the flag.
 func (d *diagnosis) checkTopicBindingFlag() {
 	const faulty, repaired = "topic_binding_projection_v4", "topic_binding_projection_v5"
-	flags := d.snapshot.Broker.Flags
+	flags := d.snapshot.Broker.FeatureFlags
 	if state, known := flags[repaired]; state != "enabled" && (known || flags[faulty] == "enabled") {
 		d.add(Warning, FeatureFlagOff, "feature flag "+repaired,
 			"It is not enabled. Retries of messages with an empty routing key can then also reach unrelated queues, even in other virtual hosts (rabbitmq-server#16271).",
@@ -64,7 +64,7 @@ func (d *diagnosis) checkTopicBindingFlag() {
 }
 
 func (d *diagnosis) checkManagementAPI() {
-	err := d.snapshot.Failure
+	err := d.snapshot.APIError
 	if err == nil {
 		return
 	}
@@ -77,16 +77,16 @@ func (d *diagnosis) checkManagementAPI() {
 
 // checkMembers reports all queues with too few members in one finding.
 func (d *diagnosis) checkMembers() {
-	if d.snapshot.Broker.Nodes() == snapshot.EnoughMembers-1 && d.ladder.Config().QueueType == ladder.Quorum {
+	if d.snapshot.Broker.Nodes() == snapshot.FaultTolerantMembers-1 && d.ladder.Config().QueueType == ladder.Quorum {
 		d.add(Warning, FewMembers, "cluster", "It has two nodes. A quorum queue with a member on each stops when either node fails.",
 			"Add a third node. Then inspect again, which prints the commands that add members on the new node.")
 	}
-	queues := slices.AppendSeq(d.snapshot.Rosters(d.ladder), maps.Keys(d.snapshot.Queue))
-	if few := d.snapshot.WithFewMembers(queues); len(few) > 0 {
+	queues := slices.AppendSeq(d.snapshot.RosterQueues(d.ladder), maps.Keys(d.snapshot.Queue))
+	if few := d.snapshot.UnderReplicated(queues); len(few) > 0 {
 		d.add(Warning, FewMembers, "ladder "+d.ladder.String(),
 			fmt.Sprintf("The cluster has %d nodes, but these queues have fewer than %d members: %s. The loss of one node can stop them, or lose their messages.",
-				d.snapshot.Broker.Nodes(), d.snapshot.WantedMembers(), broker.Some(few)),
-			d.snapshot.HowToGrow(d.ladder, few))
+				d.snapshot.Broker.Nodes(), d.snapshot.WantedMembers(), broker.Abbreviate(few)),
+			d.snapshot.GrowAdvice(d.ladder, few))
 	}
 }
 
@@ -106,7 +106,7 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 			"Start these nodes, or replace the members with `rabbitmq-queues grow` and `rabbitmq-queues delete_member`.")
 	case d.snapshot.IsDown(q):
 		state := q.State
-		if state == "" || slices.Contains(d.snapshot.Broker.Down, q.Node) {
+		if state == "" || slices.Contains(d.snapshot.Broker.NodesDown, q.Node) {
 			state = snapshot.NodeDown
 		}
 		d.add(Error, QueueNotRunning, object, "It does not run. Its state is "+state+nodeSuffix(q.Node)+"."+effect, "Start its node. If the node runs, read the node's log.")
@@ -118,10 +118,10 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 func (d *diagnosis) checkUnresponsiveQueues() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
 	s, object := d.snapshot, "ladder "+d.ladder.String()
-	if s.Depths.GaveUp {
-		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+broker.Some(s.Depths.Silent)+". The remaining ones were not asked.", remedy)
-	} else if unexplained := slices.DeleteFunc(slices.Clone(s.Depths.Silent), s.IsStopped); len(unexplained) > 0 {
-		d.add(Warning, QueueNotRunning, object, "These queues do not answer: "+broker.Some(unexplained)+".", remedy)
+	if s.Depths.Aborted {
+		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+broker.Abbreviate(s.Depths.TimedOut)+". The remaining ones were not asked.", remedy)
+	} else if unexplained := slices.DeleteFunc(slices.Clone(s.Depths.TimedOut), s.IsUnavailable); len(unexplained) > 0 {
+		d.add(Warning, QueueNotRunning, object, "These queues do not answer: "+broker.Abbreviate(unexplained)+".", remedy)
 	}
 }
 

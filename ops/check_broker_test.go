@@ -16,7 +16,7 @@ func TestTwoNodesAreTooFew(t *testing.T) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	for nodes, findings := range map[int]int{1: 0, 2: 1, 3: 0} {
-		d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{Up: make([]string, nodes)}}}
+		d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{NodesUp: make([]string, nodes)}}}
 		d.checkMembers()
 		assert.Len(t, d.findings, findings, nodes)
 	}
@@ -27,7 +27,7 @@ func TestRostersNeedMembersToo(t *testing.T) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	s, few := snapshot.New(), management.Queue{Members: []string{"a"}}
-	s.Broker.Up = []string{"a", "b", "c"}
+	s.Broker.NodesUp = []string{"a", "b", "c"}
 	s.Queue[l.Level(0)] = few
 	s.Quorum = map[string]management.Queue{l.Level(0): few, "ladder.25x1s.echo-rate.mailer": few, "other.25x1s.echo-rate.mailer": few}
 	d := &diagnosis{ladder: l, snapshot: s}
@@ -45,7 +45,7 @@ func TestTheFlagThatRepairsEmptyKeys(t *testing.T) {
 		l, err := ladder.New(ladder.Config{QueueType: queueType})
 		require.NoError(t, err)
 		findings := func(flags map[string]string) []Finding {
-			d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{Flags: flags}}}
+			d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{FeatureFlags: flags}}}
 			d.checkBroker()
 			return d.findings
 		}

@@ -23,8 +23,8 @@ func (d *diagnosis) checkDeadLetterKeys() {
 		return
 	}
 	hasDestinations := map[string]bool{}
-	for _, w := range d.snapshot.Ways(d.ladder) {
-		hasDestinations[w.Destination] = hasDestinations[w.Destination] || !snapshot.IsForRetries(d.ladder, w.Key)
+	for _, w := range d.snapshot.DeliveryBindings(d.ladder) {
+		hasDestinations[w.Destination] = hasDestinations[w.Destination] || !snapshot.IsRetryKey(d.ladder, w.Key)
 	}
 	for name, q := range routes.Queues {
 		exchange := routes.Exchanges[q.Exchange]
@@ -49,7 +49,7 @@ func (d *diagnosis) checkDeadLetterKeys() {
 // all messages, not just retries.
 func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
-	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", Says: e.Policy}); p != nil && alternate == nil {
+	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", ReportedPolicy: e.Policy}); p != nil && alternate == nil {
 		alternate = p.Definition[topic.AlternateExchange]
 	}
 	if len(e.Bindings) == 0 || alternate != nil || e.Type != "topic" && e.Type != "direct" {
@@ -70,23 +70,23 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 
 // keyLossReason explains why the retries of a queue cannot keep their original routing keys. It
 // returns "" if they can.
-func (d *diagnosis) keyLossReason(queue string, q snapshot.KeyedQueue) string {
+func (d *diagnosis) keyLossReason(queue string, q snapshot.DeadLetteringQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
 	ladders := map[string]bool{} // true for exchanges of a ladder; a migration involves two ladders
-	for _, b := range q.Sources {
+	for _, b := range q.Bindings {
 		ladders[b.Source] = ladders[b.Source] || entry.BindsRetries(b.Key)
 	}
 	keys := []string{queue}
-	for _, b := range q.Sources {
+	for _, b := range q.Bindings {
 		if !ladders[b.Source] {
 			keys = append(keys, replaceWildcards(b.Key, "1"))
 		}
 	}
 	c := d.ladder.Config()
 	for _, key := range keys {
-		if !pattern.PassesUsually(key, c.Levels, c.Unit) {
+		if !pattern.BypassesLadderUpToHour(key, c.Levels, c.Unit) {
 			return fmt.Sprintf("Most retries also carry their first routing key, but not one such as %q: a ladder of %d levels would route by it.", key, c.Levels)
 		}
 	}
@@ -105,14 +105,14 @@ func replaceWildcards(key, word string) string {
 
 // deadLetterKeyRemedy suggests a policy that sets dead-letter-routing-key. RabbitMQ applies only
 // one policy to a queue, so the suggested policy includes the keys of the current one.
-func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.KeyedQueue, e snapshot.DeadLetterExchange) string {
+func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.DeadLetteringQueue, e snapshot.DeadLetterExchange) string {
 	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
-	if len(e.Bindings) == 0 || !d.snapshot.Policies.Seen() {
+	if len(e.Bindings) == 0 || !d.snapshot.Policies.Known() {
 		return advice + ". Add dead-letter-routing-key to its policy."
 	}
 	// Prefer the binding that the queue's other dead letters use.
 	used := slices.IndexFunc(e.Bindings, func(to management.Binding) bool {
-		return slices.ContainsFunc(q.Sources, func(from management.Binding) bool {
+		return slices.ContainsFunc(q.Bindings, func(from management.Binding) bool {
 			return topic.Overlap(topic.WordsOf(to.Key), topic.WordsOf(from.Key))
 		})
 	})
@@ -122,7 +122,7 @@ func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.KeyedQueue, e s
 		Definition: map[string]any{},
 	}
 	found := d.snapshot.Queue[queue]
-	if present := d.snapshot.Policies.Regular.Of(policy.Target{Name: queue, Kind: found.Type, Says: found.Policy}); present != nil {
+	if present := d.snapshot.Policies.Regular.Of(policy.Target{Name: queue, Kind: found.Type, ReportedPolicy: found.Policy}); present != nil {
 		maps.Copy(p.Definition, present.Definition)
 		p.Priority = present.Priority + 1
 	}

@@ -22,13 +22,13 @@ func (d *diagnosis) checkDestinations() {
 	}
 	levels := d.ladder.Config().Levels
 	var bindings []management.Binding
-	for _, w := range d.snapshot.Ways(d.ladder) {
+	for _, w := range d.snapshot.DeliveryBindings(d.ladder) {
 		b := w.Binding
 		bindings = append(bindings, b)
 		object := describeBinding(snapshot.BindingOf(b))
-		if words := topic.WordsOf(b.Key); !topic.MatchesSome(words, levels) {
+		if words := topic.WordsOf(b.Key); !topic.MatchesAnyLadderKey(words, levels) {
 			problem := fmt.Sprintf("It matches no published message, because routing keys of this ladder begin with %d bits.", levels)
-			if topic.MatchesFirstKeys(d.ladder, words) {
+			if topic.MatchesOriginalKeys(d.ladder, words) {
 				problem += " " + matchesRetriesText
 			}
 			d.add(Warning, DestinationUnreachable, object, problem,
@@ -58,7 +58,7 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	if e == nil {
 		e = topic.NewBoundExchange(d.ladder, d.snapshot.Exchange[b.Destination], d.snapshot.Bindings[b.Destination])
 		name, known := d.policyAlternateExchange(b.Destination)
-		e.Alternate = e.Alternate || !known || name != ""
+		e.MayHaveAlternate = e.MayHaveAlternate || !known || name != ""
 		d.boundExchanges[b.Destination] = e
 		for _, next := range e.Bindings {
 			if next.DestinationType == "queue" {
@@ -76,7 +76,7 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	}
 }
 
-var blocksLevelText = fmt.Sprintf(" While it is down, a level stands still for all destinations once %d messages for it are due.", snapshot.Blocking)
+var blocksLevelText = fmt.Sprintf(" While it is down, a level stands still for all destinations once %d messages for it are due.", snapshot.WorkerPrefetch)
 
 // checkDestinationQueue checks a queue that the ladder delivers to.
 func (d *diagnosis) checkDestinationQueue(name string) {
@@ -113,11 +113,11 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	limit := ""
 	for _, key := range []string{"max-length", "max-length-bytes"} {
 		if value := d.snapshot.Setting(q, key); value != nil {
-			limit = fmt.Sprintf("%s %s", key, broker.Plain(value))
+			limit = fmt.Sprintf("%s %s", key, broker.FormatValue(value))
 		}
 	}
-	if d.snapshot.Rejects(q) && limit != "" && !strings.Contains(name, canaryQueueInfix) {
-		d.add(Warning, DestinationRejects, object, fmt.Sprintf("It rejects messages when it is full (%s). Once it has rejected %d messages, a level stands still for all destinations.", limit, snapshot.Blocking),
+	if d.snapshot.RejectsOnOverflow(q) && limit != "" && !strings.Contains(name, canaryQueueInfix) {
+		d.add(Warning, DestinationRejects, object, fmt.Sprintf("It rejects messages when it is full (%s). Once it has rejected %d messages, a level stands still for all destinations.", limit, snapshot.WorkerPrefetch),
 			isolate+"You can remove the limit or reject-publish, or set an alert on the queue's depth.")
 	}
 }
@@ -147,13 +147,13 @@ func (d *diagnosis) checkOverlaps(r *topic.Routes) {
 		return fmt.Sprintf("binding key %q of exchange %s", p.Key, d.ladder.DeliveryExchange())
 	}
 	for _, p := range r.Patterns {
-		if also[p] == nil && topic.MatchesFirstKeys(d.ladder, p.Words) {
+		if also[p] == nil && topic.MatchesOriginalKeys(d.ladder, p.Words) {
 			d.add(Warning, DestinationOverlap, object(p), matchesRetriesText, remedy)
 		}
 	}
 	for p, others := range also {
 		d.add(Warning, DestinationOverlap, object(p),
-			fmt.Sprintf("It also matches messages for %s: each goes to the queues of both bindings.", broker.Some(others)), remedy)
+			fmt.Sprintf("It also matches messages for %s: each goes to the queues of both bindings.", broker.Abbreviate(others)), remedy)
 	}
 }
 
@@ -205,7 +205,7 @@ func (d *diagnosis) checkStreams() {
 		return s.Queue[name].Type != "stream" || d.ladder.Config().QueueType != ladder.Quorum
 	})
 	severity := Warning
-	if len(s.DeadLetters.Crashed) > 0 {
+	if len(s.DeadLetters.NodesWithoutWorkers) > 0 {
 		severity = Error
 	}
 	for _, name := range streams {
@@ -217,9 +217,9 @@ func (d *diagnosis) checkStreams() {
 	why := "A known cause is a message that a stream cannot hold, in any virtual host. Another is a quorum queue that was deleted under load."
 	first := "Search the node's log for rabbit_fifo_dlx_worker, and unbind the stream if there is one."
 	if len(streams) > 0 {
-		why, first = "The likely cause is a message for the stream "+broker.Some(streams)+", for example with a decimal header.", "Unbind the stream first, or the workers crash again."
+		why, first = "The likely cause is a message for the stream "+broker.Abbreviate(streams)+", for example with a decimal header.", "Unbind the stream first, or the workers crash again."
 	}
-	for _, node := range s.DeadLetters.Crashed {
+	for _, node := range s.DeadLetters.NodesWithoutWorkers {
 		d.add(Error, DeadLetteringStopped, "node "+node,
 			"Its dead-letter workers crashed too often, and RabbitMQ does not start them again. Due messages are stuck in all queues whose leader is on this node. "+why,
 			first+" Then run `rabbitmqctl stop_app` and `rabbitmqctl start_app` on this node. Waiting messages are kept.")
@@ -229,7 +229,7 @@ func (d *diagnosis) checkStreams() {
 // unbindStreamRemedy says how to stop all deliveries to a stream, even of messages already due.
 func (d *diagnosis) unbindStreamRemedy(queue string) string {
 	arguments := []string{queue}
-	for _, w := range d.snapshot.Ways(d.ladder) {
+	for _, w := range d.snapshot.DeliveryBindings(d.ladder) {
 		if w.Destination != queue || w.DestinationType != "queue" {
 			continue
 		}
@@ -251,7 +251,7 @@ func (d *diagnosis) checkSharedQueues() {
 			return strings.HasPrefix(other, d.ladder.Config().Name+".") // checkSiblings reports same-named ladders
 		})
 		if len(others) > 0 {
-			d.add(Warning, SharedQueue, "queue "+queue, "It is also bound in "+broker.Some(others)+". Its consumers get the messages of all these ladders.",
+			d.add(Warning, SharedQueue, "queue "+queue, "It is also bound in "+broker.Abbreviate(others)+". Its consumers get the messages of all these ladders.",
 				"If these are separate environments, give each its own virtual host or its own queue names. Unbind the queue where it does not belong.")
 		}
 	}

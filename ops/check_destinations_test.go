@@ -51,7 +51,7 @@ func TestDiagnosisOfThousandsOfDestinations(t *testing.T) {
 			}
 		}
 		s := &snapshot.Snapshot{
-			Managed: true, Policies: snapshot.Policies{Regular: policy.NewList("policy", nil, "")}, Bindings: bindings,
+			UsedAPI: true, Policies: snapshot.Policies{Regular: policy.NewList("policy", nil, "")}, Bindings: bindings,
 			Exchange: map[string]management.Exchange{delivery: {Name: delivery}, c.through: {Name: c.through, Type: "topic"}},
 		}
 		found := map[Code][]Finding{}

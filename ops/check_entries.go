@@ -16,15 +16,15 @@ import (
 // consumer's queue, and buffers due messages while that queue is full or down.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
-	bindings := map[string][]snapshot.Way{}
-	for _, w := range s.Ways(d.ladder) {
+	bindings := map[string][]snapshot.DeliveryBinding{}
+	for _, w := range s.DeliveryBindings(d.ladder) {
 		if w.DestinationType == "queue" {
 			bindings[w.Destination] = append(bindings[w.Destination], w)
 		}
 	}
 	for names, q := range s.Entries.Queues {
 		d.checkRunning("queue "+q.Name, q, blocksLevelText)
-		switch queue := s.Behind(names); {
+		switch queue := s.BoundTarget(names); {
 		case queue == "":
 			d.checkEntryWithoutTarget(names)
 		case !s.Entries.Switching[names]: // while Isolate runs, the bindings are changing
@@ -32,7 +32,7 @@ func (d *diagnosis) checkEntries() {
 		}
 	}
 	for names, running := range s.Entries.Switching {
-		if queue := s.Behind(names); !running && queue != "" {
+		if queue := s.BoundTarget(names); !running && queue != "" {
 			d.add(Warning, IsolationInterrupted, "queue "+queue,
 				"An operator began to isolate it or to undo its isolation, and that switch was interrupted. Messages still arrive, but its consumers cannot bind destinations.",
 				"Run "+commandline.For("isolate", queue)+" again, with or without --undo.")
@@ -47,17 +47,17 @@ func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
 	for _, b := range d.snapshot.Bindings[d.ladder.DeliveryExchange()] {
-		if (b.Destination == name || b.Destination == bypass) && !snapshot.IsForRetries(d.ladder, b.Key) {
+		if (b.Destination == name || b.Destination == bypass) && !snapshot.IsRetryKey(d.ladder, b.Key) {
 			destinations = append(destinations, d.destinationOf(&topic.Route{Key: b.Key, Words: topic.WordsOf(b.Key)}))
 		}
 	}
 	slices.Sort(destinations)
-	object, queue := "queue "+name, d.snapshot.OwnerOf(names)
+	object, queue := "queue "+name, d.snapshot.ExpectedTarget(names)
 	if _, exists := d.snapshot.Queue[queue]; exists {
 		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
 			"Restart the queue's consumer, or run "+commandline.For("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")
 	} else if len(destinations) > 0 {
-		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+broker.Some(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
+		d.add(Warning, BindingMissing, object, "It leads to no queue, so it parks the messages for "+broker.Abbreviate(destinations)+". Its queue was deleted, or is on a stopped node of RabbitMQ 3.",
 			"Start the queue's consumer or node, then run `ladder parking replay`. If the queue is gone for good, run "+
 				commandline.For("unbind", append([]string{cmp.Or(queue, "QUEUE")}, destinations...)...)+".")
 	}
@@ -65,7 +65,7 @@ func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 
 // checkDuplicateRoutes finds bindings that deliver a message to a queue twice: directly and through
 // its entry queue.
-func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindings []snapshot.Way) {
+func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindings []snapshot.DeliveryBinding) {
 	var doubled []string
 	for _, w := range bindings {
 		words := topic.WordsOf(w.Key)
@@ -75,16 +75,18 @@ func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindin
 			retries = d.ladder.RetryDestination(queue)
 		}
 		switch {
-		case !topic.MatchesSome(words, d.ladder.Config().Levels):
+		case !topic.MatchesAnyLadderKey(words, d.ladder.Config().Levels):
 		case topic.Overlap(words, topic.KeyWords(d.ladder, retries)):
 			d.add(Error, DestinationDoubled, "queue "+queue, fmt.Sprintf("Its binding key %q also matches its retries. They come twice: directly and through its entry queue.", w.Key),
 				"Bind each destination with `ladder bind`, then delete this binding.")
-		case !w.Isolated && slices.ContainsFunc(bindings, func(other snapshot.Way) bool { return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key)) }) && !snapshot.IsForRetries(d.ladder, w.Key):
+		case !w.Isolated && slices.ContainsFunc(bindings, func(other snapshot.DeliveryBinding) bool {
+			return other.Isolated && topic.Overlap(words, topic.WordsOf(other.Key))
+		}) && !snapshot.IsRetryKey(d.ladder, w.Key):
 			doubled = append(doubled, d.destinationOf(&topic.Route{Key: w.Key, Words: words}))
 		}
 	}
 	if len(doubled) > 0 {
-		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+broker.Some(doubled)+" come twice: directly and through its entry queue. The second binding comes from an earlier version of ladder, from a call of Ladder.Bind, or from a consumer that stalled while an operator isolated the queue or undid that.",
+		d.add(Error, DestinationDoubled, "queue "+queue, "Messages for "+broker.Abbreviate(doubled)+" come twice: directly and through its entry queue. The second binding comes from an earlier version of ladder, from a call of Ladder.Bind, or from a consumer that stalled while an operator isolated the queue or undid that.",
 			"If that program will keep binding the queue, run "+commandline.For("isolate --undo", queue)+". Otherwise run "+commandline.For("isolate", queue)+".")
 	}
 }
@@ -96,7 +98,7 @@ func (d *diagnosis) checkLeftovers() {
 	for _, e := range d.snapshot.Leftovers.Entries {
 		if e.Queue.Name == "" {
 			names = append(names, e.Exchanges...)
-		} else if e.Counted() {
+		} else if e.KnownEmpty() {
 			names = append(names, e.Queue.Name)
 		}
 		if q := d.snapshot.Leftovers.Failed[e.Names]; q.Messages != nil {
@@ -105,7 +107,7 @@ func (d *diagnosis) checkLeftovers() {
 	}
 	if len(names) > 0 {
 		d.add(Warning, Leftovers, "ladder "+d.ladder.String(),
-			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", broker.Some(names)),
+			fmt.Sprintf("Queues that are gone have left entry queues, marks or empty failed queues: %s.", broker.Abbreviate(names)),
 			"If those queues are gone for good, run `ladder clean`. It deletes no messages.")
 	}
 }

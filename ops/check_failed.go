@@ -10,7 +10,7 @@ import (
 
 // checkFailedMessages finds messages in failed queues, and failed queues that do not run.
 func (d *diagnosis) checkFailedMessages() {
-	consumedQueue := d.snapshot.ConsumedQueues(d.ladder)
+	consumedQueue := d.snapshot.SourceQueueFunc(d.ladder)
 	for _, q := range d.snapshot.Failed.Queues {
 		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
 		if !d.checkedQueues[q.Queue] {

@@ -64,7 +64,7 @@ func (f *federatedObjects) describe() (Severity, string) {
 	say := func(names []string, format string) {
 		slices.Sort(names)
 		if len(names) > 0 {
-			sentences = append(sentences, fmt.Sprintf(format, broker.Some(names)))
+			sentences = append(sentences, fmt.Sprintf(format, broker.Abbreviate(names)))
 		}
 	}
 	say(f.exchanges, "It federates the exchanges %s. The upstream's delayed messages and retries are copied here at each hop, and handled several times.")
@@ -92,7 +92,7 @@ func (d *diagnosis) objectPrefixes() []string {
 func (d *diagnosis) federationRemedy(title string, failed []string) string {
 	const advice = "Federate only your own exchanges and queues: change the policy's pattern"
 	var all []*policy.Policy
-	if d.snapshot.Policies.Seen() {
+	if d.snapshot.Policies.Known() {
 		all = d.snapshot.Policies.Regular.All
 	}
 	i := slices.IndexFunc(all, func(p *policy.Policy) bool { return p.Title == title })

@@ -18,7 +18,7 @@ func (d *diagnosis) checkHolding() {
 				describeCount(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
 				"Run `ladder realign`. Then check the clocks of the publishers and the broker. A message that took long to reach the broker has the same effect as a wrong clock.")
 		}
-		if d.snapshot.Holding.Consumed[name] {
+		if d.snapshot.Holding.HasConsumer[name] {
 			d.add(Error, HoldingConsumed, object, "It has a consumer, which takes messages when they are due. They do not reach their destinations.",
 				"Stop the consumer, unless it is a running command of ladder. The management UI shows its connection.")
 		}
@@ -27,8 +27,8 @@ func (d *diagnosis) checkHolding() {
 
 // holdingNotes returns a note if only some of the holding queues can be used.
 func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
-	missing := len(l.HoldingQueues()) - len(s.PresentHolding(l).Bindings)
-	if !s.Managed || len(s.Holding.Queues) == 0 || missing == 0 {
+	missing := len(l.HoldingQueues()) - len(s.ExistingHoldingTopology(l).Bindings)
+	if !s.UsedAPI || len(s.Holding.Queues) == 0 || missing == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("Publishers cannot reach %d of the holding queues: a queue, an exchange or a binding is missing. "+
@@ -49,7 +49,7 @@ func (d *diagnosis) hasOrphanedHolding() bool {
 func (d *diagnosis) checkOrphanedHolding() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"
-		if n := d.snapshot.HeldBy(l); n > 0 {
+		if n := d.snapshot.HeldMessages(l); n > 0 {
 			content = describeCount(n)
 		}
 		d.add(Error, HoldingOrphaned, "ladder "+l.String(),

@@ -16,7 +16,7 @@ const notesLostText = " Notes are lost, but messages are not affected."
 // checkJournal checks a journal that exists or is configured.
 func (d *diagnosis) checkJournal() {
 	j, name := d.snapshot.Journal, d.ladder.JournalStream()
-	if !j.Seen || !j.Exists() && !d.ladder.Config().Journal {
+	if !j.Known || !j.Exists() && !d.ladder.Config().Journal {
 		return
 	}
 	declare := "`ladder declare --journal`"
@@ -52,12 +52,12 @@ func (d *diagnosis) checkJournalRuns() bool {
 		d.add(Warning, JournalDown, object, "It does not run."+notesLostText, "Start all nodes. If they run, read their logs.")
 		return false
 	}
-	if lacking := broker.MissingFrom(q.Members, s.Broker.Up); len(q.Members) > 0 && len(lacking) > 0 {
+	if lacking := broker.MissingFrom(q.Members, s.Broker.NodesUp); len(q.Members) > 0 && len(lacking) > 0 {
 		var commands []string
 		for _, node := range lacking {
 			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica %s%s`", suggest.VHost("--vhost", s.Broker.VHost), suggest.Arguments(suggest.Quote, q.Name, node)))
 		}
-		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+broker.Some(lacking)+". A reader of the journal fails if it can only connect there.",
+		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+broker.Abbreviate(lacking)+". A reader of the journal fails if it can only connect there.",
 			"Run "+strings.Join(commands, ", then ")+".")
 	}
 	return true

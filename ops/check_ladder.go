@@ -14,7 +14,7 @@ import (
 // isLadderMissing reports whether all of the ladder's queues and exchanges are missing.
 func (d *diagnosis) isLadderMissing() bool {
 	t := d.ladder.Topology()
-	if !d.snapshot.Managed {
+	if !d.snapshot.UsedAPI {
 		return len(d.snapshot.Verification.Missing) == len(t.Exchanges)+len(t.Queues)
 	}
 	for _, e := range t.Exchanges {
@@ -39,7 +39,7 @@ func (d *diagnosis) addLadderMissing() {
 		problem += " Its journal is still there."
 	}
 	if len(d.snapshot.Ladders.Others) > 0 {
-		problem += " This virtual host has other ladders: " + broker.Some(d.snapshot.Ladders.Others) + "."
+		problem += " This virtual host has other ladders: " + broker.Abbreviate(d.snapshot.Ladders.Others) + "."
 	}
 	d.add(Error, LadderMissing, "ladder "+d.ladder.String(), problem,
 		"Check the name, the unit, the number of levels and the virtual host. They must be the same as in your programs. If they are, run `ladder declare`.")
@@ -102,7 +102,7 @@ func (d *diagnosis) addDifferences(code Code, object string, differences []strin
 // checkBindings finds missing and surplus bindings within the ladder. It skips the delivery
 // exchange, where users bind their own queues.
 func (d *diagnosis) checkBindings() {
-	wanted, chain := groupBySource(d.topology.Bindings), groupBySource(broker.WithParking(broker.Internals.LegacyChain(d.ladder)).Bindings)
+	wanted, chain := groupBySource(d.topology.Bindings), groupBySource(broker.TopologyWithParking(broker.Internals.LegacyChain(d.ladder)).Bindings)
 	for _, e := range d.topology.Exchanges {
 		if _, ok := d.snapshot.Exchange[e.Name]; !ok || e.Name == d.ladder.DeliveryExchange() {
 			continue
@@ -128,7 +128,7 @@ func (d *diagnosis) checkBindings() {
 			}
 		}
 		if len(surplus) > 0 {
-			d.add(Error, BindingSurplus, "exchange "+e.Name, fmt.Sprintf("It has bindings that are not the ladder's: %s. Messages can arrive early, twice or in the wrong queue.", broker.Some(surplus)), "Delete these bindings.")
+			d.add(Error, BindingSurplus, "exchange "+e.Name, fmt.Sprintf("It has bindings that are not the ladder's: %s. Messages can arrive early, twice or in the wrong queue.", broker.Abbreviate(surplus)), "Delete these bindings.")
 		}
 	}
 }

@@ -87,12 +87,12 @@ func (d *diagnosis) describePauseRisks(q management.Queue) string {
 		fmt.Fprintf(&risks, " Its messages expire after %s, also during a pause.", ttl)
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
-		if limit := s.Setting(q, key); limit != nil && !s.Rejects(q) {
-			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, broker.Plain(limit))
+		if limit := s.Setting(q, key); limit != nil && !s.RejectsOnOverflow(q) {
+			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, broker.FormatValue(limit))
 		}
 	}
 	if expires := s.Setting(q, "expires"); expires != nil {
-		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", broker.Plain(expires))
+		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", broker.FormatValue(expires))
 	}
 	return risks.String()
 }

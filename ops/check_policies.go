@@ -44,7 +44,7 @@ func (d *diagnosis) checkPolicies() {
 		if v.key == "message-ttl" {
 			v.value += " ms"
 		}
-		d.add(v.severity, v.code, v.policyTitle, fmt.Sprintf("It applies to %s. Its %s is %s. %s", broker.Some(names), v.key, v.value, v.effect), v.remedy())
+		d.add(v.severity, v.code, v.policyTitle, fmt.Sprintf("It applies to %s. Its %s is %s. %s", broker.Abbreviate(names), v.key, v.value, v.effect), v.remedy())
 	}
 }
 
@@ -65,7 +65,7 @@ func (o objectsByViolation) addQueue(s *snapshot.Snapshot, q management.Queue, r
 		for _, p := range s.PolicyValues(q, key) {
 			fits := func(r policyRule) bool { return r.roles&role != 0 && (r.when == nil || r.when(s, q, p.Value)) }
 			if i := slices.IndexFunc(possible, fits); i >= 0 {
-				o.add(violation{&possible[i], p.Source, key, broker.Plain(p.Value)}, q.Name)
+				o.add(violation{&possible[i], p.Source, key, broker.FormatValue(p.Value)}, q.Name)
 			}
 		}
 	}
@@ -74,7 +74,7 @@ func (o objectsByViolation) addQueue(s *snapshot.Snapshot, q management.Queue, r
 func (o objectsByViolation) addExchange(s *snapshot.Snapshot, name string, r *policyRule) {
 	_, exists := s.Exchange[name]
 	if p := s.ExchangePolicy(name); exists && p != nil && p.Definition[topic.AlternateExchange] != nil {
-		o.add(violation{r, p.Title, topic.AlternateExchange, broker.Plain(p.Definition[topic.AlternateExchange])}, name)
+		o.add(violation{r, p.Title, topic.AlternateExchange, broker.FormatValue(p.Definition[topic.AlternateExchange])}, name)
 	}
 }
 
@@ -216,7 +216,7 @@ func disablesAtLeastOnce(_ *snapshot.Snapshot, q management.Queue, overflow any)
 // dropsOldest reports whether a full queue drops its head. A quorum queue also does so with
 // reject-publish-dlx, because it does not support that mode.
 func dropsOldest(s *snapshot.Snapshot, q management.Queue, _ any) bool {
-	return !s.Rejects(q) || disablesAtLeastOnce(s, q, s.Setting(q, "overflow"))
+	return !s.RejectsOnOverflow(q) || disablesAtLeastOnce(s, q, s.Setting(q, "overflow"))
 }
 
 func lacksOverflowPolicy(s *snapshot.Snapshot, q management.Queue, _ any) bool {
@@ -224,10 +224,12 @@ func lacksOverflowPolicy(s *snapshot.Snapshot, q management.Queue, _ any) bool {
 }
 
 func isDeliveryLimit(_ *snapshot.Snapshot, _ management.Queue, value any) bool {
-	return snapshot.LimitsReturns(value)
+	return snapshot.IsEffectiveDeliveryLimit(value)
 }
 
-func hasDelayedRetry(s *snapshot.Snapshot, q management.Queue, _ any) bool { return s.DelaysReturns(q) }
+func hasDelayedRetry(s *snapshot.Snapshot, q management.Queue, _ any) bool {
+	return s.DelaysRequeues(q)
+}
 
 const changePolicyRemedy = "Change the policy's pattern or priority so that it does not apply to the ladder, or remove this key from it."
 

@@ -20,7 +20,7 @@ func (d *diagnosis) checkOverdueMessages() {
 	for k := range config.Levels {
 		name := d.ladder.Level(k)
 		object := "queue " + name
-		if n := d.snapshot.Unacknowledged(name); n > 0 && d.snapshot.DeadLetters.History[name].Last(snapshot.ShortStay).Least.Unacknowledged > 0 {
+		if n := d.snapshot.Unacknowledged(name); n > 0 && d.snapshot.DeadLetters.History[name].Last(snapshot.ShortWindow).Min.Unacknowledged > 0 {
 			d.add(Warning, LevelConsumed, object, describeCount(n)+" that a reader has taken. They do not become due until it puts them back.",
 				"Close the reader's connection, unless it is a running command of ladder. `rabbitmqctl list_channels name messages_unacknowledged` shows it.")
 		}
@@ -43,8 +43,8 @@ func (d *diagnosis) checkStuckEntries() {
 	s := d.snapshot
 	for _, e := range reportEntries(s) {
 		if !e.Stuck {
-			if names, _ := entry.Parse(e.Queue); s.MayBeStuck(names) {
-				d.unchecked = append(d.unchecked, snapshot.ReadAgain(e.Queue, e.Messages))
+			if names, _ := entry.Parse(e.Queue); s.EntryMayBeStuck(names) {
+				d.unchecked = append(d.unchecked, snapshot.DescribeUndecided(e.Queue, e.Messages))
 			}
 			continue
 		}
@@ -55,7 +55,7 @@ func (d *diagnosis) checkStuckEntries() {
 		} else if s.CanBeFull(q) {
 			remedy = "Raise the limit in its policy until all waiting messages fit. With less room, each try delivers only a part."
 		}
-		switch s.WhyRefusing(q) {
+		switch s.RefusalReason(q) {
 		case snapshot.QueueFull:
 			problem = "It is full."
 			if q.Consumers != nil && *q.Consumers == 0 {
@@ -65,7 +65,7 @@ func (d *diagnosis) checkStuckEntries() {
 			problem, remedy = "It is down.", "Resolve its other finding first."
 		}
 		remedy += " " + d.restartWorkersRemedy(e.Queue)
-		if slices.Contains(s.DeadLetters.Crashed, s.Queue[e.Queue].Leader) {
+		if slices.Contains(s.DeadLetters.NodesWithoutWorkers, s.Queue[e.Queue].Leader) {
 			problem, remedy = "Its entry queue has no dead-letter worker.", workerCrashRemedy
 		}
 		problem += fmt.Sprintf(" Due messages wait in front of it: %d in %s", e.Messages, e.Queue)
@@ -86,9 +86,9 @@ var stuckCauseCodes = []Code{
 // number by queue. It must run after the checks that find their causes.
 func (d *diagnosis) checkDeadLetters() map[string]int64 {
 	s := d.snapshot
-	suspects, full := s.Suspects(d.ladder)
+	suspects, full := s.RefusingQueues(d.ladder)
 	c := d.classifyStuckCause(suspects)
-	stuck, unseen := s.JudgeDeadLetters(d.ladder, c)
+	stuck, unseen := s.StuckDeadLetters(d.ladder, c)
 	d.unchecked = append(d.unchecked, unseen...)
 	for name, n := range s.DeadLetters.MaybeStuck {
 		if stuck[name] == 0 {
@@ -104,13 +104,13 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 	remedy := d.stuckRemedy(c, full, queues)
 	for _, name := range queues {
 		problem := describeCount(stuck[name]) + " past their time and stuck."
-		if stuck[name] >= snapshot.Blocking && c == snapshot.NoCause {
+		if stuck[name] >= snapshot.WorkerPrefetch && c == snapshot.NoCause {
 			problem += " With so many, either it stands still for all destinations, or the broker cannot keep up."
-		} else if stuck[name] >= snapshot.Blocking {
+		} else if stuck[name] >= snapshot.WorkerPrefetch {
 			problem += " With so many, it stands still for all destinations."
 		}
 		if len(suspects) > 0 {
-			problem += " Suspected queues: " + broker.Some(suspects) + "."
+			problem += " Suspected queues: " + broker.Abbreviate(suspects) + "."
 		}
 		d.add(Error, DeadLettersStuck, "queue "+name, problem, remedy)
 	}
@@ -139,7 +139,7 @@ func (d *diagnosis) escalateCauses(c snapshot.Cause, full []string) {
 		switch f := &d.findings[i]; {
 		case f.Code == DestinationRejects && slices.Contains(full, strings.TrimPrefix(f.Object, "queue ")):
 			f.Severity, f.Problem = Error, "It is full, and messages are stuck. "+f.Problem
-		case c == snapshot.PossibleCause && len(d.snapshot.DeadLetters.Crashed) == 0 && slices.Contains(stuckCauseCodes, f.Code):
+		case c == snapshot.PossibleCause && len(d.snapshot.DeadLetters.NodesWithoutWorkers) == 0 && slices.Contains(stuckCauseCodes, f.Code):
 			f.Severity, f.Problem = Error, "Messages are stuck, and it may be the cause. "+f.Problem
 		}
 	}
@@ -150,7 +150,7 @@ const workerCrashRemedy = "Resolve " + string(DeadLetteringStopped) + " first."
 func (d *diagnosis) stuckRemedy(c snapshot.Cause, full, stuck []string) string {
 	remedy := "Resolve the errors above first."
 	switch {
-	case len(d.snapshot.DeadLetters.Crashed) > 0:
+	case len(d.snapshot.DeadLetters.NodesWithoutWorkers) > 0:
 		return workerCrashRemedy
 	case len(full) > 0 && d.ladder.EntryQueue(full[0]) != "":
 		remedy = "Run " + commandline.For("isolate", full...) + "."
@@ -172,7 +172,7 @@ func (d *diagnosis) restartWorkersRemedy(queues ...string) string {
 		`{_, P, _, _} <- supervisor:which_children(S), Q <- [element(2, sys:get_state(P))], N <- [%s], Q == rabbit_misc:r(%s, queue, N)].`,
 		strings.Join(names, ", "), erlangBinary(d.snapshot.Broker.VHost))
 	return fmt.Sprintf("By default, RabbitMQ retries a message after three to six minutes. To retry at once, run this on %s (up to %d messages can come twice, and this finding stays for ten more seconds): `rabbitmqctl eval '%s'`",
-		strings.Join(slices.Compact(nodes), " and on "), snapshot.Blocking*len(queues), code)
+		strings.Join(slices.Compact(nodes), " and on "), snapshot.WorkerPrefetch*len(queues), code)
 }
 
 var shellSafePattern = regexp.MustCompile(`^[\w./:@-]+$`)

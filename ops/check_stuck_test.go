@@ -27,10 +27,10 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		unseen   int
 	}{
 		"just retried":        {true, 30, 0, 0, 1},
-		"a few that stay":     {true, 2, snapshot.MediumStay, 1, 0},
-		"passing":             {true, 2, snapshot.HistoryStep, 0, 0},
+		"a few that stay":     {true, 2, snapshot.MediumWindow, 1, 0},
+		"passing":             {true, 2, snapshot.HistoryInterval, 0, 0},
 		"busy, with no limit": {false, 30, 0, 0, 0},
-		"was down":            {false, 2, snapshot.MediumStay, 0, 1},
+		"was down":            {false, 2, snapshot.MediumWindow, 0, 1},
 	} {
 		s := snapshot.New()
 		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{Name: names.Queue(), DeadLettering: &c.held}, c.age
@@ -42,7 +42,7 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		d.checkStuckEntries()
 		require.Len(t, d.findings, c.findings, name)
 		assert.Len(t, d.unchecked, c.unseen, name)
-		assert.Empty(t, s.Unseen, "a check changes no snapshot")
+		assert.Empty(t, s.Unchecked, "a check changes no snapshot")
 		for _, f := range d.findings {
 			assert.Contains(t, f.Remedy, "cannot be raised")
 		}

@@ -120,7 +120,7 @@ func (f Filter) matchesText(contentType, encoding string, body []byte, headers a
 
 // checkSearchable returns an error if a search could miss a match even though the body was decoded.
 func (f Filter) checkSearchable(body []byte, headers amqp.Table, reason string) error {
-	if _, cut := session.Cut(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.CutReason)) {
+	if _, cut := session.DroppedHeaders(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.DroppedHeadersReason)) {
 		return errors.New("it lacks headers that could not be read")
 	}
 	if strings.ContainsFunc(f.Text+f.Except, func(r rune) bool { return r > unicode.MaxASCII }) && !utf8.Valid(body) {

@@ -104,7 +104,7 @@ func TestExceptSparesWhatItCannotSearch(t *testing.T) {
 		{kind: "text/plain; charset=iso-8859-1", body: "M\xfcll"},
 		{kind: "text/plain; charset=utf-7", body: "M+APw-ll"},
 		{body: "M\xfcll"},
-		{reason: wire.CutReason + "customer"},
+		{reason: wire.DroppedHeadersReason + "customer"},
 	} {
 		d := &ladder.Delivery{Failure: &ladder.Failure{Reason: c.reason}}
 		d.ContentType, d.ContentEncoding, d.Body = c.kind, c.encoding, []byte(c.body)

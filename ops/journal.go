@@ -163,7 +163,7 @@ type Hold struct {
 func (j *Journal) Holds(q Query) []Hold {
 	byQueue := map[string]Hold{}
 	for _, e := range j.events(journal.Holding) {
-		if j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingEvery {
+		if j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingInterval {
 			continue
 		}
 		h := byQueue[e.Queue]
@@ -220,7 +220,7 @@ type Query struct {
 func (j *Journal) filterEntries(q Query, entries iter.Seq[*journalindex.Entry]) iter.Seq[*journalindex.Entry] {
 	ids := map[string]bool{}
 	for _, id := range q.MessageIDs {
-		ids[journal.Text(id)] = true
+		ids[journal.Truncate(id)] = true
 	}
 	searches := slices.ContainsFunc(q.Filters, func(f Filter) bool { return f.Text != "" || f.Except != "" })
 	return func(yield func(*journalindex.Entry) bool) {

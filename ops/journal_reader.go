@@ -95,7 +95,7 @@ func (r *JournalReader) catchUp(ctx context.Context, from *journal.Reader) error
 	}
 	r.trimmed = whole.First > 0 && span.First == whole.First
 	if r.last != nil && span.First <= r.last.offset && r.last.offset <= span.Last {
-		r.index.Forget(span.First)
+		r.index.TrimBefore(span.First)
 		if err := r.readSpan(ctx, from, journal.Span{First: r.last.offset, Last: span.Last}); !errors.Is(err, errStreamRecreated) {
 			return err
 		}

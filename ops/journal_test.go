@@ -43,7 +43,7 @@ func TestRetriesAreOverdueAfterSlackAndAllowance(t *testing.T) {
 func TestQuerySelectsNotes(t *testing.T) {
 	j := journalOf(
 		journal.Note{Kind: journal.Failed, ID: "a", Queue: "mailer", Time: before(time.Hour), Reason: "No Such Mailbox"},
-		journal.Note{Kind: journal.Failed, ID: journal.Text("b\xff"), Queue: "hooks", Destination: "shop", Time: before(time.Minute)},
+		journal.Note{Kind: journal.Failed, ID: journal.Truncate("b\xff"), Queue: "hooks", Destination: "shop", Time: before(time.Minute)},
 	)
 	for name, c := range map[string]struct {
 		query Query

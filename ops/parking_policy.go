@@ -72,8 +72,8 @@ func (o *Operator) AddParkingPolicy(ctx context.Context) error {
 	if other != nil && other.Definition[topic.AlternateExchange] != o.client.Ladder.UnroutableExchange() {
 		return fmt.Errorf("ladder: %s acts on exchange %s already, and RabbitMQ applies only one policy: add %q: %q to that policy and try again", other, o.client.Ladder.DeliveryExchange(), topic.AlternateExchange, o.client.Ladder.UnroutableExchange())
 	}
-	if err := o.client.Connected(ctx, func(s *session.Session) error {
-		return broker.Internals.Adapt(ctx, o.client.Ladder, s, func(l *ladder.Ladder, ch *amqp.Channel) error { return l.DeclareParking(ctx, ch) })
+	if err := o.client.WithSession(ctx, func(s *session.Session) error {
+		return broker.Internals.WithBrokerArguments(ctx, o.client.Ladder, s, func(l *ladder.Ladder, ch *amqp.Channel) error { return l.DeclareParking(ctx, ch) })
 	}); err != nil || other != nil {
 		return err
 	}
@@ -104,24 +104,24 @@ func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
 	if err := o.client.Management.DeletePolicy(ctx, o.client.VHost, parking.Name); err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
-	if err := o.client.Connected(ctx, func(s *session.Session) error {
+	if err := o.client.WithSession(ctx, func(s *session.Session) error {
 		return s.Do(ctx, func(ch *amqp.Channel) error {
 			return ch.ExchangeDelete(o.client.Ladder.UnroutableExchange(), false, false)
 		})
 	}); err != nil {
-		return broker.During(ctx, "delete exchange "+o.client.Ladder.UnroutableExchange(), err)
+		return broker.WrapError(ctx, "delete exchange "+o.client.Ladder.UnroutableExchange(), err)
 	}
 	// No new messages are routed to the queue, but some may still be on their way.
-	if err := await.Sleep(ctx, broker.Quiet); err != nil {
+	if err := await.Sleep(ctx, broker.SettleDelay); err != nil {
 		return err
 	}
 	if err := change.RequireNoneReady(ctx, &o.client, queues); err != nil {
 		return err
 	}
-	return o.client.Connected(ctx, func(s *session.Session) error {
+	return o.client.WithSession(ctx, func(s *session.Session) error {
 		return s.Do(ctx, func(ch *amqp.Channel) error {
 			if _, err := ch.QueueDelete(o.client.Ladder.ParkingQueue(), false, false, false); err != nil {
-				return broker.During(ctx, "delete queue "+o.client.Ladder.ParkingQueue(), err)
+				return broker.WrapError(ctx, "delete queue "+o.client.Ladder.ParkingQueue(), err)
 			}
 			return nil
 		})

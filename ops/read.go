@@ -51,22 +51,22 @@ func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, q
 	if err := o.requireReadable(ctx, s, queue); err != nil {
 		return err
 	}
-	r := &reader.Reader{Session: s, Queue: queue, Most: o.maxMessages, Idle: reader.IdleInLevels, Poll: o.useBasicGet}
+	r := &reader.Reader{Session: s, Queue: queue, Limit: o.maxMessages, IdleTimeout: reader.LevelIdleTimeout, Poll: o.useBasicGet}
 	defer r.Abandon(ctx)
 	err := f(r)
 	if err == nil {
-		err = r.GiveBack(ctx)
+		err = r.Requeue(ctx)
 	}
 	if err == nil {
 		return nil
 	}
-	if _, refused := broker.Refusal(err); refused {
+	if _, refused := broker.AsRefusal(err); refused {
 		err = session.Explain(err)
 	}
 	if errors.Is(err, ladder.ErrTopologyMissing) && !o.client.Format.Parks && queue == o.client.Ladder.ParkingQueue() {
 		return fmt.Errorf("ladder: %s has no parking queue; `ladder parking policy` can add one: %w", o.client.Ladder, err)
 	}
-	return broker.During(ctx, "read "+queue, err)
+	return broker.WrapError(ctx, "read "+queue, err)
 }
 
 // drop deletes the messages of a queue that decide chooses. decide also returns the destination for
@@ -127,7 +127,7 @@ func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, q
 		_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
 	}
 	switch {
-	case s.DelaysReturns(q):
+	case s.DelaysRequeues(q):
 		advice := `override its argument with a policy that sets this key to "disabled"`
 		for _, p := range s.PolicyValues(q, snapshot.DelayedRetryType) {
 			advice = "change " + p.Source + " so that it does not apply to the queue"
@@ -163,7 +163,7 @@ type Scan struct {
 // scan calls f with the messages of a queue, and leaves them there.
 func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
 	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
-		r.Looking = true
+		r.ReadOnly = true
 		defer func() { result.Unread = max(r.Length-result.Read, 0) }()
 		for more := true; more; {
 			raw, ok, err := r.Next(ctx)
@@ -175,7 +175,7 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			raw.Acknowledger = nil
 			// Limit the bytes received while f runs. The prefetch count is based on the sizes seen
 			// so far, but the next messages can be far larger.
-			lift := r.Session.Throttle(reader.BatchBytes / 2)
+			lift := r.Session.Throttle(reader.MaxBatchBytes / 2)
 			more = f(raw)
 			lift()
 		}
@@ -204,7 +204,7 @@ const maxListBytes = 64 << 20
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
 // shared if the reader may have missed messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
-	return o.client.Connected(ctx, func(s *session.Session) error {
+	return o.client.WithSession(ctx, func(s *session.Session) error {
 		settled := false
 		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
 		// panics.
@@ -214,19 +214,19 @@ func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f 
 			}
 		}()
 		return o.readQueueInSession(ctx, s, queue, func(r *reader.Reader) error {
-			r.Idle, r.Done, r.Due = reader.Idle, o.shouldStop, true
-			if r.Most == 0 {
-				r.Patience = reader.OthersTime
+			r.IdleTimeout, r.Done, r.OnlyDueMessages = reader.DefaultIdleTimeout, o.shouldStop, true
+			if r.Limit == 0 {
+				r.MaxWait = reader.ContentionTimeout
 			}
 			if err := r.AwaitOthers(ctx); err != nil {
 				return err
 			}
-			if err := r.Acknowledging(ctx, f); err != nil {
+			if err := r.RunAndFlushAcks(ctx, f); err != nil {
 				return err
 			}
-			*shared = r.Shared && (r.Done == nil || !r.Done())
-			back, err := r.GiveBackAndWait(ctx)
-			settled = back && r.Looking
+			*shared = r.Contended && (r.Done == nil || !r.Done())
+			back, err := r.RequeueAndWait(ctx)
+			settled = back && r.ReadOnly
 			return err
 		})
 	})

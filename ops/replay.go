@@ -60,12 +60,12 @@ type replayMessage struct {
 
 // withReplayer calls f with a replayer that publishes to the ladder of to, and then closes it.
 func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
-	if o.replayRate != 0 && (o.replayRate < backpressure.LeastRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
-		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.LeastRate)
+	if o.replayRate != 0 && (o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
+		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.MinRate)
 	}
-	p := &replayer{from: o, limiter: &backpressure.Limiter{Site: &to.client, Rate: o.replayRate, Dry: o.dryRun, OnUnseen: o.onUnseen}, reportedFull: map[backpressure.FullError]bool{}}
-	p.exchanges = broker.ReplayExchanges{Site: &to.client, Refused: func(queue string, err error) {
-		p.limiter.Note("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
+	p := &replayer{from: o, limiter: &backpressure.Limiter{Client: &to.client, Rate: o.replayRate, DryRun: o.dryRun, OnUnchecked: o.onUnseen}, reportedFull: map[backpressure.FullError]bool{}}
+	p.exchanges = broker.ReplayExchanges{Client: &to.client, OnRefused: func(queue string, err error) {
+		p.limiter.ReportUnchecked("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}
 	if p.publisher, err = to.openPublisher(ctx); err != nil {
 		return result, err
@@ -75,7 +75,7 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.limiter.Close(context.WithoutCancel(ctx)))
 	}()
 	err = f(p)
-	p.result.Unseen = p.limiter.Unseen
+	p.result.Unseen = p.limiter.Unchecked
 	return p.result, err
 }
 
@@ -88,7 +88,7 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 				m, err := prepare(raw)
 				if m != nil && p.from.dryRun { // a real run makes this check when it publishes
 					reason, _ := m.Delivery.Headers[ladder.HeaderFailureReason].(string)
-					err = m.CheckWhole(reason)
+					err = m.CheckComplete(reason)
 				}
 				switch {
 				case err != nil:
@@ -117,7 +117,7 @@ func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing
 		loads[i] = backpressure.LoadOf(m.Delivery, m.queues)
 	}
 	for len(outgoing) > 0 {
-		n, err := p.limiter.Admit(ctx, loads, r.Left())
+		n, err := p.limiter.Admit(ctx, loads, r.Remaining())
 		if err == nil {
 			unsent := p.result.Kept - p.nacked
 			if err = p.send(ctx, r, outgoing[:n]); err == nil {
@@ -180,7 +180,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	for i, m := range messages {
 		// A temporary exchange preserves the routing key. Consumers of earlier versions treat that
 		// key as the destination, so use the exchange only if the two are equal.
-		if key := m.Delivery.RoutingKey; m.Way == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
+		if key := m.Delivery.RoutingKey; m.Target == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
 				return err
@@ -191,7 +191,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
 	defer p.recordSent(messages, errs, sent)
 	for i, m := range messages {
-		if m.Way == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
+		if m.Target == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
 			m.Bare = true
 			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
@@ -199,7 +199,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			p.nacked++ // counts as sent, so the limiter notices that the queue has stopped growing
 		}
 	}
-	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Way == wire.ToQueue }) {
+	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Target == wire.ToQueue }) {
 		return settleAll(r, messages, errs, &p.result, p.failFast)
 	}
 	for i, m := range messages {
@@ -223,7 +223,7 @@ func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent ti
 // needsReplayExchange reports whether a message would lose its routing key or CC keys if it were
 // published through the default exchange.
 func needsReplayExchange(m *wire.Republished) bool {
-	origin, _ := wire.OriginIn(m.Delivery.Headers, m.Destination)
+	origin, _ := wire.ParseOrigin(m.Delivery.Headers, m.Destination)
 	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }
 
@@ -233,10 +233,10 @@ func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 	case !errors.Is(err, ladder.ErrUnroutable):
 		return err
 	case p.from.replayTarget != "":
-		return fmt.Errorf("%w: %s cannot go to queue %s, which does not exist", err, wire.Named(m.Delivery.MessageId), m.Queue)
+		return fmt.Errorf("%w: %s cannot go to queue %s, which does not exist", err, wire.DescribeMessage(m.Delivery.MessageId), m.Queue)
 	}
 	return fmt.Errorf("%w: %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",
-		err, wire.Named(m.Delivery.MessageId), m.Queue)
+		err, wire.DescribeMessage(m.Delivery.MessageId), m.Queue)
 }
 
 // openPublisher opens a publisher that declares nothing, and fails if the broker is unreachable.
@@ -253,7 +253,7 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	defer cancel()
 	if err := p.Ping(connecting); err != nil {
 		_ = p.Close(connecting)
-		return nil, broker.CutOff(ctx, err)
+		return nil, broker.WithContextCause(ctx, err)
 	}
 	return p, nil
 }
@@ -266,7 +266,7 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 		return nil
 	}
 	result.Done++
-	r.Sent(raw)
+	r.MarkRepublished(raw)
 	return raw.Ack(false)
 }
 
@@ -279,7 +279,7 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 			continue
 		}
 		if err != nil {
-			err = fmt.Errorf("%s: %w", wire.Named(sent[i].Delivery.MessageId), err)
+			err = fmt.Errorf("%s: %w", wire.DescribeMessage(sent[i].Delivery.MessageId), err)
 		}
 		if err := settle(r, *sent[i].Delivery, err, result); err != nil {
 			return err
@@ -299,7 +299,7 @@ func isMessageError(err error) bool {
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
 // resolveDestination returns the destination to publish a message to, or [ErrUnbound].
-func resolveDestination(bound *snapshot.Reach, destination string, d *ladder.Delivery) (string, error) {
+func resolveDestination(bound *snapshot.Resolver, destination string, d *ladder.Delivery) (string, error) {
 	destination, ok := bound.Resolve(destination, d)
 	if !ok {
 		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)

@@ -158,7 +158,7 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 		// The marker exchange can exist without an entry queue: it is set before the broker can
 		// refuse the entry queue, and it survives the deletion of the consumer's queue. Remove such
 		// a stale marker.
-		if err = b.LookForEntry(ctx, on); errors.Is(err, session.ErrMissing) {
+		if err = b.CheckEntryExists(ctx, on); errors.Is(err, session.ErrMissing) {
 			return false, b.names.Isolated().Clear(ctx, on)
 		}
 	}
@@ -173,7 +173,7 @@ func (b *Binder) readMarks(ctx context.Context, on *session.Session) (switching,
 	case b.names.Isolated().Refuses(err, expected):
 		return false, !expected, nil
 	case !session.ChannelRefused(err):
-		return false, expected, declare.During("look for exchange "+string(b.names.Switching()), err)
+		return false, expected, declare.WrapError("look for exchange "+string(b.names.Switching()), err)
 	}
 	if switching, err = b.names.Switching().Exists(ctx, on, false); switching || err != nil {
 		return switching, false, err
@@ -195,9 +195,9 @@ func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string
 		if err != nil {
 			return oneByOne()
 		}
-		requests[i] = declare.Binding(b.ladder.DeliveryExchange(), key, queue)
+		requests[i] = declare.BindRequest(b.ladder.DeliveryExchange(), key, queue)
 	}
-	return declare.Together(ctx, on, "bind queue "+queue, requests, oneByOne)
+	return declare.Batch(ctx, on, "bind queue "+queue, requests, oneByOne)
 }
 
 const (
@@ -208,7 +208,7 @@ const (
 )
 
 // SetRenewInterval overrides defaultRenewInterval. Tests call it before the consumer runs.
-func (b *Binder) SetRenewal(d time.Duration) { b.renewInterval = d }
+func (b *Binder) SetRenewInterval(d time.Duration) { b.renewInterval = d }
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It does not declare the ladder, because that would restore one that was removed on
@@ -225,7 +225,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		err := b.bind(setup, on, destinations, b.renewEntry)
 		cancel()
 		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
-			b.NoteBinding(err)
+			b.SetBindErr(err)
 		}
 	}
 }
@@ -251,12 +251,12 @@ func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	}
 	name := b.names.Queue()
 	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
-	bindings := []session.Request{declare.Binding(b.ladder.DeliveryExchange(), key, name), declare.Binding(name, "", b.queue)}
-	return declare.Together(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
+	bindings := []session.Request{declare.BindRequest(b.ladder.DeliveryExchange(), key, name), declare.BindRequest(name, "", b.queue)}
+	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
 }
 
 // SetBindErr stores the result of binding the queue. It logs only the first of consecutive errors.
-func (b *Binder) NoteBinding(err error) {
+func (b *Binder) SetBindErr(err error) {
 	b.mu.Lock()
 	isFirst := err != nil && b.bindErr == nil
 	b.bindErr = err
@@ -268,7 +268,7 @@ func (b *Binder) NoteBinding(err error) {
 }
 
 // BindErr returns why the last attempt to bind the queue failed, or nil.
-func (b *Binder) Unbound() error {
+func (b *Binder) BindErr() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.bindErr

@@ -73,7 +73,7 @@ func New(l Ladder, queue string, group *Group, declareEntry func(context.Context
 }
 
 // EntryDestination returns the destination that routes retries through the entry queue.
-func (b *Binder) Address() string { return b.entryDestination }
+func (b *Binder) EntryDestination() string { return b.entryDestination }
 
 // HasEntry reports whether the entry queue existed at the last check.
 func (b *Binder) HasEntry() bool { return b.entryExists.Load() }
@@ -93,19 +93,19 @@ func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
 // of this library can share them.
 //
 // Call it before declaring the queue, so that no program finds the queue without its marker.
-func (b *Binder) Prepare(ctx context.Context, on *session.Session, arguments map[string]any) error {
+func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, arguments map[string]any) error {
 	// Never isolate a queue that expires, because the bindings of its entry queue would outlive it.
 	if !b.ladderHasEntries() || arguments["x-expires"] != nil {
 		return nil
 	}
 	all, err := b.group.allIsolated(ctx, on, b.names.Ladder)
-	if all || Rejects(arguments) {
+	if all || RejectsWhenFull(arguments) {
 		if !b.isolatedKnown.Load() {
 			b.isolated.Store(true) // a correct guess avoids an error in the broker's log
 		}
 		// If the entry queue exists, the queue has existed before, and an operator may have turned
 		// its isolation off on purpose.
-		if b.isQueueMissing(ctx, on) && errors.Is(b.LookForEntry(ctx, on), session.ErrMissing) {
+		if b.isQueueMissing(ctx, on) && errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {
 			err = b.names.Isolated().Set(ctx, on)
 		}
 	}
@@ -116,28 +116,28 @@ func (b *Binder) Prepare(ctx context.Context, on *session.Session, arguments map
 }
 
 // RejectsWhenFull reports whether queue arguments combine a length limit with reject-publish.
-func Rejects(arguments map[string]any) bool {
+func RejectsWhenFull(arguments map[string]any) bool {
 	overflow, _ := arguments["x-overflow"].(string)
 	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
 }
 
 func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
-	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.Look(b.queue))), session.ErrMissing)
+	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.QueueExistsRequest(b.queue))), session.ErrMissing)
 }
 
 // CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
-func (b *Binder) LookForEntry(ctx context.Context, on *session.Session) error {
+func (b *Binder) CheckEntryExists(ctx context.Context, on *session.Session) error {
 	return session.Explain(on.Pipeline(ctx, func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclarePassive(b.names.Queue(), "fanout", true, false, true, noWait, nil)
 	}))
 }
 
 // UseExistingEntry makes a consumer that declares nothing use the entry queue, if it exists.
-func (b *Binder) Find(ctx context.Context, on *session.Session) error {
+func (b *Binder) UseExistingEntry(ctx context.Context, on *session.Session) error {
 	if !b.ladderHasEntries() {
 		return nil
 	}
-	return b.recordEntryResult(b.LookForEntry(ctx, on))
+	return b.recordEntryResult(b.CheckEntryExists(ctx, on))
 }
 
 // recordEntryResult stores the result of declaring or checking the entry queue. It returns nil if
@@ -155,10 +155,10 @@ func (b *Binder) recordEntryResult(err error) error {
 }
 
 // RetriesUseEntry reports whether retries pass through the entry queue.
-func (b *Binder) TakesRetries() bool { return b.entryExists.Load() && !b.entryAvoided.Load() }
+func (b *Binder) RetriesUseEntry() bool { return b.entryExists.Load() && !b.entryAvoided.Load() }
 
 // AvoidEntry makes all further retries bypass the entry queue.
-func (b *Binder) Avoid(reason error) {
+func (b *Binder) AvoidEntry(reason error) {
 	b.entryAvoided.Store(true)
 	b.warnNoEntry(reason)
 }
@@ -166,9 +166,9 @@ func (b *Binder) Avoid(reason error) {
 // DetectDuplicateRetry takes the exchange and routing key of a delivery from the ladder. If a retry
 // addressed to the entry queue has arrived directly, a wildcard binding has copied it. Further
 // retries then bypass the entry queue, or the copies would double with each attempt.
-func (b *Binder) Watch(exchange, key string) {
+func (b *Binder) DetectDuplicateRetry(exchange, key string) {
 	if strings.HasSuffix(key, b.entryDestination) && exchange != b.names.Queue() {
-		b.Avoid(errors.New("a binding of the queue with a wildcard doubles them"))
+		b.AvoidEntry(errors.New("a binding of the queue with a wildcard doubles them"))
 	}
 }
 
@@ -182,10 +182,10 @@ func (b *Binder) warnNoEntry(reason error) {
 // DeferEntry postpones the entry queue of a temporary queue until the first retry, because the
 // entry queue is left behind when the broker deletes the temporary queue. An existing entry queue
 // stays in use, because retries may be on their way to it. Call DeferEntry before Bind.
-func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool) error {
+func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
 	if temporary && b.ladderHasEntries() {
-		err = b.LookForEntry(ctx, on)
+		err = b.CheckEntryExists(ctx, on)
 	}
 	missing := errors.Is(err, session.ErrMissing)
 	if missing {
@@ -202,8 +202,8 @@ func (b *Binder) Defer(ctx context.Context, on *session.Session, temporary bool)
 // WarnIfNotIsolated warns about a temporary queue that blocks the whole ladder when it is full.
 // Consumers do not isolate such a queue, because the entry queue's bindings would outlive it and
 // collect undeliverable messages. Call WarnIfNotIsolated after Bind.
-func (b *Binder) WarnIfExposed(info declare.Facts) {
-	if b.ladderHasEntries() && info.Temporary && Rejects(info.Arguments) && !b.isolated.Load() {
+func (b *Binder) WarnIfNotIsolated(info declare.QueueInfo) {
+	if b.ladderHasEntries() && info.Temporary && RejectsWhenFull(info.Arguments) && !b.isolated.Load() {
 		b.warnNotIsolatedOnce.Do(func() {
 			b.logger.Warn("ladder: temporary queue is not isolated, and delays all others while it is full: remove reject-publish, or isolate it",
 				"queue", b.queue, suggest.Key, b.program.Command("isolate", b.queue))
@@ -216,7 +216,7 @@ func (b *Binder) IsDeferred() bool { return b.entryDeferred.Load() }
 
 // DeclareDeferredEntry declares the entry queue if it was deferred. If that fails, retries go
 // directly to the consumer's queue until the next call of Bind.
-func (b *Binder) NeedEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
+func (b *Binder) DeclareDeferredEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
 	if !b.entryDeferred.Load() {
 		return
 	}

@@ -92,7 +92,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if err != nil {
 			last = err
 		}
-		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).Shared {
+		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).MultiQueue {
 			select {
 			case <-time.After(nacks.next(ctx)):
 			case <-connection.session.Done():
@@ -118,7 +118,7 @@ func withSentinel(err error) error {
 // sendWithReauth sends a message. If the broker refuses it for lack of permission, it may be sent
 // once more on a new connection, in case the credentials of s have expired.
 func (c *Client) sendWithReauth(ctx context.Context, s *session.Session, m *Message) (retry bool, err error) {
-	failed := s.Try(ctx, func(s *session.Session) error {
+	failed := s.WithReauth(ctx, func(s *session.Session) error {
 		conn := c.connectionFor(s)
 		for range 3 { // repeat at once if the message's route changed while its channel opened
 			if retry, err = conn.sendOnce(ctx, m); !retry || err != nil {
@@ -221,7 +221,7 @@ func (c *Client) Ping(ctx context.Context, setup Setup) error {
 
 // HealthErr implements Sender.
 func (c *Client) HealthErr(setup Setup) error {
-	s, err := c.reconnector.Present()
+	s, err := c.reconnector.TryCurrent()
 	if err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ var errSetupPending = errors.New("the connection is being set up")
 
 // Healthy implements Sender.
 func (c *Client) Healthy(setup Setup) error {
-	s, err := c.reconnector.Present()
+	s, err := c.reconnector.TryCurrent()
 	if err != nil {
 		return err
 	}

@@ -37,14 +37,14 @@ type Message struct {
 	Setup Setup
 	// NackIsFinal makes Send return the first ErrNacked instead of trying again until ctx ends.
 	NackIsFinal bool
-	// Isolated sends the message on a channel that has one message in flight at a time, so that a
-	// refusal affects no other message. Send sets Isolated if the message may have caused the
+	// OwnChannel sends the message on a channel that has one message in flight at a time, so that a
+	// refusal affects no other message. Send sets OwnChannel if the message may have caused the
 	// broker to close a channel.
-	Alone bool
+	OwnChannel bool
 	// Enqueued, if not nil, receives one value when the message is queued for writing. A caller
 	// that waits for the value before it sends the next message keeps both in order. The channel
 	// must have room for the value.
-	Begun chan<- struct{}
+	Enqueued chan<- struct{}
 
 	// Send sets the following fields.
 
@@ -65,10 +65,10 @@ type Message struct {
 
 // SignalEnqueued sends the value on m.Enqueued. Further calls do nothing. Only the goroutine that
 // sends m may call it.
-func (m *Message) Begin() {
-	if m.Begun != nil {
-		m.Begun <- struct{}{}
-		m.Begun = nil
+func (m *Message) SignalEnqueued() {
+	if m.Enqueued != nil {
+		m.Enqueued <- struct{}{}
+		m.Enqueued = nil
 	}
 }
 
@@ -104,7 +104,7 @@ type Exchange struct {
 	// broker returns a message as unroutable, running SetUp again can then help.
 	Bound bool
 	// MultiQueue is true if the exchange routes messages to several queues by their destination.
-	Shared bool
+	MultiQueue bool
 	// Optional is true if messages have a fallback route. A message takes the fallback if the
 	// broker refuses it or does not confirm it within ten seconds, even during a resource alarm.
 	Optional bool

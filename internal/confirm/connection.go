@@ -32,7 +32,7 @@ type connection struct {
 func newConnection(s *session.Session, config Config) *connection {
 	c := &connection{session: s, config: config, channels: make(map[channelKey]*publishChannel)}
 	var lowered <-chan struct{}
-	c.maxChannels, lowered = s.Lasting()
+	c.maxChannels, lowered = s.ChannelLimit()
 	go func() {
 		select {
 		case <-lowered:
@@ -134,8 +134,8 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 
 // channelFor returns the publish channel for a message, and opens it if necessary.
 func (c *connection) channelFor(m *Message) *publishChannel {
-	key := channelKey{exchange: m.Exchange, isolated: m.Alone || c.limits.wasRefused(m.Destination)}
-	if m.Setup.Exchange(m.Exchange).Shared {
+	key := channelKey{exchange: m.Exchange, isolated: m.OwnChannel || c.limits.wasRefused(m.Destination)}
+	if m.Setup.Exchange(m.Exchange).MultiQueue {
 		key.group = 1 + int(crc32.ChecksumIEEE([]byte(m.Destination))%destinationGroups)
 	}
 	if m.connectionCloses > 0 {
@@ -234,7 +234,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case isCause:
 		return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
-		m.Alone = true
+		m.OwnChannel = true
 	default:
 		// Another message was the cause. If that happens again, the case above isolates m.
 		m.interruptedByOther = true

@@ -203,7 +203,7 @@ func (pc *publishChannel) drain(timeout <-chan struct{}) {
 func (pc *publishChannel) startAttempt(ctx context.Context, m *Message) *attempt {
 	a := &attempt{message: m, channel: pc, writeDone: make(chan struct{}), done: make(chan struct{})}
 	waiter := pc.acquireOrEnqueue(a)
-	m.Begin()
+	m.SignalEnqueued()
 	if waiter != nil {
 		select {
 		case <-a.slotGranted:

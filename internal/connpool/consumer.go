@@ -62,7 +62,7 @@ func (c *Consumer) Reconnector() *session.Reconnector {
 // If the broker closes a connection, all its consumers get the same error. They stay the first
 // time, because a single transient fault would otherwise open a connection for each consumer.
 func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
-	if !session.Harmful(err) {
+	if !session.BreaksSession(err) {
 		return false
 	}
 	first := time.Since(c.lastFault) > faultTTL
@@ -110,7 +110,7 @@ func (c *Consumer) CompleteRejoin(ctx context.Context) {
 	own := c.own
 	c.own = nil
 	c.closing.Go(func() {
-		on, err := own.Present()
+		on, err := own.TryCurrent()
 		for err == nil && on.InUse() {
 			err = await.Sleep(c.ctx, 100*time.Millisecond) //nolint:contextcheck // the handlers outlast ctx
 		}

@@ -19,7 +19,7 @@ import (
 // a tripped circuit breaker, one epoch can have many subscriptions.
 type epoch struct {
 	session   *session.Session
-	queueInfo declare.Facts
+	queueInfo declare.QueueInfo
 	paused    bool
 	initial   *subscription // nil if the queue is paused, or no handler may start soon
 }
@@ -61,7 +61,7 @@ func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard 
 // startEpoch waits while too many other consumers are starting, and then calls declareAndSubscribe.
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
 	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
-		done, err := on.Admit(ctx)
+		done, err := on.AcquireStartSlot(ctx)
 		if err != nil {
 			return nil, err
 		}

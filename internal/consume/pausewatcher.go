@@ -56,7 +56,7 @@ type pauseWatcher struct {
 
 func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
-		queue: config.Queue, names: config.Marks, passive: config.Passive,
+		queue: config.Queue, names: config.Names, passive: config.Passive,
 		hintInFlight: make(chan struct{}, 1), interval: pausePollInterval, maxAckDelay: defaultMaxAckDelay, logger: config.Logger, program: config.Program,
 	}
 }

@@ -44,7 +44,7 @@ type membership struct {
 
 func (m *membership) close() { go func() { _ = m.channel.Close() }() }
 
-func (p *peerCounter) rosterQueue() string { return p.config.Marks.Roster() }
+func (p *peerCounter) rosterQueue() string { return p.config.Names.Roster() }
 
 func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) error {
 	return p.wrapError(on.Do(ctx, func(ch *amqp.Channel) error {

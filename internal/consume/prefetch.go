@@ -39,7 +39,7 @@ const (
 var errResubscribe = errors.New("the subscription does not suit the gate")
 
 // SetMaxPermitWait overrides defaultMaxPermitWait. Tests call it before Consume.
-func (c *Subscriber) SetLongestWait(d time.Duration) { c.maxPermitWait = d }
+func (c *Subscriber) SetMaxPermitWait(d time.Duration) { c.maxPermitWait = d }
 
 func (c *Subscriber) choosePrefetch(s *subscription) {
 	config, state := &c.config, c.config.Gate.State()
@@ -69,7 +69,7 @@ func (c *Subscriber) choosePrefetch(s *subscription) {
 func (s *subscription) getsPermitsSoon(state gate.State) bool {
 	switch {
 	case s.oneShot:
-		return state.Wait <= s.maxPermitWait || state.Wait == gate.Unknown
+		return state.Wait <= s.maxPermitWait || state.Wait == gate.UnknownWait
 	case s.draining:
 		return !state.Tripped && state.Wait <= s.maxPermitWait
 	}

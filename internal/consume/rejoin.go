@@ -61,7 +61,7 @@ func (c *Subscriber) drainForRejoin(ctx context.Context, s *subscription) {
 }
 
 // RejoinDelay returns the minimum time that the consumer spends on a connection of its own.
-func (c *Subscriber) FirstStay() time.Duration { return c.rejoinDelay }
+func (c *Subscriber) RejoinDelay() time.Duration { return c.rejoinDelay }
 
 // SetRejoinDelay changes RejoinDelay. Tests call it before the consumer runs.
-func (c *Subscriber) SetFirstStay(d time.Duration) { c.rejoinDelay = d }
+func (c *Subscriber) SetRejoinDelay(d time.Duration) { c.rejoinDelay = d }

@@ -20,7 +20,7 @@ type Step struct {
 }
 
 // NewStep returns a step. name says what the call does, such as "declare queue mailer".
-func Named(name string, call func() error) Step { return Step{name, call} }
+func NewStep(name string, call func() error) Step { return Step{name, call} }
 
 // Run makes the calls one after another, up to the first error or the end of ctx.
 func Run(ctx context.Context, steps []Step) error {
@@ -32,10 +32,10 @@ func Run(ctx context.Context, steps []Step) error {
 func RunToEnd(ctx context.Context, steps []Step) error {
 	for _, s := range steps {
 		if err := ctx.Err(); err != nil {
-			return During(s.name, err)
+			return WrapError(s.name, err)
 		}
 		if err := s.call(); err != nil {
-			return During(s.name, err)
+			return WrapError(s.name, err)
 		}
 	}
 	return nil
@@ -44,16 +44,16 @@ func RunToEnd(ctx context.Context, steps []Step) error {
 // Batch sends requests in one round trip. If the broker refuses one, Batch calls oneByOne, which
 // must repeat the requests separately, so that its error can name the object. Other errors are
 // prefixed with what.
-func Together(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
+func Batch(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
 		return oneByOne()
 	}
-	return During(what, err)
+	return WrapError(what, err)
 }
 
 // WrapError prefixes a non-nil err with the operation that failed, such as "bind queue mailer".
-func During(what string, err error) error {
+func WrapError(what string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -71,6 +71,6 @@ func ForEach(ctx context.Context, on *session.Session, destinations []string, f 
 }
 
 // BindRequest returns the request that binds a queue.
-func Binding(exchange, key, queue string) session.Request {
+func BindRequest(exchange, key, queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error { return ch.QueueBind(queue, key, exchange, noWait, nil) }
 }

@@ -10,12 +10,12 @@ import (
 
 // DeleteExchange deletes an exchange with its bindings.
 func DeleteExchange(ch *amqp.Channel, name string) Step {
-	return Named("delete exchange "+name, func() error { return ch.ExchangeDelete(name, false, false) })
+	return NewStep("delete exchange "+name, func() error { return ch.ExchangeDelete(name, false, false) })
 }
 
 // DeleteQueue deletes a queue with its messages.
 func DeleteQueue(ch *amqp.Channel, name string) Step {
-	return Named("delete queue "+name, func() error {
+	return NewStep("delete queue "+name, func() error {
 		_, err := ch.QueueDelete(name, false, false, false)
 		return err
 	})
@@ -24,7 +24,7 @@ func DeleteQueue(ch *amqp.Channel, name string) Step {
 // DeleteEmptyQueue deletes a queue that the caller has just found empty. If messages have arrived
 // since, they are lost, and the step returns an error.
 func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
-	return Named("delete queue "+name, func() error {
+	return NewStep("delete queue "+name, func() error {
 		lost, err := ch.QueueDelete(name, false, false, false)
 		if err == nil && lost > 0 {
 			return fmt.Errorf("it was deleted with %d message(s) that had just arrived: stop the publishers", lost)
@@ -39,7 +39,7 @@ func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
 func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, errBound error) error {
 	var steps []Step
 	for _, name := range exchanges {
-		steps = append(steps, Named("delete exchange "+name, func() error { return ch.ExchangeDelete(name, true, false) }))
+		steps = append(steps, NewStep("delete exchange "+name, func() error { return ch.ExchangeDelete(name, true, false) }))
 	}
 	err := Run(ctx, steps)
 	if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Code == amqp.PreconditionFailed {
@@ -51,7 +51,7 @@ func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, err
 var errPartlyRemoved = errors.New("parts of the ladder may be deleted, and `ladder declare` restores them")
 
 // WrapPartlyRemoved adds advice on restoring a partly deleted ladder to a non-nil err, once.
-func PartlyRemoved(err error) error {
+func WrapPartlyRemoved(err error) error {
 	if err == nil || errors.Is(err, errPartlyRemoved) {
 		return err
 	}
@@ -59,7 +59,7 @@ func PartlyRemoved(err error) error {
 }
 
 // WrapJournalRemains adds to a non-nil err that the ladder was deleted except for its journal.
-func JournalStays(err error) error {
+func WrapJournalRemains(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // QueueInfo is what AMQP reveals about a queue that another program may have declared.
-type Facts struct {
+type QueueInfo struct {
 	Arguments amqp.Table // nil if unknown
 	// Temporary is true if the queue is known to be auto-delete, to expire, or not to be durable.
 	Temporary bool
@@ -32,7 +32,7 @@ const SingleActive = "x-single-active-consumer"
 //
 // AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
 // names the first one that differs, with its value.
-func Learn(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info Facts, undisclosed bool) {
+func DiscoverQueue(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info QueueInfo, undisclosed bool) {
 	if !isASCII(queue) {
 		return info, false
 	}
@@ -48,23 +48,23 @@ type guess struct {
 
 // discover corrects the guess until the broker accepts it. reply is the result of declaring the
 // queue with the current guess.
-func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ Facts, undisclosed bool) {
+func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ QueueInfo, undisclosed bool) {
 	// RabbitMQ 4.3.6 closes the connection if it truncates an error inside a UTF-8 character.
 	if !isASCII(queue) {
-		return Facts{}, false
+		return QueueInfo{}, false
 	}
 	reported := map[string]any{} // the values from the broker's errors
 	for range 32 {               // more than the number of arguments of any queue
 		if reply == nil {
 			return g.queueInfo(), false
 		}
-		argument, _, got, ok := Difference(reply)
+		argument, _, got, ok := ParseDifference(reply)
 		if undisclosed = !ok; undisclosed || !g.correct(argument, got, reported) {
 			break // give up: the consumer also works without knowing the arguments
 		}
 		reply = on.Pipeline(ctx, g.compareRequest(queue))
 	}
-	return Facts{Temporary: g.transient || g.autoDelete}, undisclosed
+	return QueueInfo{Temporary: g.transient || g.autoDelete}, undisclosed
 }
 
 // correct sets an argument or flag of the guess to got, the value on the broker. It returns false
@@ -91,8 +91,8 @@ func (g *guess) correct(argument, got string, reported map[string]any) bool {
 	return true
 }
 
-func (g *guess) queueInfo() Facts {
-	return Facts{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
+func (g *guess) queueInfo() QueueInfo {
+	return QueueInfo{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
 }
 
 func (g *guess) temporary() bool {
@@ -167,7 +167,7 @@ func (e *Examiner) IsForeign() bool {
 // Examine returns the queue's properties, and declares the queue if it is missing. For a missing
 // foreign queue it returns QueueGoneError instead: a queue created here would lack the owner's
 // bindings, and the broker would refuse the owner's next declaration.
-func (e *Examiner) Examine(ctx context.Context, on *session.Session) (Facts, error) {
+func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo, error) {
 	e.mu.Lock()
 	foreign, undisclosed, g := e.foreign, e.undisclosed, guess{arguments: e.arguments}
 	if e.lastAccepted != nil {
@@ -183,12 +183,12 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session) (Facts, err
 	found, err := try(ctx, on, e.queue, g)
 	switch {
 	case err != nil:
-		return Facts{}, err
-	case found.Ours:
+		return QueueInfo{}, err
+	case found.Matches:
 		return g.queueInfo(), nil
 	}
-	var info Facts
-	if !undisclosed && !errors.Is(found.refusal, session.ErrGarbled) {
+	var info QueueInfo
+	if !undisclosed && !errors.Is(found.refusal, session.ErrRefusalLost) {
 		info, undisclosed = g.discover(ctx, on, e.queue, found.refusal)
 	}
 	e.mu.Lock()
@@ -212,7 +212,7 @@ var (
 
 // ParseDifference parses RabbitMQ's "inequivalent arg" error. It returns the first argument that
 // differs, the value that was declared, and the value on the broker. ok is false for other errors.
-func Difference(err error) (argument, want, got string, ok bool) {
+func ParseDifference(err error) (argument, want, got string, ok bool) {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	if !ok || refused.Code != amqp.PreconditionFailed {
 		return "", "", "", false

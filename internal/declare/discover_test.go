@@ -22,7 +22,7 @@ func TestDifference(t *testing.T) {
 		ttl + ": received '1000' but current is the value '20...":                    {"1000", ""},
 		"PRECONDITION_FAILED - inequivalent arg 'x-message-ttl' for queue 'qqqqq...": {"", ""},
 	} {
-		argument, declared, existing, ok := declare.Difference(fmt.Errorf("declare: %w", &amqp.Error{Code: amqp.PreconditionFailed, Reason: reason}))
+		argument, declared, existing, ok := declare.ParseDifference(fmt.Errorf("declare: %w", &amqp.Error{Code: amqp.PreconditionFailed, Reason: reason}))
 		assert.True(t, ok, reason)
 		assert.Equal(t, "x-message-ttl", argument, reason)
 		assert.Equal(t, want, [2]string{declared, existing}, reason)
@@ -33,7 +33,7 @@ func TestDifference(t *testing.T) {
 		&amqp.Error{Code: amqp.AccessRefused, Reason: ttl},
 		&amqp.Error{Code: amqp.PreconditionFailed, Reason: "PRECONDITION_FAILED - invalid arg 'x-message-ttl'"},
 	} {
-		_, _, _, ok := declare.Difference(err)
+		_, _, _, ok := declare.ParseDifference(err)
 		assert.False(t, ok, err)
 	}
 }

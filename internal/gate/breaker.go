@@ -44,7 +44,7 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 	case !b.tripped():
 		return 0
 	case b.runningProbeID != 0:
-		return Unknown
+		return UnknownWait
 	}
 	return max(b.nextProbeAt.Sub(now), 0)
 }

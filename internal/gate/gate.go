@@ -19,8 +19,8 @@ type Config struct {
 	Alone bool
 	// OnTrip and OnReset are called when the breaker trips and resets. The calls are made in order,
 	// one at a time, and without a lock held.
-	Began func(cause error)
-	Ended func(cause error, lasted time.Duration, why string)
+	OnTrip  func(cause error)
+	OnReset func(cause error, lasted time.Duration, why string)
 }
 
 // A Gate grants permits to the handlers of one consumer. It is safe for concurrent use.
@@ -45,7 +45,7 @@ func New(config Config) *Gate {
 }
 
 // UnknownWait is State.Wait while the gate waits for a probe's result or a call of SetShare.
-const Unknown time.Duration = 1<<63 - 1
+const UnknownWait time.Duration = 1<<63 - 1
 
 // A State says when a gate grants its next permit.
 type State struct {
@@ -73,7 +73,7 @@ func (g *Gate) state(now time.Time) State {
 	}
 	s := State{Wait: g.waitTime(now), PermitInterval: g.limiter.permitInterval(), Tripped: g.breaker.tripped(), Changed: g.changed}
 	switch {
-	case s.Wait == Unknown:
+	case s.Wait == UnknownWait:
 		g.delayedUntil = now
 	case s.Wait > 0:
 		g.delayedUntil = now.Add(s.Wait)
@@ -149,9 +149,9 @@ func (g *Gate) update(change func(now time.Time)) {
 	g.delayedUntil = now
 	g.setIdleTimer(after.tripped())
 	if after.tripped() {
-		g.runCallback(func() { g.config.Began(after.cause) })
+		g.runCallback(func() { g.config.OnTrip(after.cause) })
 	} else {
-		g.runCallback(func() { g.config.Ended(before.cause, now.Sub(before.trippedAt), after.resetReason) })
+		g.runCallback(func() { g.config.OnReset(before.cause, now.Sub(before.trippedAt), after.resetReason) })
 	}
 }
 

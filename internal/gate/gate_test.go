@@ -20,8 +20,8 @@ var errDown = errors.New("down")
 func newGate(interval time.Duration, events *[]string) *Gate {
 	return New(Config{
 		Interval: interval,
-		Began:    func(error) { *events = append(*events, "began") },
-		Ended: func(_ error, lasted time.Duration, _ string) {
+		OnTrip:   func(error) { *events = append(*events, "began") },
+		OnReset: func(_ error, lasted time.Duration, _ string) {
 			*events = append(*events, fmt.Sprint("ended after ", lasted))
 		},
 	})
@@ -40,14 +40,14 @@ func TestResultsFromBeforeTheBreakerTripped(t *testing.T) {
 		var events []string
 		g := newGate(0, &events)
 		first, failing, succeeding := take(t, g), take(t, g), take(t, g)
-		assert.True(t, first.Unavailable("a", time.Minute, errDown))
-		succeeding.Available()
+		assert.True(t, first.ReportUnavailable("a", time.Minute, errDown))
+		succeeding.ReportAvailable()
 		assert.Equal(t, time.Minute, g.State().Wait, "an older success does not reset the breaker")
-		assert.False(t, failing.Unavailable("b", 2*time.Minute, errDown))
+		assert.False(t, failing.ReportUnavailable("b", 2*time.Minute, errDown))
 		assert.Equal(t, 2*time.Minute, g.State().Wait)
 		g.Stop()
 		assert.Equal(t, []string{"began", "ended after 0s"}, events)
-		failing.Unavailable("c", time.Minute, errDown)
+		failing.ReportUnavailable("c", time.Minute, errDown)
 		assert.Len(t, events, 2, "a handler that outlasts Run does not trip the breaker")
 	})
 }
@@ -57,18 +57,18 @@ func TestCallbacksKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := make(chan string)
 		g := New(Config{
-			Began: func(error) { events <- "began" },
-			Ended: func(error, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
+			OnTrip:  func(error) { events <- "began" },
+			OnReset: func(error, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
 		})
 		permit := take(t, g)
-		go permit.Unavailable("a", time.Second, errDown)
+		go permit.ReportUnavailable("a", time.Second, errDown)
 		assert.Equal(t, "began", <-events)
 		time.Sleep(time.Second)
 		permit = take(t, g)
-		go permit.Available()
+		go permit.ReportAvailable()
 		synctest.Wait()
 		permit = take(t, g)
-		go permit.Unavailable("b", time.Second, errDown)
+		go permit.ReportUnavailable("b", time.Second, errDown)
 		assert.Equal(t, []string{"ended", "began"}, []string{<-events, <-events})
 	})
 }
@@ -78,19 +78,19 @@ func TestOneProbeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var events []string
 		g := newGate(0, &events)
-		take(t, g).Unavailable("a", time.Second, errDown)
+		take(t, g).ReportUnavailable("a", time.Second, errDown)
 		time.Sleep(time.Second)
 		lost := take(t, g)
 		time.Sleep(time.Hour)
 		_, state := g.Take()
-		require.Equal(t, Unknown, state.Wait)
+		require.Equal(t, UnknownWait, state.Wait)
 		lost.Abandon()
 		<-state.Changed
 		probe := take(t, g)
 		lost.Abandon()
-		lost.Available()
-		assert.Equal(t, Unknown, g.State().Wait, "only the current probe decides")
-		probe.Available()
+		lost.ReportAvailable()
+		assert.Equal(t, UnknownWait, g.State().Wait, "only the current probe decides")
+		probe.ReportAvailable()
 		assert.Equal(t, []string{"began", "ended after 1h0m1s"}, events)
 	})
 }
@@ -101,12 +101,12 @@ func TestNoPermitsAreEarnedWithoutAShare(t *testing.T) {
 		g := newGate(time.Second, nil)
 		take(t, g)
 		time.Sleep(time.Hour)
-		require.Equal(t, Unknown, g.State().Wait)
+		require.Equal(t, UnknownWait, g.State().Wait)
 		now := time.Now()
 		g.SetShare(2, now.Add(3*time.Second), now.Add(4*time.Second))
 		assert.Equal(t, 5010*time.Millisecond, g.State().Wait)
 		time.Sleep(time.Hour)
-		require.Equal(t, Unknown, g.State().Wait)
+		require.Equal(t, UnknownWait, g.State().Wait)
 		g.SetShare(1, now, time.Now().Add(time.Hour))
 		assert.Equal(t, 505*time.Millisecond, g.State().Wait, "it has paid for one second, at half the speed")
 	})

@@ -20,7 +20,7 @@ func (p Permit) isRunningProbe() bool {
 
 // ReportAvailable records that the handler did not find its dependency down. Only a probe resets a
 // tripped breaker, because all other handlers started before the breaker tripped.
-func (p Permit) Available() {
+func (p Permit) ReportAvailable() {
 	g := p.gate
 	if p.probeID == 0 {
 		g.mu.Lock()
@@ -39,7 +39,7 @@ func (p Permit) Available() {
 
 // ReportUnavailable records that the dependency is down. A positive wait says for how long. The
 // result is true if the failure counts towards the attempt limit of the message with this id.
-func (p Permit) Unavailable(id string, wait time.Duration, cause error) (counts bool) {
+func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g := p.gate
 	g.update(func(now time.Time) {
 		counts = !g.stopped && g.breaker.recordFailure(now, p.isRunningProbe(), id, wait, cause)
@@ -53,7 +53,7 @@ func (p Permit) Unavailable(id string, wait time.Duration, cause error) (counts 
 // next probe uses another message. This happens when one message has failed two probes in a row and
 // its attempts will never count. A message with a high priority could otherwise be the only probe
 // forever.
-func (p Permit) Probed() (skip time.Duration, ok bool) {
+func (p Permit) WasProbe() (skip time.Duration, ok bool) {
 	if p.probeID == 0 {
 		return 0, false
 	}

@@ -34,7 +34,7 @@ type rateLimiter struct {
 func newRateLimiter(interval time.Duration, alone bool) rateLimiter {
 	r := rateLimiter{interval: interval, alone: alone, consumers: 1}
 	if !alone {
-		r.slack, r.interval = timerSlack, interval+min(interval/(rateWindow/timerSlack), Unknown-interval)
+		r.slack, r.interval = timerSlack, interval+min(interval/(rateWindow/timerSlack), UnknownWait-interval)
 	}
 	return r
 }
@@ -68,7 +68,7 @@ func (r *rateLimiter) waitTime(now time.Time) time.Duration {
 	case r.debt <= 0:
 		return 0
 	case !r.alone && !now.Before(r.shareUntil):
-		return Unknown
+		return UnknownWait
 	}
 	return max(r.shareFrom.Sub(now), 0) + min(r.debt, maxWaitStep)*r.consumers
 }

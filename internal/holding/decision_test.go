@@ -17,7 +17,7 @@ import (
 func proven() (*Decision, *strings.Builder) {
 	log := new(strings.Builder)
 	d := NewDecision("ladder.25x1s", slog.New(slog.NewTextHandler(log, nil)))
-	d.Note(1, nil)
+	d.RecordProbe(1, nil)
 	return d, log
 }
 
@@ -65,7 +65,7 @@ func TestProberLogsEachChangeOnce(t *testing.T) {
 			{2, nil, true, 3},
 			{3, errOldBroker, false, 4},
 		} {
-			d.Note(step.generation, step.err)
+			d.RecordProbe(step.generation, step.err)
 			assert.Equal(t, step.holding, d.Allows(2, "hold-0"), "step %d", i)
 			assert.Equal(t, step.lines, strings.Count(log.String(), "\n"), "step %d", i)
 		}
@@ -80,9 +80,9 @@ func TestCooldownsOutlastConnectionsAndGrow(t *testing.T) {
 		for _, seconds := range []int{2, 8, 32, 128, 180, 180} {
 			d.startCooldown("hold-0", confirm.ErrNacked)
 			d.startCooldown("hold-0", confirm.ErrNacked)
-			d.Confirmed("hold-0") // it was in flight before
+			d.RecordConfirm("hold-0") // it was in flight before
 			generation++
-			d.Note(generation, nil)
+			d.RecordProbe(generation, nil)
 			time.Sleep(time.Duration(seconds)*time.Second - 1)
 			assert.False(t, d.Allows(generation, "hold-0"))
 			assert.True(t, d.Allows(generation, "hold-1"))
@@ -90,7 +90,7 @@ func TestCooldownsOutlastConnectionsAndGrow(t *testing.T) {
 			assert.True(t, d.Allows(generation, "hold-0"))
 		}
 		assert.Equal(t, 2, strings.Count(log.String(), "\n"))
-		d.Confirmed("hold-0")
+		d.RecordConfirm("hold-0")
 		assert.Equal(t, 2, strings.Count(log.String(), "use holding queues"))
 	})
 }

@@ -182,7 +182,7 @@ func isValidTime(ms int64) bool { return ms > 0 && ms < MaxInstant }
 
 // ValidTimeOrZero returns ms if it is in the range that notes allow, and otherwise 0. Due times
 // need this check, because they come from headers that any publisher can set.
-func Instant(ms int64) int64 {
+func ValidTimeOrZero(ms int64) int64 {
 	if !isValidTime(ms) {
 		return 0
 	}

@@ -60,7 +60,7 @@ func FuzzDecode(f *testing.F) {
 func FuzzNote(f *testing.F) {
 	f.Add("order-17", "Post \"https://a\": dial tcp a->b\n\x00\xff", uint16(3))
 	f.Fuzz(func(t *testing.T, id, reason string, attempt uint16) {
-		written := Note{Kind: Retried, Time: 5, Queue: "q", Destination: "d", ID: Text(id), Attempt: int(attempt), Reason: Text(reason), Due: 4, Next: 6, Again: true}
+		written := Note{Kind: Retried, Time: 5, Queue: "q", Destination: "d", ID: Truncate(id), Attempt: int(attempt), Reason: Truncate(reason), Due: 4, Next: 6, Again: true}
 		var read Note
 		require.True(t, decodeFast(string(encodeLine(&written)), &read))
 		require.Equal(t, written, read)

@@ -29,10 +29,10 @@ const (
 // A Reader reads a stream on a session's channel. It needs only read permission. Close the session
 // after an error.
 type Reader struct {
-	On     *session.Session
-	Stream string
+	Session *session.Session
+	Stream  string
 	// Timeout limits each wait for the broker.
-	Patience time.Duration
+	Timeout time.Duration
 }
 
 // A Span is an inclusive range of stream offsets. It is empty if First is greater than Last.
@@ -72,7 +72,7 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	for d := range head {
 		first = min(first, offsetOf(&d))
 	}
-	if r.On.Channel.IsClosed() { // the loops above may have ended early
+	if r.Session.Channel.IsClosed() { // the loops above may have ended early
 		return Span{}, r.dropSession()
 	}
 	return Span{min(first, last+1), last}, nil
@@ -92,7 +92,7 @@ func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.De
 		if err != nil || state.Messages == 0 {
 			return -1, err
 		}
-		d, err = r.next(ctx, deliveries, time.After(r.Patience))
+		d, err = r.next(ctx, deliveries, time.After(r.Timeout))
 	}
 	return offsetOf(&d), err
 }
@@ -106,10 +106,10 @@ func (r *Reader) Read(ctx context.Context, span Span, f func(offset int64, body 
 	if err != nil {
 		return err
 	}
-	timeout := time.NewTimer(r.Patience)
+	timeout := time.NewTimer(r.Timeout)
 	defer timeout.Stop()
 	for count, offset := 1, int64(-1); offset < span.Last; count++ {
-		timeout.Reset(r.Patience)
+		timeout.Reset(r.Timeout)
 		d, err := r.next(ctx, deliveries, timeout.C)
 		if err != nil {
 			return err
@@ -133,7 +133,7 @@ func (r *Reader) next(ctx context.Context, deliveries <-chan amqp.Delivery, time
 		switch {
 		case open:
 			return d, nil
-		case r.On.Channel.IsClosed():
+		case r.Session.Channel.IsClosed():
 			return d, r.dropSession()
 		}
 		return d, fmt.Errorf("%w: the stream was deleted or restarted while it was read", session.ErrMissing)
@@ -166,15 +166,15 @@ func (r *Reader) cancel(ctx context.Context, tags ...string) error {
 }
 
 func (r *Reader) call(ctx context.Context, f func(*amqp.Channel) error) error {
-	ctx, cancel := deadline.Within(ctx, r.Patience)
+	ctx, cancel := deadline.Within(ctx, r.Timeout)
 	defer cancel()
-	return session.Explain(r.On.Call(ctx, func() error { return f(r.On.Channel) }))
+	return session.Explain(r.Session.Call(ctx, func() error { return f(r.Session.Channel) }))
 }
 
 // dropSession ends the session after its channel has closed, and returns the reason.
 func (r *Reader) dropSession() error {
-	r.On.Drop(amqp.ErrClosed)
-	return session.NotConnected(r.On.Err())
+	r.Session.Drop(amqp.ErrClosed)
+	return session.NotConnected(r.Session.Err())
 }
 
 func offsetOf(d *amqp.Delivery) int64 {

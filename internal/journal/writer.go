@@ -28,7 +28,7 @@ const (
 )
 
 // HoldingInterval is how often a consumer with a tripped circuit breaker repeats its Holding note.
-const HoldingEvery = time.Minute
+const HoldingInterval = time.Minute
 
 // A Transport sends batches to the stream. [Sender] implements it.
 type Transport interface {
@@ -43,14 +43,14 @@ type WriterConfig struct {
 	// Slack is copied to [Header.Slack] in each batch.
 	Slack float64
 	// CloseTimeout limits how long Close waits for the last notes to be confirmed.
-	Patience time.Duration
+	CloseTimeout time.Duration
 	// SendEmptyAtStart makes the writer send an empty batch at once, to detect problems early.
-	Greet bool
+	SendEmptyAtStart bool
 	// OnHealthChange is called with the error when a batch has failed twice, and with nil when that
 	// batch is finally confirmed.
-	Changed func(error)
+	OnHealthChange func(error)
 	// OnDrop is called when the writer discards notes.
-	Dropped func(notes int, cause error)
+	OnDrop func(notes int, cause error)
 }
 
 // A Writer sends notes in the background. It is safe for concurrent use.
@@ -86,19 +86,19 @@ func NewWriter(config WriterConfig) *Writer {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &Writer{
 		config: config, wake: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cancel: cancel,
-		header: Header{Version: Version, Writer: rand.Text()[:16], Program: Text(program), Slack: config.Slack},
+		header: Header{Version: Version, Writer: rand.Text()[:16], Program: Truncate(program), Slack: config.Slack},
 	}
 	go w.run(ctx)
 	return w
 }
 
 // Truncate makes s fit into a note: it returns valid UTF-8 of at most MaxText bytes.
-func Text(s string) string { return wire.Cut(s, MaxText) }
+func Truncate(s string) string { return wire.Truncate(s, MaxText) }
 
 // Add adds a note. It never waits for the broker.
 func (w *Writer) Add(n *Note) {
 	for _, text := range n.stringFields() {
-		*text = Text(*text)
+		*text = Truncate(*text)
 	}
 	if w.buffer.add(encodeLine(n)) {
 		select {
@@ -113,7 +113,7 @@ func (w *Writer) Add(n *Note) {
 // when that batch was sent, so Close does not wait for a stream that is known to fail.
 func (w *Writer) Close(ctx context.Context) error {
 	close(w.closing)
-	timeout := w.config.Patience
+	timeout := w.config.CloseTimeout
 	w.mu.Lock()
 	if !w.sendingSince.IsZero() {
 		timeout -= time.Since(w.sendingSince)
@@ -133,7 +133,7 @@ func (w *Writer) run(ctx context.Context) {
 	defer close(w.done)
 	defer w.config.Transport.Close(ctx)
 	var batch encodedBatch
-	for sendEmpty := w.config.Greet; sendEmpty || w.awaitBatch(ctx); sendEmpty = false {
+	for sendEmpty := w.config.SendEmptyAtStart; sendEmpty || w.awaitBatch(ctx); sendEmpty = false {
 		if batch = w.buffer.take(); !w.sendWithRetry(ctx, batch) {
 			break
 		}
@@ -188,7 +188,7 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 		// Report only the second failure, and the recovery from it. A single failure is normal
 		// after a restart of the broker, or while another client declares the stream.
 		if err == nil && failures > 1 || err != nil && failures == 1 {
-			w.config.Changed(err)
+			w.config.OnHealthChange(err)
 		}
 		w.lastErr, failures = err, failures+1
 		// A lost connection does not mean that the stream is broken. Retry soon, because the
@@ -235,7 +235,7 @@ func (w *Writer) reportDropped(dropped int, cause error) {
 		cause = w.lastErr
 	}
 	if dropped > 0 {
-		w.config.Dropped(dropped, cause)
+		w.config.OnDrop(dropped, cause)
 	}
 }
 

@@ -33,9 +33,9 @@ type desk struct {
 func newDesk(fault func(context.Context) error) *desk {
 	d := &desk{fault: fault}
 	d.Writer = NewWriter(WriterConfig{
-		Transport: stream{d}, Program: "test", Patience: time.Second, Greet: true,
-		Changed: func(err error) { d.with(func() { d.changes = append(d.changes, err) }) },
-		Dropped: func(notes int, _ error) { d.with(func() { d.dropped += notes }) },
+		Transport: stream{d}, Program: "test", CloseTimeout: time.Second, SendEmptyAtStart: true,
+		OnHealthChange: func(err error) { d.with(func() { d.changes = append(d.changes, err) }) },
+		OnDrop:         func(notes int, _ error) { d.with(func() { d.dropped += notes }) },
 	})
 	synctest.Wait() // for the empty first batch
 	return d

@@ -10,7 +10,7 @@ import (
 )
 
 // HasWildcard reports whether a binding key has the word "*" or "#".
-func Is(key string) bool {
+func HasWildcard(key string) bool {
 	if !strings.ContainsAny(key, "*#") {
 		return false
 	}
@@ -75,7 +75,7 @@ func countWords(pattern string) (plain, stars, hashes int) {
 // The result is always false for a key with the word "*", because such keys are slow to route.
 // RabbitMQ matches that word twice against each "*" of a binding. On 3.10.8, a key with 17 such
 // words delayed all other queues by two seconds.
-func Passes(key string, levels, level int) bool {
+func BypassesLadder(key string, levels, level int) bool {
 	words := strings.Split(key, ".")
 	if slices.Contains(words, "*") {
 		return false
@@ -86,6 +86,6 @@ func Passes(key string, levels, level int) bool {
 
 // BypassesLadderUpToHour reports whether BypassesLadder is true for all levels that delays of up to
 // an hour use. That covers the usual retries.
-func PassesUsually(key string, levels int, unit time.Duration) bool {
-	return Passes(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1)
+func BypassesLadderUpToHour(key string, levels int, unit time.Duration) bool {
+	return BypassesLadder(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1)
 }

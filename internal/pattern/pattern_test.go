@@ -37,16 +37,16 @@ func TestCompare(t *testing.T) {
 
 func TestPassesUsually(t *testing.T) {
 	t.Parallel()
-	assert.True(t, pattern.PassesUsually("order.1.created", 25, time.Second))
-	assert.False(t, pattern.PassesUsually("order.1.created", 12, time.Second))
-	assert.True(t, pattern.PassesUsually("order.1.created", 3, 2*time.Hour), "no retry within an hour waits in a level")
+	assert.True(t, pattern.BypassesLadderUpToHour("order.1.created", 25, time.Second))
+	assert.False(t, pattern.BypassesLadderUpToHour("order.1.created", 12, time.Second))
+	assert.True(t, pattern.BypassesLadderUpToHour("order.1.created", 3, 2*time.Hour), "no retry within an hour waits in a level")
 }
 
 func TestKeysWithAStarDoNotPass(t *testing.T) {
 	t.Parallel()
 	for key, want := range map[string]bool{"*": false, "a.*.*.*": false, "*.a": false, "a*.**": true, "a.#": true} {
 		for _, level := range []int{-1, 0, 24} {
-			assert.Equal(t, want, pattern.Passes(key, 25, level), "%q from level %d", key, level)
+			assert.Equal(t, want, pattern.BypassesLadder(key, 25, level), "%q from level %d", key, level)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func (s *Session) ExplainTimeout(err error) error {
 // channel, two calls could get each other's answers: in a test, 158 of 19,200 concurrent calls did.
 // If the broker refuses f for lack of permission, Do may call f again; see WithReauth.
 func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
-	return s.Try(ctx, func(s *Session) error { return s.do(ctx, f) })
+	return s.WithReauth(ctx, func(s *Session) error { return s.do(ctx, f) })
 }
 
 // DoBestEffort is like Do, but never drops the session or retries with a new login. Once it has
@@ -98,7 +98,7 @@ type Request func(ch *amqp.Channel, noWait bool) error
 //
 // Otherwise Pipeline is like Do, but it leaves its channel open for reuse.
 func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
-	return s.Try(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
+	return s.WithReauth(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
 }
 
 // PipelineBestEffort is like Pipeline, but never drops the session or retries with a new login.
@@ -124,7 +124,7 @@ func (s *Session) pipeline(ctx context.Context, requests []Request) error {
 
 // ErrRefusalLost means that the broker has closed the connection with an internal error, probably
 // because it failed to encode its refusal of a call; see [Session.DoForQueue].
-var ErrGarbled = errors.New("the broker could not send its refusal")
+var ErrRefusalLost = errors.New("the broker could not send its refusal")
 
 // DoForQueue is like Do, for a call that names a queue and that the broker may refuse. RabbitMQ
 // truncates long error texts, and 4.3.6 closes the whole connection if the cut splits a UTF-8
@@ -152,7 +152,7 @@ func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(
 	defer func() { _ = separate.Close(ctx) }()
 	err = f(separate)
 	if closed, ok := errors.AsType[*amqp.Error](err); ok && closed.Code == amqp.InternalError {
-		return withSentinel(ErrGarbled, err)
+		return withSentinel(ErrRefusalLost, err)
 	}
 	return err
 }

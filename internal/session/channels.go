@@ -69,7 +69,7 @@ const (
 )
 
 // AcquireStartSlot waits until a starting consumer may declare its objects. Call done afterwards.
-func (s *Session) Admit(ctx context.Context) (done func(), err error) {
+func (s *Session) AcquireStartSlot(ctx context.Context) (done func(), err error) {
 	select {
 	case s.slots.consumerStarts <- struct{}{}:
 		free := sync.OnceFunc(func() { <-s.slots.consumerStarts })
@@ -177,7 +177,7 @@ const initialQuota = 16
 
 // ChannelLimit returns how many long-lived channels this session may have open. lowered is closed
 // when the Quota lowers that limit.
-func (s *Session) Lasting() (limit int, lowered <-chan struct{}) {
+func (s *Session) ChannelLimit() (limit int, lowered <-chan struct{}) {
 	q := s.config.Quota
 	limit = cap(s.slots.longLived)
 	if q == nil {

@@ -43,7 +43,7 @@ type Config struct {
 	// Quota, if not nil, limits the channels of publishers. All connections of a program share it.
 	Quota *Quota
 	// MayHold lets tests and benchmarks replace the version check in [Session.MayHold].
-	Holds Holds
+	MayHold MayHoldFunc
 	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
 	Dial DialFunc
 }

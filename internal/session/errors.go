@@ -75,7 +75,7 @@ var errNoAnswer = errors.New("no answer from the broker")
 // would end the next session too. That happens if a queue makes the broker close the connection or
 // stop answering, or if amqp091-go cannot read a message. BreaksSession also returns true if the
 // session has no channel left.
-func Harmful(err error) bool {
+func BreaksSession(err error) bool {
 	if errors.Is(err, errNoAnswer) || errors.Is(err, amqp.ErrChannelMax) {
 		return true
 	}

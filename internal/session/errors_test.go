@@ -41,7 +41,7 @@ func TestNamesAreNoReasons(t *testing.T) {
 		assert.Equal(t, !exists, session.Refused(refused), reason)
 		assert.Equal(t, !exists, errors.Is(session.Explain(refused), session.ErrMissing), reason)
 	}
-	assert.False(t, session.Harmful(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true, Reason: "NOT_FOUND - no queue '" + amqp.ErrSyntax.Reason + "' in vhost '/'"}))
-	assert.True(t, session.Harmful(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrSyntax.Error()}))
-	assert.True(t, session.Harmful(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrFrameTooLarge.Error()}))
+	assert.False(t, session.BreaksSession(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true, Reason: "NOT_FOUND - no queue '" + amqp.ErrSyntax.Reason + "' in vhost '/'"}))
+	assert.True(t, session.BreaksSession(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrSyntax.Error()}))
+	assert.True(t, session.BreaksSession(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrFrameTooLarge.Error()}))
 }

@@ -105,7 +105,7 @@ var droppedHeadersKey = "ladder-cut." + rand.Text()
 // DroppedHeaders reports whether headers were removed from a received message because amqp091-go
 // could not have read them. summary names these headers and their defects. The message still has
 // its body and its other properties, and can be acked or rejected as usual.
-func Cut(headers amqp.Table) (summary string, dropped bool) {
+func DroppedHeaders(headers amqp.Table) (summary string, dropped bool) {
 	summary, dropped = headers[droppedHeadersKey].(string)
 	return summary, dropped
 }

@@ -135,7 +135,7 @@ func TestHeaderFilterDropsUnreadableHeaders(t *testing.T) {
 			require.Equal(t, c.cut != "", err != nil, "without the filter: %v", err)
 			d, err := get(t, header, usualFrame, true)
 			require.NoError(t, err)
-			what, cut := Cut(d.Headers)
+			what, cut := DroppedHeaders(d.Headers)
 			require.Equal(t, c.cut != "", cut)
 			assert.Contains(t, what, c.cut)
 			assert.Equal(t, "id body", d.MessageId+" "+string(d.Body))
@@ -194,7 +194,7 @@ func FuzzHeaderFilter(f *testing.F) {
 		d, err := get(t, header, smallestFrame, true)
 		require.NoError(t, err)
 		assert.Equal(t, "body", string(d.Body))
-		_, cut := Cut(d.Headers)
+		_, cut := DroppedHeaders(d.Headers)
 		assert.Equal(t, !isReadable(header, smallestFrame), cut)
 	})
 }

@@ -40,7 +40,7 @@ var errStaleLogin = errors.New("a new login has permissions that this connection
 // accesses, such as a message's destination.
 //
 // If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
-func (s *Session) Try(ctx context.Context, f func(*Session) error, names ...string) error {
+func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names ...string) error {
 	err := f(s)
 	refused, since := asAccessRefused(err), time.Now()
 	if refused == nil || s.reconnector == nil {

@@ -116,7 +116,7 @@ func (r *Reconnector) Wait(ctx context.Context, failIfRefused bool, onError func
 
 // TryCurrent returns the current session without waiting. If there is no session, the error wraps
 // ErrNotConnected and the last connection error.
-func (r *Reconnector) Present() (*Session, error) {
+func (r *Reconnector) TryCurrent() (*Session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.session == nil {

@@ -202,15 +202,15 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 }
 
 // A MayHoldFunc replaces the version check in [Session.MayHold].
-type Holds func(brokerVersion, vhost, ladder string) bool
+type MayHoldFunc func(brokerVersion, vhost, ladder string) bool
 
 // MayHold reports whether the named ladder may try to use holding queues on this connection. These
 // are quorum queues that hold each message until its delivery time, which needs RabbitMQ 4.4.
 func (s *Session) MayHold(ladder string) bool {
-	if s.config.Holds != nil {
-		return s.config.Holds(s.Version(), s.VHost(), ladder)
+	if s.config.MayHold != nil {
+		return s.config.MayHold(s.Version(), s.VHost(), ladder)
 	}
-	return version.Holds(s.Version())
+	return version.SupportsDeliveryTime(s.Version())
 }
 
 // Version returns the broker's version, such as "4.3.6", or "" if it is unknown.

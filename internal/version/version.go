@@ -23,11 +23,11 @@ func AtLeast(version string, major, minor, patch int) bool {
 }
 
 // SupportsDeliveryTime reports whether a version's quorum queues can hold a message until a time.
-func Holds(version string) bool { return AtLeast(version, 4, 4, 0) }
+func SupportsDeliveryTime(version string) bool { return AtLeast(version, 4, 4, 0) }
 
 // NackSkipsDeliveryLimit reports whether the quorum queues of a version requeue a message after
 // basic.nack without counting that towards their delivery limit.
-func RequeuesFreely(version string) bool { return AtLeast(version, 4, 3, 0) }
+func NackSkipsDeliveryLimit(version string) bool { return AtLeast(version, 4, 3, 0) }
 
 // parse returns the major, minor and patch number. A missing patch number is 0. parse does not
 // allocate, because it runs for each publish.

@@ -32,7 +32,7 @@ func TestHolds(t *testing.T) {
 	for text, want := range map[string]bool{
 		"4.4.0": true, "4.4.0-rc.1": true, "4.10.2": true, "5.0.0": true, "4.3.6": false, "3.13.7": false, "": false, "unknown": false,
 	} {
-		assert.Equal(t, want, version.Holds(text), text)
+		assert.Equal(t, want, version.SupportsDeliveryTime(text), text)
 	}
 }
 

@@ -32,7 +32,7 @@ func IsBrokerHeader(key string) bool {
 
 // Truncate shortens s to at most n bytes, and replaces invalid UTF-8. Invalid UTF-8 is legal in a
 // header, but many programs cannot show it.
-func Cut(s string, n int) string {
+func Truncate(s string, n int) string {
 	s = strings.ToValidUTF8(s, "\uFFFD")
 	if len(s) <= n {
 		return s

@@ -44,7 +44,7 @@ type Death struct {
 const maxListLength = 16
 
 // SetRoute records the exchange and the routing keys with which a message arrived.
-func (o *Origin) Route(exchange, key string, headers amqp.Table) {
+func (o *Origin) SetRoute(exchange, key string, headers amqp.Table) {
 	o.Routed, o.Exchange, o.RoutingKey = true, exchange, key
 	if cc := parseKeys(headers["CC"]); cc != nil {
 		o.CC = cc
@@ -123,7 +123,7 @@ func (o *Origin) AddTo(headers amqp.Table) {
 
 // ParseOrigin is the inverse of AddTo. It returns false if the message has no origin for this
 // destination. It ignores strings that are too long for an AMQP short string.
-func OriginIn(headers amqp.Table, destination string) (Origin, bool) {
+func ParseOrigin(headers amqp.Table, destination string) (Origin, bool) {
 	t, _ := headers[HeaderOrigin].(amqp.Table)
 	if named, ok := t["destination"].(string); !ok || named != destination {
 		return Origin{Destination: destination}, false

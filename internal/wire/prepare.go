@@ -131,6 +131,6 @@ func FrameSize(msg *amqp.Publishing) int {
 // PriorityDelaysExpiry reports whether a message with a priority can expire late on a RabbitMQ
 // version. The quorum queues of 4.0 to 4.2 look for expired messages in only one of their two
 // internal priority queues.
-func DelaysByPriority(brokerVersion string) bool {
+func PriorityDelaysExpiry(brokerVersion string) bool {
 	return version.AtLeast(brokerVersion, 4, 0, 0) && version.Before(brokerVersion, 4, 3, 0)
 }

@@ -14,7 +14,7 @@ import (
 // A Republished is a received message that an operator publishes again.
 type Republished struct {
 	Delivery    *amqp.Delivery
-	Way         Way
+	Target      Target
 	Destination string
 	NotBefore   time.Time // when it is due; the zero time means now
 
@@ -27,7 +27,7 @@ type Republished struct {
 	// routing key of Delivery.
 	Exchange string
 	// AllowIncomplete allows sending the message without headers that could not be read.
-	Incomplete bool
+	AllowIncomplete bool
 	// Bare sends the message without the ladder's headers, through the default exchange.
 	Bare bool
 }
@@ -39,12 +39,12 @@ const ReplayInfix = ".ladder-replay-"
 func IsReplay(exchange string) bool { return strings.Contains(exchange, ReplayInfix) }
 
 // A Target says where a Republished message goes.
-type Way int
+type Target int
 
 const (
 	// ThroughLadder delays the message until it is due, and then delivers it to its destination.
 	// The message keeps the ladder's headers.
-	ThroughLadder Way = iota
+	ThroughLadder Target = iota
 	// ToParking sends the message straight to the parking queue, which stores unroutable messages.
 	// The ladder must have this library's own format. The message keeps the ladder's headers.
 	ToParking
@@ -55,25 +55,25 @@ const (
 // DroppedHeadersReason is the prefix of the failure reason when a consumer has moved a message to
 // the failed queue without its unreadable headers. The text is stored in messages, so it must not
 // change.
-const CutReason = "ladder: unreadable headers were cut: "
+const DroppedHeadersReason = "ladder: unreadable headers were cut: "
 
 // CheckComplete returns an error if a message would be republished without some of its original
 // headers, unless AllowIncomplete is set. reason is the failure reason that is stored in the
 // message. Headers that were dropped earlier matter only for ToQueue: with other targets the
 // message keeps its reason, which still says what is missing.
-func (m *Republished) CheckWhole(reason string) error {
-	what, cut := session.Cut(m.Delivery.Headers)
+func (m *Republished) CheckComplete(reason string) error {
+	what, cut := session.DroppedHeaders(m.Delivery.Headers)
 	switch {
-	case m.Incomplete:
+	case m.AllowIncomplete:
 		return nil
-	case cut && m.Way == ToQueue:
+	case cut && m.Target == ToQueue:
 		return fmt.Errorf("%w: %s would lose headers that cannot be read: %s; `ladder failed replay --incomplete` sends it without them",
-			confirm.ErrInvalidMessage, Named(m.Delivery.MessageId), what)
+			confirm.ErrInvalidMessage, DescribeMessage(m.Delivery.MessageId), what)
 	case cut:
 		return fmt.Errorf("%w: it would lose headers that cannot be read: %s", confirm.ErrInvalidMessage, what)
-	case m.Way == ToQueue && strings.HasPrefix(reason, CutReason):
+	case m.Target == ToQueue && strings.HasPrefix(reason, DroppedHeadersReason):
 		return fmt.Errorf("%w: %s lacks headers that could not be read; `ladder failed replay --incomplete` sends it without them",
-			confirm.ErrInvalidMessage, Named(m.Delivery.MessageId))
+			confirm.ErrInvalidMessage, DescribeMessage(m.Delivery.MessageId))
 	}
 	return nil
 }

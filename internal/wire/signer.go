@@ -80,7 +80,7 @@ func sign(key []byte, o *Origin, d *amqp.Delivery) string {
 
 // Verify reports whether o.Proof is a valid signature of this message under one of the signer's
 // keys.
-func (s Signer) Believes(o *Origin, d *amqp.Delivery) bool {
+func (s Signer) Verify(o *Origin, d *amqp.Delivery) bool {
 	return o.Proof != "" && slices.ContainsFunc(s.keys, func(key func() []byte) bool {
 		return hmac.Equal([]byte(o.Proof), []byte(sign(key(), o, d)))
 	})

@@ -32,12 +32,12 @@ var holdingSites = struct {
 }{all: map[string]*holdingSite{}}
 
 // Holds reports whether the broker holds messages itself, as RabbitMQ 4.4 and later do.
-func (b *Broker) Holds() bool { return version.Holds(b.version) }
+func (b *Broker) Holds() bool { return version.SupportsDeliveryTime(b.version) }
 
 // Steered makes a new Connection follow [UseHolding], [UseLevels] and LADDER_HOLDING, and returns
 // it. Any other Connection goes by the broker's version, as a user's does.
 func Steered(c *ladder.Connection) *ladder.Connection {
-	inside.Of(new(ladder.Ladder)).SetHolds(c, brokerHolds)
+	inside.Of(new(ladder.Ladder)).SetMayHold(c, brokerHolds)
 	return c
 }
 
@@ -133,7 +133,7 @@ func (b *Broker) clusterURLs(vhost string) []string {
 }
 
 func holdsByDefault(brokerVersion string) bool {
-	return os.Getenv(holdingVariable) != "off" && version.Holds(brokerVersion)
+	return os.Getenv(holdingVariable) != "off" && version.SupportsDeliveryTime(brokerVersion)
 }
 
 // brokerHolds decides for a steered Connection. It starts the ladder's stand-in if one is needed.

@@ -28,7 +28,7 @@ type Death struct {
 
 // OriginOf returns the origin of a failed message.
 func OriginOf(d *ladder.Delivery) Origin {
-	stored, _ := wire.OriginIn(d.Headers, d.Destination)
+	stored, _ := wire.ParseOrigin(d.Headers, d.Destination)
 	o := Origin{User: cmp.Or(d.UserId, stored.User)}
 	if stored.Routed || d.RoutingKey == d.Destination {
 		o.Exchange, o.RoutingKey = d.Exchange, d.RoutingKey

@@ -71,7 +71,7 @@ func (q *queue) maxBacklog() int64 {
 
 // infersLimits reports whether the replay must detect limits by watching the queue's length,
 // because the policies are unknown.
-func (q *queue) infersLimits() bool { return q.policiesUnknown && !q.uncountable && !q.limiter.Dry }
+func (q *queue) infersLimits() bool { return q.policiesUnknown && !q.uncountable && !q.limiter.DryRun }
 
 // mayBeAtLimit reports whether the queue has not become longer since it last failed to grow.
 func (q *queue) mayBeAtLimit() bool { return q.maxReady < q.unreachedLength }
@@ -86,7 +86,7 @@ func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 	case q.limits.ttl < minTTL:
 		return q.newFullError("messages would expire unnoticed: raise it to at least " + minTTL.String() + ", or give the queue a dead-letter exchange")
 	case q.consumers == 0:
-		if waited > noConsumerTimeout || q.limiter.Dry {
+		if waited > noConsumerTimeout || q.limiter.DryRun {
 			return q.newFullError("no consumer, so messages would expire: start one, and " + rest + noConsumerHint)
 		}
 	case waited > min(q.limits.ttl/2, drainTimeout):
@@ -99,7 +99,7 @@ func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 // or were dropped. This cannot wait for the next batch, which may come after the expiry, or never.
 func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	expectGrowth := q.infersLimits() && (q.slowConsumers || q.consumers == 0 && !q.limits.hasTTL && !q.limiter.Indirect)
-	if q.limiter.Dry || sent <= 0 || !expectGrowth && !q.mustPreventExpiry() {
+	if q.limiter.DryRun || sent <= 0 || !expectGrowth && !q.mustPreventExpiry() {
 		return nil
 	}
 	before := q.ready
@@ -135,6 +135,6 @@ func (q *queue) handleMissingGrowth(grown, sent int) error {
 		return q.newFullError(growth + ". A policy may have dropped or refused messages: set the management URL, and replay the rest")
 	}
 	q.slowConsumers, q.unreachedLength = false, q.maxReady+1
-	q.limiter.Note(fmt.Sprintf("whether a consumer took messages of queue %s or a policy dropped them: it %s", q.name, growth))
+	q.limiter.ReportUnchecked(fmt.Sprintf("whether a consumer took messages of queue %s or a policy dropped them: it %s", q.name, growth))
 	return nil
 }

@@ -20,16 +20,16 @@ import (
 
 // A Limiter decides when messages may be sent. Close it after use.
 type Limiter struct {
-	Site *broker.Client
-	Rate float64 // messages a second; 0: no limit
+	Client *broker.Client
+	Rate   float64 // messages a second; 0: no limit
 	// DryRun means that nothing is sent. The limiter then assumes that consumers make room, and
 	// does not wait for them.
-	Dry bool
+	DryRun bool
 	// Indirect means that messages are routed through the ladder, not published straight to a
 	// queue. A confirmed message can then still be in the entry queue in front of its target.
-	Indirect bool
-	Unseen   []string     // what could not be checked
-	OnUnseen func(string) // is called with each new line of Unchecked; can be nil
+	Indirect    bool
+	Unchecked   []string     // what could not be checked
+	OnUnchecked func(string) // is called with each new line of Unchecked; can be nil
 
 	// The limiter has its own connection, because the replay throttles the connection that it reads
 	// messages from while it handles a batch.
@@ -39,7 +39,7 @@ type Limiter struct {
 }
 
 // MinRate is the lowest Rate.
-const LeastRate = 0.001
+const MinRate = 0.001
 
 // A Load is the size of a message and the queues that it goes to.
 type Load struct {
@@ -67,7 +67,7 @@ func (e FullError) Error() string {
 // After a [FullError] or ladder.ErrUnroutable, the caller must skip loads[0] but can continue.
 func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
 	limit := len(loads)
-	if l.Rate > 0 && !l.Dry {
+	if l.Rate > 0 && !l.DryRun {
 		limit = int(min(float64(limit), max(l.Rate/10, 1)))
 		if err := await.Sleep(ctx, time.Until(l.nextSendAt)); err != nil {
 			return 0, err
@@ -140,7 +140,7 @@ func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err
 // queue returns the state of a queue, and loads its limits at the first call.
 func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
 	if l.session == nil {
-		if l.session, err = session.Open(ctx, l.Site.Session, l.Site.Logger); err != nil {
+		if l.session, err = session.Open(ctx, l.Client.Session, l.Client.Logger); err != nil {
 			return nil, err
 		}
 		l.queues = map[string]*queue{}
@@ -160,11 +160,11 @@ func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 }
 
 // ReportUnchecked adds a line to Unchecked, unless it is there already.
-func (l *Limiter) Note(line string) {
-	if line = "not checked: " + line; !slices.Contains(l.Unseen, line) {
-		l.Unseen = append(l.Unseen, line)
-		if l.OnUnseen != nil {
-			l.OnUnseen(line)
+func (l *Limiter) ReportUnchecked(line string) {
+	if line = "not checked: " + line; !slices.Contains(l.Unchecked, line) {
+		l.Unchecked = append(l.Unchecked, line)
+		if l.OnUnchecked != nil {
+			l.OnUnchecked(line)
 		}
 	}
 }

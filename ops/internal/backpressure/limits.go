@@ -76,19 +76,19 @@ func (l limits) size(load Load) amount {
 // the queue's arguments but not its policies.
 func (q *queue) loadLimits(ctx context.Context) error {
 	l, why := q.limiter, "this needs the management API"
-	if l.Site.Management != nil {
+	if l.Client.Management != nil {
 		err := q.refreshFromAPI(ctx)
 		if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
 			return err
 		}
 		why = err.Error()
 	}
-	facts, _ := declare.Learn(ctx, l.session, q.name, map[string]any{})
+	facts, _ := declare.DiscoverQueue(ctx, l.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
 	q.limits = limitsOf(kind, l.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
 	q.limits.hasDeadLetterExchange, q.policiesUnknown = facts.Arguments["x-dead-letter-exchange"] != nil, true
 	if facts.Arguments != nil {
-		l.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+		l.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
 	}
 	err := l.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
@@ -100,16 +100,16 @@ func (q *queue) loadLimits(ctx context.Context) error {
 		q.uncountable = true
 		return nil
 	}
-	if _, refused := broker.Refusal(err); err != nil && !refused && !errors.Is(err, session.ErrGarbled) {
+	if _, refused := broker.AsRefusal(err); err != nil && !refused && !errors.Is(err, session.ErrRefusalLost) {
 		return err
 	}
-	l.Note(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+	l.ReportUnchecked(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 	return nil
 }
 
 // refreshFromAPI reads the limits and the statistics of a queue from the management API.
 func (q *queue) refreshFromAPI(ctx context.Context) error {
-	at := q.limiter.Site
+	at := q.limiter.Client
 	found, err := at.Management.Queue(ctx, at.VHost, q.name)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (q *queue) refreshFromAPI(ctx context.Context) error {
 	// If the policies cannot be read, Setting uses the effective policy in the queue's statistics.
 	err = snapshot.ReadPolicies(ctx, at, s)
 	if q.policiesUnknown = err != nil && found.Effective == nil && found.Messages == nil; q.policiesUnknown {
-		q.limiter.Note(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
+		q.limiter.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
 	}
 	q.limits = limitsOf(found.Type, s.Broker.Version, func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) })
 	q.limits.hasDeadLetterExchange = s.Setting(found, "dead-letter-exchange") != nil

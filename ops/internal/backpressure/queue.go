@@ -99,7 +99,7 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 // count updates ready and consumers. It sets fullErr if a queue with limits cannot be counted.
 func (q *queue) count(ctx context.Context) error {
 	state, err := broker.Count(ctx, q.limiter.session, q.name)
-	_, refused := broker.Refusal(err)
+	_, refused := broker.AsRefusal(err)
 	switch unknown := refused || errors.Is(err, broker.ErrUncounted); {
 	case unknown && q.limits.exist():
 		q.fullErr = q.newFullError("its messages cannot be counted: " + err.Error())
@@ -125,7 +125,7 @@ func (q *queue) count(ctx context.Context) error {
 func (q *queue) estimateUsed() {
 	var inTransit amount
 	switch {
-	case q.limiter.Dry:
+	case q.limiter.DryRun:
 		inTransit = q.sinceEmpty
 	case q.limiter.Indirect:
 		inTransit = q.sentWithin(entryTransitTime)
@@ -144,10 +144,10 @@ func (q *queue) estimateUsed() {
 		if q.reported != nil {
 			q.used.bytes = max(q.used.bytes, q.reported.bytes)
 		}
-	case q.reported == nil, q.hadConsumer && time.Since(q.emptyAt) < broker.StatisticsAge: // the statistics may predate all current messages
+	case q.reported == nil, q.hadConsumer && time.Since(q.emptyAt) < broker.MaxStatisticsAge: // the statistics may predate all current messages
 		q.bytesKnown = false
 	default:
-		all := q.reported.plus(q.sentWithin(broker.StatisticsAge))
+		all := q.reported.plus(q.sentWithin(broker.MaxStatisticsAge))
 		q.used.bytes, q.bytesKnown = all.bytes, all.messages >= int64(q.ready)
 	}
 }
@@ -174,7 +174,7 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 		return true, nil
 	case !size.within(q.limits.amount):
 		return false, q.newFullError("some messages exceed that by themselves: raise the limit, and replay again")
-	case !backlogFull && q.bytesKnown && (taken.messages == 0 || taken.plus(size).within(q.allowed)), q.limiter.Dry && q.consumers > 0 && backlog > 0:
+	case !backlogFull && q.bytesKnown && (taken.messages == 0 || taken.plus(size).within(q.allowed)), q.limiter.DryRun && q.consumers > 0 && backlog > 0:
 		return true, nil
 	case !first:
 		return false, nil
@@ -196,13 +196,13 @@ func (q *queue) checkFullTimeout(waited time.Duration) error {
 	if !q.bytesKnown {
 		state = fmt.Sprintf("holds %d of unknown size", q.used.messages)
 		if !q.refreshedAt.IsZero() {
-			wait = broker.StatisticsAge
+			wait = broker.MaxStatisticsAge
 		}
 	}
 	switch {
 	case q.consumers > 0 && waited > drainTimeout:
 		return q.newFullError(fmt.Sprintf("%s. It has not shrunk for %s: replay the rest when it has, or raise the limit", state, drainTimeout))
-	case q.consumers == 0 && (waited > wait || q.limiter.Dry && q.bytesKnown):
+	case q.consumers == 0 && (waited > wait || q.limiter.DryRun && q.bytesKnown):
 		return q.newFullError(state + ". It has no consumer: start one or raise the limit, and replay the rest" + noConsumerHint)
 	}
 	return nil
@@ -222,7 +222,7 @@ func (q *queue) commitReserved() int {
 	if n == 0 {
 		return 0
 	}
-	fresh := slices.IndexFunc(q.recent, func(p sentBatch) bool { return time.Since(p.at) < broker.StatisticsAge })
+	fresh := slices.IndexFunc(q.recent, func(p sentBatch) bool { return time.Since(p.at) < broker.MaxStatisticsAge })
 	if fresh < 0 {
 		fresh = len(q.recent)
 	}

@@ -34,21 +34,21 @@ type Client struct {
 var Internals = inside.Of(new(ladder.Ladder))
 
 // MaxStatisticsAge is how old the numbers of the management API can be.
-const StatisticsAge = 15 * time.Second
+const MaxStatisticsAge = 15 * time.Second
 
 // SettleDelay is how long to wait for messages that are in transit between two queues.
-const Quiet = 500 * time.Millisecond
+const SettleDelay = 500 * time.Millisecond
 
 // WithSession calls f with a session, which is closed afterwards.
-func (c *Client) Connected(ctx context.Context, f func(*session.Session) error) (err error) {
+func (c *Client) WithSession(ctx context.Context, f func(*session.Session) error) (err error) {
 	s, err := session.Open(ctx, c.Session, c.Logger)
 	if err != nil {
-		return CutOff(ctx, err)
+		return WithContextCause(ctx, err)
 	}
 	// The close is deferred because f can call a user's function that panics. Closing the
 	// connection requeues the unacknowledged messages.
 	defer func() { err = errors.Join(err, s.Close(context.WithoutCancel(ctx))) }()
-	return CutOff(ctx, s.ExplainTimeout(f(s)))
+	return WithContextCause(ctx, s.ExplainTimeout(f(s)))
 }
 
 // CanContinueWithoutAPI reports whether an operation can continue with AMQP alone after an error of
@@ -58,7 +58,7 @@ func CanContinueWithoutAPI(ctx context.Context, err error) bool {
 }
 
 // WithContextCause adds the cause of ctx to an error if ctx has ended.
-func CutOff(ctx context.Context, err error) error {
+func WithContextCause(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
 		return err
 	}
@@ -67,7 +67,7 @@ func CutOff(ctx context.Context, err error) error {
 
 // AsRefusal returns the broker's reason if it refused a call, and false for any other error, such
 // as a lost connection.
-func Refusal(err error) (*amqp.Error, bool) {
+func AsRefusal(err error) (*amqp.Error, bool) {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	// amqp091-go sets Recover for errors that close only the channel.
 	return refused, ok && refused.Server && refused.Recover
@@ -75,11 +75,11 @@ func Refusal(err error) (*amqp.Error, bool) {
 
 // WrapError prefixes err with the action that failed. If ctx has ended, its cause replaces err. Any
 // other error that is not a refusal by the broker also wraps [ladder.ErrNotConnected].
-func During(ctx context.Context, what string, err error) error {
+func WrapError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ladder: %s: %w", what, context.Cause(ctx))
 	}
-	if _, ok := Refusal(err); !ok {
+	if _, ok := AsRefusal(err); !ok {
 		err = fmt.Errorf("%w: %w", ladder.ErrNotConnected, err)
 	}
 	return fmt.Errorf("ladder: %s: %w", what, err)
@@ -87,6 +87,6 @@ func During(ctx context.Context, what string, err error) error {
 
 // IsNotFound reports whether the broker refused a call because an object does not exist.
 func IsNotFound(err error) bool {
-	refused, ok := Refusal(err)
+	refused, ok := AsRefusal(err)
 	return ok && refused.Code == amqp.NotFound && !session.NodeDown(refused)
 }

@@ -27,15 +27,15 @@ func CompareArguments(want map[string]any, got management.Definition) []string {
 
 // Compare describes how a property differs from its wanted value. It returns nil if they are equal.
 func Compare(what string, want, got any) []string {
-	if Plain(want) == Plain(got) {
+	if FormatValue(want) == FormatValue(got) {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s is %s, must be %s", what, Plain(got), Plain(want))}
+	return []string{fmt.Sprintf("%s is %s, must be %s", what, FormatValue(got), FormatValue(want))}
 }
 
 // FormatValue formats a value so that numbers from JSON and from Go compare equal. For example, the
 // float64 1e+06 becomes "1000000".
-func Plain(value any) string {
+func FormatValue(value any) string {
 	switch value := value.(type) {
 	case nil:
 		return "absent"

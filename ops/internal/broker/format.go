@@ -14,10 +14,10 @@ type Format struct {
 	// behind them.
 	ViaExchanges bool
 	// HasDueTimes is true if messages reliably say when they are due.
-	Dated bool
+	HasDueTimes bool
 	// ConfigurableSize is true if programs choose the unit and the number of levels. Otherwise the
 	// maximum delay is fixed at several years, and few delays come near it.
-	Sized bool
+	ConfigurableSize bool
 	// Prefixed is true if the names of all objects begin with the ladder's name and a dot.
 	Prefixed bool
 }
@@ -25,5 +25,5 @@ type Format struct {
 // FormatOf returns the format of a ladder.
 func FormatOf(l *ladder.Ladder) Format {
 	own := l.Config().Format == ladder.FormatLadder
-	return Format{Parks: own, ViaExchanges: !own, Dated: own, Sized: own, Prefixed: own}
+	return Format{Parks: own, ViaExchanges: !own, HasDueTimes: own, ConfigurableSize: own, Prefixed: own}
 }

@@ -46,7 +46,7 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 			return false, err
 		}
 	}
-	err = c.Connected(ctx, func(s *session.Session) error {
+	err = c.WithSession(ctx, func(s *session.Session) error {
 		if !c.Ladder.Config().Journal {
 			// Peek tests whether the journal's exchange has a binding, and causes no log line if
 			// the exchange is missing.
@@ -62,7 +62,7 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 				return err
 			}
 		}
-		err := declare.LookFor(ctx, s, name)
+		err := declare.CheckQueueExists(ctx, s, name)
 		if exists = err == nil; errors.Is(err, session.ErrMissing) {
 			return nil
 		}
@@ -85,8 +85,8 @@ func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error)
 	for _, i := range rand.Perm(len(c.Session.URLs)) {
 		node := *c
 		node.Session.URLs = c.Session.URLs[i : i+1]
-		failure := node.Connected(ctx, func(s *session.Session) error {
-			return f(&journal.Reader{On: s, Stream: name, Patience: cmp.Or(deadline.Limit(ctx), c.Session.SetupTimeout)})
+		failure := node.WithSession(ctx, func(s *session.Session) error {
+			return f(&journal.Reader{Session: s, Stream: name, Timeout: cmp.Or(deadline.Limit(ctx), c.Session.SetupTimeout)})
 		})
 		switch {
 		case failure == nil:

@@ -16,7 +16,7 @@ func MissingFrom(exclude, all []string) []string {
 }
 
 // Abbreviate sorts names and formats them as "a, b, c and 2 more".
-func Some(all []string) string {
+func Abbreviate(all []string) string {
 	all = slices.Sorted(slices.Values(all))
 	const maxShown = 3
 	if len(all) <= maxShown {

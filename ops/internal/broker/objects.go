@@ -9,12 +9,12 @@ import (
 
 // TopologyWithParking returns l.Topology plus the parking queue and its exchange for unroutable
 // messages, which the topologies of other formats lack.
-func WithParking(l *ladder.Ladder) ladder.Topology {
+func TopologyWithParking(l *ladder.Ladder) ladder.Topology {
 	t := l.Topology()
 	if hasParking(l, t) {
 		return t
 	}
-	return Joined(t, l.Parking())
+	return MergeTopologies(t, l.Parking())
 }
 
 func hasParking(l *ladder.Ladder, t ladder.Topology) bool {
@@ -22,7 +22,7 @@ func hasParking(l *ladder.Ladder, t ladder.Topology) bool {
 }
 
 // MergeTopologies returns the objects of two topologies. It can reuse the memory of the first.
-func Joined(a, b ladder.Topology) ladder.Topology {
+func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 	return ladder.Topology{
 		Exchanges: append(a.Exchanges, b.Exchanges...), Queues: append(a.Queues, b.Queues...), Bindings: append(a.Bindings, b.Bindings...),
 	}

@@ -20,7 +20,7 @@ func TestMergeTopologiesAgreesWithTopology(t *testing.T) {
 	for field, objects := range reflect.ValueOf(&rest).Elem().Fields() {
 		objects.Set(objects.Slice(reflect.ValueOf(parking).FieldByName(field.Name).Len(), objects.Len()))
 	}
-	assert.Equal(t, l.Topology(), Joined(parking, rest))
+	assert.Equal(t, l.Topology(), MergeTopologies(parking, rest))
 }
 
 func TestEachFormatGetsOneParkingQueue(t *testing.T) {
@@ -30,6 +30,6 @@ func TestEachFormatGetsOneParkingQueue(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, parks, FormatOf(l).Parks, format)
 		assert.Equal(t, parks, hasParking(l, l.Topology()), format)
-		assert.ElementsMatch(t, append(LevelsOf(l), l.ParkingQueue()), QueueNames(WithParking(l)), format)
+		assert.ElementsMatch(t, append(LevelsOf(l), l.ParkingQueue()), QueueNames(TopologyWithParking(l)), format)
 	}
 }

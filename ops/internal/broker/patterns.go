@@ -38,10 +38,10 @@ const SizePattern = `\.\d+x\d+(ms|s|m|h)\.`
 
 // AnyPrefix matches names that begin with one of the patterns. Without patterns, it matches no
 // name.
-func AnyOf(patterns ...string) string {
+func AnyPrefix(patterns ...string) string {
 	switch len(patterns) {
 	case 0:
-		return Nothing
+		return MatchNothing
 	case 1:
 		return "^" + patterns[0]
 	}
@@ -49,4 +49,4 @@ func AnyOf(patterns ...string) string {
 }
 
 // MatchNothing matches no name.
-const Nothing = "^$"
+const MatchNothing = "^$"

@@ -17,9 +17,9 @@ import (
 // routing key. The default exchange would need the queue's name as the key, and the queue's
 // dead-letter exchange might then be unable to route the message.
 type ReplayExchanges struct {
-	Site    *Client
-	Refused func(queue string, err error) // is called if the user lacks a permission
-	byQueue map[string]string             // exchange names; "" if the broker has refused the exchange
+	Client    *Client
+	OnRefused func(queue string, err error) // is called if the user lacks a permission
+	byQueue   map[string]string             // exchange names; "" if the broker has refused the exchange
 }
 
 // For returns a fanout exchange that is bound only to queue, and declares it at the first call. It
@@ -31,7 +31,7 @@ func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue 
 	if e.byQueue == nil {
 		e.byQueue = map[string]string{}
 	}
-	name := e.Site.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
+	name := e.Client.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
 	err := session.Explain(sess.Do(ctx, func(ch *amqp.Channel) error {
 		// The exchange is auto-delete, so if this process is killed, it is deleted with the queue.
@@ -46,7 +46,7 @@ func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue 
 	deleteExchange(ctx, sess, name)
 	e.byQueue[queue] = ""
 	if errors.Is(err, session.ErrAccessRefused) {
-		e.Refused(queue, err)
+		e.OnRefused(queue, err)
 	}
 	return "", nil
 }

@@ -29,7 +29,7 @@ func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client)
 	}
 	var user string
 	var shown bool
-	if err := c.Connected(ctx, func(s *session.Session) error {
+	if err := c.WithSession(ctx, func(s *session.Session) error {
 		if ours, theirs := s.Cluster(), overview.ClusterName; areDifferentClusters(ours, theirs) {
 			return fmt.Errorf("%w: ManagementURL %s belongs to cluster %q, but the AMQP URL to cluster %q", ladder.ErrInvalidConfig, api, theirs, ours)
 		}
@@ -69,7 +69,7 @@ func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user
 	shown, err := c.showsProbeQueue(limited, api, propagationDelay)
 	// Connections are only the fallback, because they are weaker evidence: other clients connect
 	// too, and an overloaded broker lists connections late.
-	if _, refused := Refusal(err); refused && user != "" && !c.mayUseToken() {
+	if _, refused := AsRefusal(err); refused && user != "" && !c.mayUseToken() {
 		shown, err = c.tracksOurConnections(ctx, api, user)
 	}
 	return err == nil && !shown
@@ -105,7 +105,7 @@ func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client
 		return false, err
 	}
 	var opened []string
-	if err := c.Connected(ctx, func(*session.Session) error {
+	if err := c.WithSession(ctx, func(*session.Session) error {
 		open, err := listAfter(lag)
 		opened = MissingFrom(before, open)
 		return err
@@ -128,12 +128,12 @@ func (c *Client) RequireSameBroker(ctx context.Context) error {
 // showsProbeQueue reports whether a queue that is declared through AMQP appears in the API in time.
 func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
-		for range within / Quiet {
+		for range within / SettleDelay {
 			if _, err := api.Queue(ctx, c.VHost, probe); !errors.Is(err, management.ErrNotFound) {
 				shown = err == nil
 				return err
 			}
-			if err := await.Sleep(ctx, Quiet); err != nil {
+			if err := await.Sleep(ctx, SettleDelay); err != nil {
 				return err
 			}
 		}
@@ -146,15 +146,15 @@ func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, wi
 // differ for the same broker, so c declares a queue and other checks whether it exists.
 func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
-		return other.Connected(ctx, func(s *session.Session) error {
+		return other.WithSession(ctx, func(s *session.Session) error {
 			err := s.Do(ctx, func(ch *amqp.Channel) error {
 				_, err := ch.QueueDeclarePassive(probe, false, true, true, false, nil)
 				return err
 			})
-			refused, ok := Refusal(err)
+			refused, ok := AsRefusal(err)
 			switch {
 			case !ok:
-				return During(ctx, "look for queue "+probe, err)
+				return WrapError(ctx, "look for queue "+probe, err)
 			case refused.Code == amqp.AccessRefused:
 				// The other user may only have permissions for its own names.
 				same = other.VHost == c.VHost
@@ -170,12 +170,12 @@ func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err
 // withProbeQueue calls f with the name of a queue that exists until f returns.
 func (c *Client) withProbeQueue(ctx context.Context, f func(probe string) error) error {
 	probe := c.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
-	return c.Connected(ctx, func(s *session.Session) error {
+	return c.WithSession(ctx, func(s *session.Session) error {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error {
 			_, err := ch.QueueDeclare(probe, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
 			return err
 		}); err != nil {
-			return During(ctx, "declare queue "+probe, err)
+			return WrapError(ctx, "declare queue "+probe, err)
 		}
 		return f(probe)
 	})

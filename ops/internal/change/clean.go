@@ -49,7 +49,7 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	}
 	c.removedBindings = map[string][]management.Binding{}
 	defer func() { err = errors.Join(err, c.restoreAllBindings(ctx)) }()
-	if err := c.Connected(ctx, func(s *session.Session) error { return c.unbindEntries(ctx, s, before) }); err != nil {
+	if err := c.WithSession(ctx, func(s *session.Session) error { return c.unbindEntries(ctx, s, before) }); err != nil {
 		return err
 	}
 	if err := await.Sleep(ctx, c.StatisticsWait); err != nil {
@@ -59,7 +59,7 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return c.Connected(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
+	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
 }
 
 // deleteReplayExchanges deletes the temporary exchanges of replays. It cannot tell whether a replay
@@ -69,7 +69,7 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	return c.Connected(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
+	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
 }
 
 func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) {
@@ -77,7 +77,7 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 	if err != nil {
 		return nil, err
 	}
-	return s, s.Failure
+	return s, s.APIError
 }
 
 // entryBindings returns the bindings of the delivery exchange by entry queue. They include bindings
@@ -107,7 +107,7 @@ func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before 
 		c.removedBindings[name] = inlets[name]
 		for _, b := range inlets[name] {
 			if err := s.Do(ctx, func(ch *amqp.Channel) error { return unbind(ch, b) }); err != nil {
-				return broker.During(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
+				return broker.WrapError(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
-		refused, _ := broker.Refusal(err)
+		refused, _ := broker.AsRefusal(err)
 		return err == nil || refused != nil && refused.Code == amqp.ResourceLocked, nil
 	}
 	if time.Since(c.listedAt) > time.Second {
@@ -163,7 +163,7 @@ func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names en
 func (c *Cleanup) restoreBindings(ctx context.Context, s *session.Session, name string) error {
 	for _, b := range c.removedBindings[name] {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !broker.IsNotFound(err) {
-			return broker.During(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
+			return broker.WrapError(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 		}
 	}
 	delete(c.removedBindings, name)
@@ -174,9 +174,9 @@ func (c *Cleanup) restoreAllBindings(ctx context.Context) error {
 	if len(c.removedBindings) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), c.Session.DialTimeout+broker.StatisticsAge)
+	ctx, cancel := context.WithTimeout(deadline.Detach(ctx), c.Session.DialTimeout+broker.MaxStatisticsAge)
 	defer cancel()
-	return c.Connected(ctx, func(s *session.Session) error {
+	return c.WithSession(ctx, func(s *session.Session) error {
 		for name := range c.removedBindings {
 			if err := c.restoreBindings(ctx, s, name); err != nil {
 				return fmt.Errorf("%w; entry queues stay unbound until their consumers start", err)
@@ -190,7 +190,7 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 	inlets := c.entryBindings(after)
 	for _, e := range after.Leftovers.Entries {
 		name := e.Names.Queue()
-		if _, fenced := c.removedBindings[name]; !fenced || len(inlets[name]) > 0 || !e.Counted() {
+		if _, fenced := c.removedBindings[name]; !fenced || len(inlets[name]) > 0 || !e.KnownEmpty() {
 			continue
 		}
 		failed := after.Leftovers.Failed[e.Names]
@@ -214,10 +214,10 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
-	if refused, ok := broker.Refusal(err); ok && refused.Code == amqp.PreconditionFailed {
+	if refused, ok := broker.AsRefusal(err); ok && refused.Code == amqp.PreconditionFailed {
 		return c.restoreBindings(ctx, s, name) // the exchange is bound to a target again
 	} else if err != nil {
-		return broker.During(ctx, "delete exchange "+name, session.Explain(err))
+		return broker.WrapError(ctx, "delete exchange "+name, session.Explain(err))
 	}
 	delete(c.removedBindings, name) // never rebind: without its exchange, the entry cannot deliver
 	if slices.Contains(e.Exchanges, name) {
@@ -242,7 +242,7 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 func (c *Cleanup) deleteExchanges(ctx context.Context, s *session.Session, names []string) error {
 	for _, name := range names {
 		if err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, false, false) }); err != nil {
-			return broker.During(ctx, "delete exchange "+name, session.Explain(err))
+			return broker.WrapError(ctx, "delete exchange "+name, session.Explain(err))
 		}
 		c.Exchanges = append(c.Exchanges, name)
 	}

@@ -65,7 +65,7 @@ var errNotWritten = errors.New("the batch was not written")
 // From copies the batches of another journal, in their order. The error can be
 // [broker.ErrNoStream].
 func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
-	return c.to.Connected(ctx, func(sess *session.Session) error {
+	return c.to.WithSession(ctx, func(sess *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { sess.Drop(ctx.Err()) }) // ends a write that is stuck
 		defer stop()
 		c.sess, c.returned = sess, sess.Channel.NotifyReturn(make(chan amqp.Return, maxUnconfirmedBatches))

@@ -35,7 +35,7 @@ type Pause struct {
 // 4.3.6 can close our connection with an internal error.
 func (p Pause) Set(ctx context.Context) error {
 	for end := time.Now().Add(10 * time.Second); ; {
-		err := p.Connected(ctx, func(s *session.Session) error { return p.set(ctx, s) })
+		err := p.WithSession(ctx, func(s *session.Session) error { return p.set(ctx, s) })
 		refused, ok := errors.AsType[*amqp.Error](err)
 		collided := ok && (refused.Code == amqp.InternalError || refused.Code == amqp.ResourceLocked || refused.Code == amqp.NotFound)
 		if !collided || time.Now().After(end) || await.Sleep(ctx, 50*time.Millisecond) != nil {
@@ -92,7 +92,7 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 		}
 		return bind(ch)
 	})
-	if argument, _, _, _ := declare.Difference(err); argument != "auto_delete" {
+	if argument, _, _, _ := declare.ParseDifference(err); argument != "auto_delete" {
 		return err
 	}
 	// The pause changes between timed and indefinite. The self-binding makes an auto-delete marker
@@ -150,7 +150,7 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 
 // Resume deletes the objects of a pause.
 func Resume(ctx context.Context, client *broker.Client, names entry.Names) error {
-	return client.Connected(ctx, func(s *session.Session) error {
+	return client.WithSession(ctx, func(s *session.Session) error {
 		for _, marker := range []entry.Mark{names.Paused(), names.PauseHint()} {
 			if err := marker.Clear(ctx, s); err != nil {
 				return err
@@ -172,7 +172,7 @@ func timeArgument(argument string, t time.Time) amqp.Table {
 
 func runStep(ctx context.Context, s *session.Session, what string, call func(*amqp.Channel) error) error {
 	if err := s.Do(ctx, call); err != nil {
-		return broker.During(ctx, what, session.Explain(err))
+		return broker.WrapError(ctx, what, session.Explain(err))
 	}
 	return nil
 }

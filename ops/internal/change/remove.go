@@ -33,7 +33,7 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 		for i, prefix := range prefixes {
 			prefixes[i] = regexp.QuoteMeta(prefix)
 		}
-		return client.Management.Names(ctx, kind, client.VHost, regexp.MustCompile(broker.AnyOf(prefixes...)+"([.-]|$)"))
+		return client.Management.Names(ctx, kind, client.VHost, regexp.MustCompile(broker.AnyPrefix(prefixes...)+"([.-]|$)"))
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
 	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
@@ -86,7 +86,7 @@ func requireRemoved(ctx context.Context, client *broker.Client, s *session.Sessi
 	case broker.IsNotFound(err):
 		return nil
 	default:
-		return broker.During(ctx, "look for exchange "+name, session.Explain(err))
+		return broker.WrapError(ctx, "look for exchange "+name, session.Explain(err))
 	}
 }
 
@@ -96,7 +96,7 @@ func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges
 	if len(names) == 0 {
 		return nil
 	}
-	return client.Connected(ctx, func(s *session.Session) error {
+	return client.WithSession(ctx, func(s *session.Session) error {
 		for i, name := range names {
 			if check != nil {
 				if err := check(ctx, s); err != nil {
@@ -110,7 +110,7 @@ func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges
 				_, err := ch.QueueDelete(name, false, false, false)
 				return err
 			}); err != nil {
-				return broker.During(ctx, "delete "+name, session.Explain(err))
+				return broker.WrapError(ctx, "delete "+name, session.Explain(err))
 			}
 		}
 		return nil
@@ -126,11 +126,11 @@ func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	case errors.Is(err, ladder.ErrAccessRefused) && !configured:
 		return nil // users of a ladder without a journal need no permission for its name
 	case err != nil:
-		return declare.JournalStays(err)
+		return declare.WrapJournalRemains(err)
 	case exists:
-		return declare.JournalStays(DeleteEntries(ctx, client, name, name, nil))
+		return declare.WrapJournalRemains(DeleteEntries(ctx, client, name, name, nil))
 	case configured || hasUnboundExchange(ctx, client):
-		return declare.JournalStays(DeleteEntries(ctx, client, nil, name, nil))
+		return declare.WrapJournalRemains(DeleteEntries(ctx, client, nil, name, nil))
 	}
 	return nil
 }

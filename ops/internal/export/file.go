@@ -108,7 +108,7 @@ func (f *File) lacks(r Reference) bool { return !r.isBuiltIn() && !f.defined[r] 
 
 // WithExchanges returns the file as indented JSON with the exchanges added. It omits the bindings
 // of Dropped, and transient parameters.
-func (f *File) With(exchanges []any) ([]byte, error) {
+func (f *File) WithExchanges(exchanges []any) ([]byte, error) {
 	var added []byte
 	for _, exchange := range exchanges {
 		text, err := json.Marshal(exchange)

@@ -21,7 +21,7 @@ type Exchange struct {
 
 // Missing returns the objects that the file refers to but does not define. internal has the
 // internal exchanges of ladders, and others has all other undefined objects that occur in bindings.
-func (f *File) Lacking() (internal []Exchange, others []Reference) {
+func (f *File) Missing() (internal []Exchange, others []Reference) {
 	seen := map[Reference]bool{}
 	for i, r := range slices.Concat(f.missingInBindings, f.missingInArguments) {
 		if seen[r] || !f.lacks(r) {

@@ -92,7 +92,7 @@ func (v *View) addEvent(e Event) bool {
 }
 
 // TrimBefore drops the notes before a stream offset, to follow the stream's retention.
-func (x *Index) Forget(offset int64) {
+func (x *Index) TrimBefore(offset int64) {
 	v := &x.view
 	if offset <= v.minOffset {
 		return

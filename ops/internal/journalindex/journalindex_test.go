@@ -100,7 +100,7 @@ func TestTrimBeforeFreesPagesAndLeavesEarlierViews(t *testing.T) {
 	}
 	b := indexOf(notes...)
 	before := b.View()
-	b.Forget(3*notesPerPage - 1)
+	b.TrimBefore(3*notesPerPage - 1)
 	b.Add(&journal.Batch{Offset: 3 * notesPerPage, Notes: notes[:1]})
 	assert.Equal(t, []string{fmt.Sprintf("q %d 9", 3*notesPerPage-1), "q 0 9"}, waiting(b.View(), 0))
 	assert.Len(t, b.View().pages, 2)

@@ -30,7 +30,7 @@ type Target struct {
 	Kind string // "exchange", or a queue's type
 	// ReportedPolicy is the policy that the management API shows for the object. It can be some
 	// seconds old, or "".
-	Says string
+	ReportedPolicy string
 }
 
 // A List has either the policies or the operator policies of a virtual host.
@@ -75,7 +75,7 @@ func (l *List) Of(target Target) *Policy {
 func (l *List) choose(target Target) (chosen *Policy) {
 	for _, i := range l.index.candidates(target.Name) {
 		p := l.All[i]
-		named := p.Name == target.Says
+		named := p.Name == target.ReportedPolicy
 		if chosen != nil && (!named || p.Priority < chosen.Priority) || !slices.Contains(p.kinds, target.Kind) {
 			continue
 		}

@@ -19,6 +19,6 @@ func TestQueueDecidesOpenChoicesOfPolicies(t *testing.T) {
 		{Name: "streams", ApplyTo: "streams", Priority: 3},
 	}, "")
 	for says, want := range map[string]string{"": "a", "low": "a", "streams": "a", "b": "b", "unreadable": "unreadable", "ambiguous": "ambiguous"} {
-		assert.Equal(t, want, l.Of(Target{Name: "q", Kind: "quorum", Says: says}).Name, says)
+		assert.Equal(t, want, l.Of(Target{Name: "q", Kind: "quorum", ReportedPolicy: says}).Name, says)
 	}
 }

@@ -25,7 +25,7 @@ import (
 
 // An arrivalFilter is the state with which a Reader recognizes new arrivals.
 type arrivalFilter struct {
-	Due bool // messages enter the queue only once they are due, which is not true of a level
+	OnlyDueMessages bool // messages enter the queue only once they are due, which is not true of a level
 
 	began         time.Time
 	republished   map[uint64]bool // by fingerprint
@@ -53,7 +53,7 @@ const (
 )
 
 // MarkRepublished records a republished message, so that the reader skips it if it comes back.
-func (r *Reader) Sent(raw amqp.Delivery) {
+func (r *Reader) MarkRepublished(raw amqp.Delivery) {
 	if r.republished == nil {
 		r.republished = map[uint64]bool{}
 	}
@@ -96,7 +96,7 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 // OnlyDueMessages, its due time.
 func (r *Reader) earliestArrival(raw amqp.Delivery) time.Time {
 	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
-	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.Due {
+	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.OnlyDueMessages {
 		ms = max(ms, due)
 	}
 	if at, ok := wire.LastHop(raw.Headers); ok {
@@ -118,7 +118,7 @@ func fingerprint(raw amqp.Delivery) uint64 {
 // mayHaveMissed reports whether new arrivals may have been counted in place of old messages. At
 // most Length messages can be missed that way, so the reader reads at most that many more.
 func (r *Reader) mayHaveMissed() bool {
-	return r.sawPriority && r.Most == 0 && -r.remaining < r.Length
+	return r.sawPriority && r.Limit == 0 && -r.remaining < r.Length
 }
 
 // countInDoubt reports whether r.remaining may differ from the number of messages left to fetch.

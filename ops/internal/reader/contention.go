@@ -18,23 +18,23 @@ import (
 // contention is a Reader's state for waiting for other readers. Its zero value ignores them.
 type contention struct {
 	expectedLength int           // the queue's length before reading began
-	Patience       time.Duration // how long to wait for other readers
-	Shared         bool          // another reader may have hidden messages from this one
+	MaxWait        time.Duration // how long to wait for other readers
+	Contended      bool          // another reader may have hidden messages from this one
 }
 
 // ContentionTimeout is how long a reader of a whole queue waits for another one.
-const OthersTime = 5 * time.Second
+const ContentionTimeout = 5 * time.Second
 
 // AwaitOthers waits up to MaxWait until the queue has no consumer. A quorum queue counts a reader
 // as a consumer until its messages are requeued.
 func (r *Reader) AwaitOthers(ctx context.Context) error {
-	for end := time.Now().Add(r.Patience); ; {
+	for end := time.Now().Add(r.MaxWait); ; {
 		state, err := broker.Count(ctx, r.Session, r.Queue)
-		if _, refused := broker.Refusal(err); err != nil && !refused && !errors.Is(err, broker.ErrUncounted) {
+		if _, refused := broker.AsRefusal(err); err != nil && !refused && !errors.Is(err, broker.ErrUncounted) {
 			return err // a refusal is ignored here, because the first read reports it
 		}
-		r.expectedLength, r.Shared = state.Messages, state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
-		if !r.Shared || !time.Now().Before(end) {
+		r.expectedLength, r.Contended = state.Messages, state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
+		if !r.Contended || !time.Now().Before(end) {
 			return nil
 		}
 		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
@@ -46,7 +46,7 @@ func (r *Reader) AwaitOthers(ctx context.Context) error {
 // get fetches one message with basic.get. If the queue runs out too early, another reader has taken
 // the remaining messages, and get waits until they are requeued.
 func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err error) {
-	for end := time.Now().Add(r.Patience); ; {
+	for end := time.Now().Add(r.MaxWait); ; {
 		err = r.Session.Call(ctx, func() (err error) {
 			raw, found, err = r.Session.Channel.Get(r.Queue, false)
 			return err
@@ -61,8 +61,8 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 		case r.awaitsRedelivery():
 		case r.expectedLength == 0:
 			return raw, false, nil
-		case r.Shared || !time.Now().Before(end):
-			r.Shared = true
+		case r.Contended || !time.Now().Before(end):
+			r.Contended = true
 			return raw, false, nil
 		}
 		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
@@ -73,13 +73,13 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 
 // RequeueAndWait is like Requeue, but waits until the messages are ready again, because the next
 // reader would otherwise miss some. back is true if all of them are.
-func (r *Reader) GiveBackAndWait(ctx context.Context) (back bool, err error) {
+func (r *Reader) RequeueAndWait(ctx context.Context) (back bool, err error) {
 	if err := r.stopPrefetcher(ctx); err != nil || len(r.unacked) == 0 {
 		return err == nil, err
 	}
 	state, countErr := broker.Count(ctx, r.Session, r.Queue)
 	wanted := state.Messages + len(r.unacked)
-	if err := r.GiveBack(ctx); err != nil {
+	if err := r.Requeue(ctx); err != nil {
 		return false, err
 	}
 	// Other clients can take messages meanwhile, so wait only as long as the queue grows.

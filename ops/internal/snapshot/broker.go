@@ -10,18 +10,18 @@ import (
 
 // A Broker has the facts about the cluster as a whole.
 type Broker struct {
-	VHost   string
-	Version string
-	Cluster string
-	Flags   map[string]string // state by name; nil if unknown
-	Alarms  []management.Alarm
-	Up      []string
-	Down    []string
+	VHost        string
+	Version      string
+	Cluster      string
+	FeatureFlags map[string]string // state by name; nil if unknown
+	Alarms       []management.Alarm
+	NodesUp      []string
+	NodesDown    []string
 	// Started is when the node with the longest uptime started, or zero if unknown.
 	Started time.Time
 	// MessageSurvivedRestart is true if a waiting message was published before Started. This
 	// package reads no messages, so the caller sets the field.
-	Waited bool
+	MessageSurvivedRestart bool
 	// statisticsOff is true if the broker collects no statistics. totals then has the message
 	// counts that the queues report directly, by queue name.
 	statisticsOff bool
@@ -29,7 +29,7 @@ type Broker struct {
 }
 
 // Nodes returns the number of nodes, or 0 if it is unknown.
-func (b *Broker) Nodes() int { return len(b.Up) + len(b.Down) }
+func (b *Broker) Nodes() int { return len(b.NodesUp) + len(b.NodesDown) }
 
 // ReadOverview reads the broker's version and name, and whether it has statistics.
 func ReadOverview(ctx context.Context, client *broker.Client, s *Snapshot) error {
@@ -46,9 +46,9 @@ func readFeatureFlags(ctx context.Context, client *broker.Client, s *Snapshot) e
 	if err != nil {
 		return err
 	}
-	s.Broker.Flags = map[string]string{}
+	s.Broker.FeatureFlags = map[string]string{}
 	for _, f := range flags {
-		s.Broker.Flags[f.Name] = f.State
+		s.Broker.FeatureFlags[f.Name] = f.State
 	}
 	return nil
 }
@@ -69,9 +69,9 @@ func ReadNodes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 			s.Broker.Started = started
 		}
 		if n.Running {
-			s.Broker.Up = append(s.Broker.Up, n.Name)
+			s.Broker.NodesUp = append(s.Broker.NodesUp, n.Name)
 		} else {
-			s.Broker.Down = append(s.Broker.Down, n.Name)
+			s.Broker.NodesDown = append(s.Broker.NodesDown, n.Name)
 		}
 	}
 	return nil

@@ -88,7 +88,7 @@ func findQueues(ctx context.Context, client *broker.Client, s *Snapshot, wanted 
 	if len(unlisted) == 0 {
 		return found, nil
 	}
-	pattern := broker.AnyOf(unlisted...)
+	pattern := broker.AnyPrefix(unlisted...)
 	if len(pattern) > maxPatternBytes {
 		pattern = "."
 	}

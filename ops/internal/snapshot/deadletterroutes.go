@@ -12,14 +12,14 @@ import (
 // DeadLetterRoutes describes the consumers' queues that dead-letter messages without changing their
 // routing keys, and the dead-letter exchanges of these queues.
 type DeadLetterRoutes struct {
-	Queues    map[string]KeyedQueue         // by name
+	Queues    map[string]DeadLetteringQueue // by name
 	Exchanges map[string]DeadLetterExchange // by name
 }
 
 // A DeadLetteringQueue has a dead-letter exchange, but no dead-letter routing key.
-type KeyedQueue struct {
+type DeadLetteringQueue struct {
 	Exchange string
-	Sources  []management.Binding // the bindings that lead to the queue
+	Bindings []management.Binding // the bindings that lead to the queue
 }
 
 // A DeadLetterExchange is an exchange with its outgoing bindings. Type is "" if it does not exist.
@@ -31,22 +31,22 @@ type DeadLetterExchange struct {
 // readDeadLetterRoutes fills s.DeadLetterRoutes for the queues that are bound for retries. The
 // policies must have been read before.
 func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	routes := DeadLetterRoutes{Queues: map[string]KeyedQueue{}, Exchanges: map[string]DeadLetterExchange{}}
+	routes := DeadLetterRoutes{Queues: map[string]DeadLetteringQueue{}, Exchanges: map[string]DeadLetterExchange{}}
 	var mu sync.Mutex
 	var calls []func() error
-	for _, w := range s.Ways(client.Ladder) {
+	for _, w := range s.DeliveryBindings(client.Ladder) {
 		q, exists := s.Queue[w.Destination]
 		name, deadLetters := s.Setting(q, "dead-letter-exchange").(string)
 		_, seen := routes.Queues[q.Name]
-		if !exists || seen || !deadLetters || s.Setting(q, "dead-letter-routing-key") != nil || !IsForRetries(client.Ladder, w.Key) {
+		if !exists || seen || !deadLetters || s.Setting(q, "dead-letter-routing-key") != nil || !IsRetryKey(client.Ladder, w.Key) {
 			continue
 		}
-		routes.Queues[q.Name] = KeyedQueue{Exchange: name}
+		routes.Queues[q.Name] = DeadLetteringQueue{Exchange: name}
 		calls = append(calls, func() error {
 			sources, err := client.Management.BindingsTo(ctx, client.VHost, q.Name)
 			mu.Lock()
 			defer mu.Unlock()
-			routes.Queues[q.Name] = KeyedQueue{name, sources}
+			routes.Queues[q.Name] = DeadLetteringQueue{name, sources}
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}

@@ -20,8 +20,8 @@ import (
 // has confirmed them yet. [Snapshot.StuckDeadLetters] decides which of them are stuck.
 type DeadLetters struct {
 	// History has the recent counts of each level with dead letters or unacknowledged messages.
-	History map[string]history
-	Crashed []string // nodes whose dead-letter workers have crashed
+	History             map[string]history
+	NodesWithoutWorkers []string // nodes whose dead-letter workers have crashed
 
 	// sampleDeadLetters fills the following maps, by queue name, for queues without a history.
 
@@ -32,15 +32,15 @@ type DeadLetters struct {
 
 // WorkerPrefetch is how many unconfirmed messages stop a dead-letter worker: RabbitMQ's
 // dead_letter_worker_consumer_prefetch.
-const Blocking = 32
+const WorkerPrefetch = 32
 
 // queuesWithDeadLetters returns the available level, holding and entry queues with dead letters.
 func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	names := slices.Concat(broker.LevelsOf(l), s.Holding.Queues)
-	for _, e := range s.Occupied() {
+	for _, e := range s.NonEmptyEntries() {
 		names = append(names, e.Queue())
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return OrZero(s.Queue[name].DeadLettering) == 0 || s.IsStopped(name) })
+	return slices.DeleteFunc(names, func(name string) bool { return OrZero(s.Queue[name].DeadLettering) == 0 || s.IsUnavailable(name) })
 }
 
 // readLevelHistories fills s.DeadLetters.History.
@@ -48,7 +48,7 @@ func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot)
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range broker.LevelsOf(client.Ladder) {
-		if s.Broker.statisticsOff || s.Queue[name].Held() == 0 || s.IsStopped(name) {
+		if s.Broker.statisticsOff || s.Queue[name].Held() == 0 || s.IsUnavailable(name) {
 			continue
 		}
 		calls = append(calls, func() error {
@@ -75,7 +75,7 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
 		// Asking a node for its workers is expensive, so skip levels whose dead letters are
 		// draining.
-		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.Down, node) && s.DeadLetters.History[name].Last(2*HistoryStep).peaks == 0 {
+		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.NodesDown, node) && s.DeadLetters.History[name].Last(2*HistoryInterval).peaks == 0 {
 			nodes[node] = true
 		}
 	}
@@ -83,7 +83,7 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	defer cancel()
 	for node := range nodes {
 		if crashed, _ := client.Management.LacksDeadLetterWorkers(limited, node); crashed {
-			s.DeadLetters.Crashed = append(s.DeadLetters.Crashed, node)
+			s.DeadLetters.NodesWithoutWorkers = append(s.DeadLetters.NodesWithoutWorkers, node)
 		}
 	}
 	return context.Cause(ctx)
@@ -94,11 +94,11 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 // that the levels deliver to is full or down.
 func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	names, isEntry := entry.Parse(q.Name)
-	switch many := q.Held() >= Blocking; {
-	case slices.Contains(s.DeadLetters.Crashed, q.Leader):
+	switch many := q.Held() >= WorkerPrefetch; {
+	case slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader):
 		return false
 	case isEntry:
-		return s.Broker.statisticsOff && many && !s.IsStuck(names)
+		return s.Broker.statisticsOff && many && !s.IsEntryStuck(names)
 	case many && targetRefuses:
 		return false // the dead letters count as stuck without sampling
 	case s.Broker.statisticsOff:
@@ -120,7 +120,7 @@ const (
 // sampleDeadLetters reads suspicious queues several times, to see whether their dead letters drain.
 // The snapshot keeps the last sample.
 func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	refusing, _ := s.Suspects(client.Ladder)
+	refusing, _ := s.RefusingQueues(client.Ladder)
 	seen, before := map[string][]deadLetterSample{}, maps.Clone(s.Queue)
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
 		if q := s.Queue[name]; s.needsSamples(q, len(refusing) > 0) {
@@ -138,7 +138,7 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 			return err
 		}
 		for name, earlier := range seen {
-			if now := sampleOf(s.Queue[name]); now.count < min(earlier[i-1].count, Blocking) {
+			if now := sampleOf(s.Queue[name]); now.count < min(earlier[i-1].count, WorkerPrefetch) {
 				delete(seen, name)
 			} else {
 				seen[name] = append(earlier, now)
@@ -147,7 +147,7 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 	}
 	for name, counts := range seen {
 		if work := s.Queue[name].Reductions; work != 0 && work == before[name].Reductions {
-			s.Unseen = append(s.Unseen, "whether the due messages in "+name+" are stuck: the broker has not renewed its statistics")
+			s.Unchecked = append(s.Unchecked, "whether the due messages in "+name+" are stuck: the broker has not renewed its statistics")
 			continue
 		}
 		s.classifySamples(name, counts)
@@ -168,8 +168,8 @@ func sampleOf(q management.Queue) deadLetterSample {
 // chance, and messages with long delays keep it from becoming shorter.
 func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
 	first, last, busy := counts[0], counts[len(counts)-1], true
-	s.DeadLetters.workerStayedFull[queue] = Blocking <= first.count && first.count <= last.count
-	stuck, growing := true, first.count >= Blocking
+	s.DeadLetters.workerStayedFull[queue] = WorkerPrefetch <= first.count && first.count <= last.count
+	stuck, growing := true, first.count >= WorkerPrefetch
 	for i, c := range counts[1:] {
 		stuck = stuck && c.count == first.count && c.bytes == first.bytes && c.queueLength >= first.queueLength
 		busy = busy && c.nextDue > counts[i].nextDue
@@ -195,23 +195,23 @@ const (
 // StuckDeadLetters returns the number of stuck dead letters by queue. It decides from the queue's
 // samples or history, and needs less evidence the more certain c is. unchecked describes the queues
 // for which it is too early to tell.
-func (s *Snapshot) JudgeDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unchecked []string) {
+func (s *Snapshot) StuckDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unchecked []string) {
 	stuck = map[string]int64{}
 	maps.Copy(stuck, s.DeadLetters.Stuck)
 	for _, name := range slices.Concat(broker.LevelsOf(l), s.Holding.Queues) {
 		q, h := s.Queue[name], s.DeadLetters.History[name]
 		switch n := OrZero(q.DeadLettering); {
-		case n == 0 || s.IsStopped(name): // the statistics of an unavailable queue are stale
-		case slices.Contains(s.DeadLetters.Crashed, q.Leader):
+		case n == 0 || s.IsUnavailable(name): // the statistics of an unavailable queue are stale
+		case slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader):
 			stuck[name] = n
 		case len(h) == 0:
-			if c == CertainCause && n >= Blocking || c != NoCause && (s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.workerStayedFull[name]) {
+			if c == CertainCause && n >= WorkerPrefetch || c != NoCause && (s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.workerStayedFull[name]) {
 				stuck[name] = n
 			}
 		case h.isStuck(c):
 			stuck[name] = n
-		case h.mayBeStuck() || c != NoCause && n >= Blocking:
-			unchecked = append(unchecked, ReadAgain(name, n))
+		case h.mayBeStuck() || c != NoCause && n >= WorkerPrefetch:
+			unchecked = append(unchecked, DescribeUndecided(name, n))
 		}
 	}
 	return stuck, unchecked
@@ -224,7 +224,7 @@ const (
 )
 
 // RefusalReason returns the visible reason why a queue takes no messages, or "".
-func (s *Snapshot) WhyRefusing(q management.Queue) string {
+func (s *Snapshot) RefusalReason(q management.Queue) string {
 	if s.IsDown(q) || s.IsLeaderless(q) || LacksMajority(q) {
 		return QueueDown
 	}
@@ -235,22 +235,22 @@ func (s *Snapshot) WhyRefusing(q management.Queue) string {
 		limit, ok := Integer(s.Setting(q, key))
 		return ok && *n >= limit
 	}
-	if s.Rejects(q) && (reached("max-length", q.Ready) || reached("max-length-bytes", q.ReadyBytes)) {
+	if s.RejectsOnOverflow(q) && (reached("max-length", q.Ready) || reached("max-length-bytes", q.ReadyBytes)) {
 		return QueueFull
 	}
 	return ""
 }
 
 // DescribeUndecided returns a line for Snapshot.Unchecked about n messages that may be stuck.
-func ReadAgain(queue string, n int64) string {
+func DescribeUndecided(queue string, n int64) string {
 	return fmt.Sprintf("whether the due messages in %s (%d) are stuck: the broker may only be busy, so look again in a minute", queue, n)
 }
 
 // RefusingQueues returns the queues that can block the levels because they are full or down. all
 // has texts such as "orders (full)", and full has the names of the users' queues that are full.
-func (s *Snapshot) Suspects(l *ladder.Ladder) (all, full []string) {
-	for _, name := range ExposedQueues(l, s) {
-		why := s.WhyRefusing(s.Queue[name])
+func (s *Snapshot) RefusingQueues(l *ladder.Ladder) (all, full []string) {
+	for _, name := range UnisolatedQueues(l, s) {
+		why := s.RefusalReason(s.Queue[name])
 		if why != "" {
 			all = append(all, name+" ("+why+")")
 		}
@@ -259,11 +259,11 @@ func (s *Snapshot) Suspects(l *ladder.Ladder) (all, full []string) {
 		}
 	}
 	own := slices.Collect(maps.Values(s.Entries.Queues))
-	for _, name := range broker.QueueNames(broker.WithParking(l)) {
+	for _, name := range broker.QueueNames(broker.TopologyWithParking(l)) {
 		own = append(own, s.Queue[name])
 	}
 	for _, q := range own {
-		if why := s.WhyRefusing(q); why != "" {
+		if why := s.RefusalReason(q); why != "" {
 			all = append(all, q.Name+" ("+why+")")
 		}
 	}

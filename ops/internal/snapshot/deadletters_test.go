@@ -38,7 +38,7 @@ func TestABacklogThatDrainsIsNotStuck(t *testing.T) {
 		s := New()
 		s.Queue[l.Level(0)] = management.Queue{DeadLettering: &last}
 		s.classifySamples(l.Level(0), []deadLetterSample{{count: 50_000, queueLength: 50_000}, {count: 49_000, queueLength: 49_000}, {count: last, queueLength: last}})
-		judged, _ := s.JudgeDeadLetters(l, PossibleCause)
+		judged, _ := s.StuckDeadLetters(l, PossibleCause)
 		assert.Equal(t, stuck, judged[l.Level(0)])
 		assert.Empty(t, s.DeadLetters.Stuck, "judging changes no snapshot")
 	}

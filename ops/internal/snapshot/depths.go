@@ -14,35 +14,35 @@ import (
 
 // Depths are the numbers of ready messages that AMQP reports. Unlike statistics, they are current.
 type Depths struct {
-	Ready     map[string]int64 // by queue
-	Consumed  []string         // queues with a consumer, which may be an operator reading messages
-	Unknown   []string         // queues that the broker refused to count, although they may exist
-	Uncounted []string         // queues that have no leader or do not answer
-	Silent    []string         // the subset of Uncounted that timed out
-	GaveUp    bool             // counting stopped after timeouts, and skipped the remaining queues
+	Ready         map[string]int64 // by queue
+	WithConsumers []string         // queues with a consumer, which may be an operator reading messages
+	Refused       []string         // queues that the broker refused to count, although they may exist
+	Uncounted     []string         // queues that have no leader or do not answer
+	TimedOut      []string         // the subset of Uncounted that timed out
+	Aborted       bool             // counting stopped after timeouts, and skipped the remaining queues
 }
 
 // ReadDepths counts the ready messages in the ladder's queues, in the failed queues, and in sibling
 // ladders, which have the same name but another size.
 func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	unknown, fullest := s.failedToCount()
-	for _, name := range append(broker.QueueNames(broker.WithParking(client.Ladder)), unknown...) {
+	for _, name := range append(broker.QueueNames(broker.TopologyWithParking(client.Ladder)), unknown...) {
 		state, err := countQueue(ctx, client, sess, s, name)
-		refused, ok := broker.Refusal(err)
+		refused, ok := broker.AsRefusal(err)
 		switch {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
 		case errors.Is(err, broker.ErrUncounted): // reported below
 		case !ok || ctx.Err() != nil:
-			return broker.During(ctx, "look into queue "+name, err)
+			return broker.WrapError(ctx, "look into queue "+name, err)
 		case session.NodeDown(refused):
 			// Before version 4, RabbitMQ's management API does not list such a queue.
 			s.Queue[name] = management.Queue{Name: name, State: NodeDown}
-			s.Depths.Unknown = append(s.Depths.Unknown, name)
+			s.Depths.Refused = append(s.Depths.Refused, name)
 		case refused.Code != amqp.NotFound:
-			s.Depths.Unknown = append(s.Depths.Unknown, name)
-			if s.Managed {
-				s.Unseen = append(s.Unseen, "the depth of queue "+name+": "+refused.Reason)
+			s.Depths.Refused = append(s.Depths.Refused, name)
+			if s.UsedAPI {
+				s.Unchecked = append(s.Unchecked, "the depth of queue "+name+": "+refused.Reason)
 			}
 		}
 	}
@@ -56,7 +56,7 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 	err := readHoldingDepths(ctx, client, sess, s)
 	if len(s.Depths.Uncounted) > 0 {
 		slices.Sort(s.Depths.Uncounted)
-		s.Unseen = append(s.Unseen, "the depth of "+broker.Some(s.Depths.Uncounted)+": no leader, or no answer")
+		s.Unchecked = append(s.Unchecked, "the depth of "+broker.Abbreviate(s.Depths.Uncounted)+": no leader, or no answer")
 	}
 	return err
 }
@@ -66,12 +66,12 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
-		switch refused, ok := broker.Refusal(err); {
+		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
 		case errors.Is(err, broker.ErrUncounted):
 		case !ok || ctx.Err() != nil:
-			return broker.During(ctx, "look into queue "+name, err)
+			return broker.WrapError(ctx, "look into queue "+name, err)
 		case refused.Code == amqp.AccessRefused:
 			return nil
 		}
@@ -87,7 +87,7 @@ func countQueue(ctx context.Context, client *broker.Client, sess *session.Sessio
 		err = broker.ErrUncounted
 	}
 	if err == nil && state.Consumers > 0 {
-		s.Depths.Consumed = append(s.Depths.Consumed, queue)
+		s.Depths.WithConsumers = append(s.Depths.WithConsumers, queue)
 	}
 	if errors.Is(err, broker.ErrUncounted) && !slices.Contains(s.Depths.Uncounted, queue) {
 		s.Depths.Uncounted = append(s.Depths.Uncounted, queue)
@@ -98,7 +98,7 @@ func countQueue(ctx context.Context, client *broker.Client, sess *session.Sessio
 // countWithTimeout declares a queue passively. It returns ErrUncounted if the queue has no leader
 // or does not answer in time.
 func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	if q := s.Quorum[queue]; s.Depths.GaveUp || len(q.Members) > 0 && q.Leader == "" {
+	if q := s.Quorum[queue]; s.Depths.Aborted || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Allow
@@ -115,8 +115,8 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 			return state, err
 		}
 	}
-	s.Depths.Silent = append(s.Depths.Silent, queue)
-	s.Depths.GaveUp = len(s.Depths.Silent) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session
+	s.Depths.TimedOut = append(s.Depths.TimedOut, queue)
+	s.Depths.Aborted = len(s.Depths.TimedOut) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session
 	return amqp.Queue{}, broker.ErrUncounted
 }
 
@@ -125,7 +125,7 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 func (s *Snapshot) mayHideMessages(queue string) bool {
 	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
 	q := s.Quorum[queue]
-	return s.IsStopped(queue) || len(q.Online) < len(q.Members) && (hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages))
+	return s.IsUnavailable(queue) || len(q.Online) < len(q.Members) && (hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages))
 }
 
 // Depth returns the number of ready messages of a queue, if it is known, and whether the queue
@@ -136,7 +136,7 @@ func (s *Snapshot) Depth(queue string) (*int64, bool) {
 	}
 	q, ok := s.Queue[queue]
 	if slices.Contains(s.Depths.Uncounted, queue) {
-		return nil, ok || !s.Managed
+		return nil, ok || !s.UsedAPI
 	}
 	return q.Ready, ok
 }

@@ -20,7 +20,7 @@ func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) e
 		return err
 	}
 	var bindings []management.Binding
-	for _, w := range s.Ways(client.Ladder) {
+	for _, w := range s.DeliveryBindings(client.Ladder) {
 		bindings = append(bindings, w.Binding)
 	}
 	if client.Format.ViaExchanges {
@@ -68,24 +68,24 @@ func isBoundFunc(ladderName string, bindings []management.Binding) func(queue st
 
 // A DeliveryBinding is a binding of the delivery exchange. If it leads to an entry queue, which
 // buffers messages in front of a user's queue, Destination names the user's queue instead.
-type Way struct {
+type DeliveryBinding struct {
 	management.Binding
 	Isolated bool // messages pass through the entry queue
 }
 
 // DeliveryBindings returns the bindings of the delivery exchange as users know them. It omits each
 // entry queue's internal binding for retries, and entry queues that lead to no queue.
-func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
+func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
 		names, ok := entryOfBinding(l.String(), b)
 		if !ok {
-			all = append(all, Way{Binding: b})
+			all = append(all, DeliveryBinding{Binding: b})
 			continue
 		}
 		isolated := b.DestinationType == "queue" || len(s.Bindings[names.Bypass()]) == 0
-		b.Destination, b.DestinationType = s.Behind(names), "queue"
+		b.Destination, b.DestinationType = s.BoundTarget(names), "queue"
 		if b.Destination != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())) {
-			all = append(all, Way{b, isolated})
+			all = append(all, DeliveryBinding{b, isolated})
 		}
 	}
 	return all
@@ -93,13 +93,13 @@ func (s *Snapshot) Ways(l *ladder.Ladder) (all []Way) {
 
 // UnisolatedQueues returns the queues that get messages without an entry queue in between, sorted.
 // It ignores the direct retry binding, which earlier versions use, of a queue with an entry queue.
-func ExposedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
+func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
-	for _, w := range s.Ways(l) {
+	for _, w := range s.DeliveryBindings(l) {
 		switch {
 		case w.DestinationType != "queue":
 			exchanges[w.Destination] = true
-		case !w.Isolated && (!IsForRetries(l, w.Key) || s.Behind(entry.Of(l.String(), w.Destination)) == ""):
+		case !w.Isolated && (!IsRetryKey(l, w.Key) || s.BoundTarget(entry.Of(l.String(), w.Destination)) == ""):
 			queues = append(queues, w.Destination)
 		}
 	}
@@ -113,7 +113,7 @@ func ExposedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 }
 
 // IsRetryKey reports whether a binding key is that of a queue's retries.
-func IsForRetries(l *ladder.Ladder, key string) bool {
+func IsRetryKey(l *ladder.Ladder, key string) bool {
 	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
 	return ok && entry.IsRetry(strings.Join(words, "."))
 }

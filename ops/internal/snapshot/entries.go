@@ -48,7 +48,7 @@ func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 	s.Ladders.listed = slices.DeleteFunc(s.Ladders.listed, func(q management.Queue) bool {
 		names, ok := entry.Parse(q.Name)
 		if ok {
-			s.Ladders.InEntries[names.Ladder] += q.Held()
+			s.Ladders.EntryMessages[names.Ladder] += q.Held()
 		}
 		if ok && names.Ladder == l.String() {
 			s.Entries.Queues[names], s.Queue[q.Name] = q, q
@@ -68,12 +68,12 @@ func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	if err := readEntryTargets(ctx, client, s, slices.Collect(maps.Keys(s.Entries.Queues))); err != nil {
 		return err
 	}
-	return readBacklogAges(ctx, client, s, s.Occupied())
+	return readBacklogAges(ctx, client, s, s.NonEmptyEntries())
 }
 
 // readFullestEntries reads only the fullest entries, because each entry takes three requests.
 func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	fullest := s.Occupied()
+	fullest := s.NonEmptyEntries()
 	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
 	if err := readEntryTargets(ctx, client, s, fullest); err != nil {
 		return err
@@ -118,7 +118,7 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 		return err
 	}
 	for _, names := range entries {
-		if queue := s.OwnerOf(names); queue != "" {
+		if queue := s.ExpectedTarget(names); queue != "" {
 			queues = append(queues, queue)
 		}
 	}
@@ -126,14 +126,14 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 }
 
 // BoundTarget returns the queue that an entry is bound to deliver to, or "" if there is none.
-func (s *Snapshot) Behind(names entry.Names) string {
+func (s *Snapshot) BoundTarget(names entry.Names) string {
 	return findTarget(s.Bindings[names.Queue()], names)
 }
 
 // ExpectedTarget returns the queue that an entry should deliver to, even if the binding is missing.
 // It returns "" if only a hash of the queue's name is known.
-func (s *Snapshot) OwnerOf(names entry.Names) string {
-	if queue := cmp.Or(names.Target(), s.Behind(names)); queue != "" {
+func (s *Snapshot) ExpectedTarget(names entry.Names) string {
+	if queue := cmp.Or(names.Target(), s.BoundTarget(names)); queue != "" {
 		return queue
 	}
 	return findTarget(s.Bindings[names.Ladder+".delivery"], names)
@@ -149,7 +149,7 @@ func findTarget(bindings []management.Binding, names entry.Names) string {
 }
 
 // NonEmptyEntries returns the entries that have messages, the fullest first.
-func (s *Snapshot) Occupied() []entry.Names {
+func (s *Snapshot) NonEmptyEntries() []entry.Names {
 	held := func(names entry.Names) int64 { return s.Entries.Queues[names].Held() }
 	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries.Queues)), func(names entry.Names) bool { return held(names) == 0 })
 	slices.SortFunc(all, func(a, b entry.Names) int {
@@ -183,7 +183,7 @@ func backlogAge(ctx context.Context, client *broker.Client, queue string) (time.
 	_, lengths, err := fetchHistory(ctx, client, queue, func(past []management.Sample) bool {
 		return stallDuration(past).Milliseconds() == past[0].At-past[len(past)-1].At
 	})
-	return max(0, stallDuration(lengths)-2*HistoryStep), err // the first and last sample times are rounded
+	return max(0, stallDuration(lengths)-2*HistoryInterval), err // the first and last sample times are rounded
 }
 
 // stallDuration returns how long an entry has been non-empty without becoming shorter. It ignores
@@ -194,7 +194,7 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 	for i, l := range lengths {
 		ago := time.Duration(lengths[0].At-l.At) * time.Millisecond
 		fell := i > 0 && l.Messages > lengths[i-1].Messages
-		if l.Messages == 0 || fell && (l.Messages < Blocking || ago < nextFall) {
+		if l.Messages == 0 || fell && (l.Messages < WorkerPrefetch || ago < nextFall) {
 			break
 		}
 		if fell {
@@ -210,15 +210,15 @@ const workerRetryInterval = 3 * time.Minute
 
 // IsEntryStuck reports whether the messages of a non-empty entry are stuck. A busy entry always has
 // a few messages, so the age of the backlog decides unless a cause is visible.
-func (s *Snapshot) IsStuck(names entry.Names) bool {
-	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.Behind(names)]
-	return s.WhyRefusing(target) != "" || slices.Contains(s.DeadLetters.Crashed, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
-		age > workerRetryInterval || age >= time.Minute && q.Held() >= Blocking || age >= MediumStay && s.CanBeFull(target)
+func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
+	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.BoundTarget(names)]
+	return s.RefusalReason(target) != "" || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
+		age > workerRetryInterval || age >= time.Minute && q.Held() >= WorkerPrefetch || age >= MediumWindow && s.CanBeFull(target)
 }
 
 // EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
 // transit. The number matters because a partly successful retry of the worker resets the age.
-func (s *Snapshot) MayBeStuck(names entry.Names) bool {
+func (s *Snapshot) EntryMayBeStuck(names entry.Names) bool {
 	const tolerated = 8
-	return s.Entries.BacklogAge[names] >= ShortStay || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.Behind(names)])
+	return s.Entries.BacklogAge[names] >= ShortWindow || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.BoundTarget(names)])
 }

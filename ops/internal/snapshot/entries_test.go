@@ -33,6 +33,6 @@ func TestBacklogsOfAnEntryWithoutAVisibleCause(t *testing.T) {
 		s, names := New(), entry.Of("ladder.3x1s", "orders")
 		s.Entries.Queues[names], s.Entries.BacklogAge[names] = management.Queue{DeadLettering: &c.lengths[0]}, stallDuration(history)
 		assert.Equal(t, c.seconds, int(s.Entries.BacklogAge[names].Seconds()), name)
-		assert.Equal(t, c.stuck, s.IsStuck(names), name)
+		assert.Equal(t, c.stuck, s.IsEntryStuck(names), name)
 	}
 }

@@ -42,7 +42,7 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 		q, err := client.Management.Queue(ctx, client.VHost, name)
 		switch {
 		case errors.Is(err, management.ErrNotFound):
-			s.Unseen = append(s.Unseen, "the failed queue "+name+": it does not exist")
+			s.Unchecked = append(s.Unchecked, "the failed queue "+name+": it does not exist")
 			s.Failed.missing = append(s.Failed.missing, name)
 		case err != nil:
 			return err
@@ -55,7 +55,7 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 		if _, seen := s.Queue[q.Name]; !seen {
 			s.Queue[q.Name] = s.withTotals(q)
 		}
-		s.Failed.Queues = append(s.Failed.Queues, FailedQueue{Queue: q.Name, Limited: s.ReadingHarms(q)})
+		s.Failed.Queues = append(s.Failed.Queues, FailedQueue{Queue: q.Name, Limited: s.UnsafeToRead(q)})
 	}
 	slices.SortFunc(s.Failed.Queues, func(a, b FailedQueue) int { return strings.Compare(a.Queue, b.Queue) })
 	return nil
@@ -97,7 +97,7 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 		return isEntry || slices.Contains(client.FailedQueues, q.Name)
 	})
 	bindings := s.Bindings[client.Ladder.DeliveryExchange()]
-	sourceOf := s.ConsumedQueues(client.Ladder)
+	sourceOf := s.SourceQueueFunc(client.Ladder)
 	if s.Failed.Abandoned, err = findAbandoned(ctx, client, queues, bindings, sourceOf); err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 
 // SourceQueueFunc returns a function that maps a failed queue to its source queue. If the failed
 // queue's name was shortened with a hash, that works only for a source that is bound to the ladder.
-func (s *Snapshot) ConsumedQueues(l *ladder.Ladder) func(failed string) string {
+func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string {
 	bound := map[string]string{}
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
 		if b.DestinationType == "queue" {
@@ -163,7 +163,7 @@ const maxRecountedQueues = 50
 // fullest of the rest.
 func (s *Snapshot) failedToCount() (unknown, fullest []string) {
 	for _, q := range s.Failed.Queues {
-		if s.Queue[q.Queue].Ready == nil || s.IsStopped(q.Queue) {
+		if s.Queue[q.Queue].Ready == nil || s.IsUnavailable(q.Queue) {
 			unknown = append(unknown, q.Queue)
 		} else {
 			fullest = append(fullest, q.Queue)
@@ -176,6 +176,6 @@ func (s *Snapshot) failedToCount() (unknown, fullest []string) {
 func (s *Snapshot) updateFailedCounts() {
 	for i, q := range s.Failed.Queues {
 		ready, _ := s.Depth(q.Queue)
-		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = OrZero(ready), s.Taken(q.Queue)
+		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = OrZero(ready), s.BeingRead(q.Queue)
 	}
 }

@@ -18,13 +18,13 @@ type history []measurement
 type measurement struct{ total, deadLetters, Unacknowledged int64 }
 
 // HistoryInterval is the time between two measurements.
-const HistoryStep = 5 * time.Second
+const HistoryInterval = 5 * time.Second
 
 // Dead letters count as stuck after one of these times. Weaker evidence needs a longer window.
 const (
-	ShortStay  = 15 * time.Second
-	MediumStay = 30 * time.Second
-	longWindow = 2 * time.Minute
+	ShortWindow  = 15 * time.Second
+	MediumWindow = 30 * time.Second
+	longWindow   = 2 * time.Minute
 	// maxStuckGrowth is in dead letters per HistoryInterval. Faster growth suggests an overloaded
 	// broker rather than stuck messages.
 	maxStuckGrowth = 100
@@ -39,12 +39,12 @@ func newHistory(past []management.Sample) (h history) {
 
 // needsOlderSamples reports whether older measurements could change the result of isStuck.
 func (h history) needsOlderSamples() bool {
-	return len(h) <= int(longWindow/HistoryStep) && !slices.ContainsFunc(h, func(m measurement) bool { return m.deadLetters+m.Unacknowledged == 0 })
+	return len(h) <= int(longWindow/HistoryInterval) && !slices.ContainsFunc(h, func(m measurement) bool { return m.deadLetters+m.Unacknowledged == 0 })
 }
 
 // windowStats summarizes the most recent measurements of a history.
 type windowStats struct {
-	Least   measurement
+	Min     measurement
 	peaks   int   // how many measurements have more dead letters than some later measurement
 	growth  int64 // average increase of the dead letters per HistoryInterval
 	changed bool  // the measurements are not all equal
@@ -52,51 +52,51 @@ type windowStats struct {
 
 // Last summarizes the last d of the history. It returns the zero value if the history is shorter.
 func (h history) Last(d time.Duration) windowStats {
-	steps := int(d / HistoryStep)
+	steps := int(d / HistoryInterval)
 	if len(h) <= steps {
 		return windowStats{}
 	}
-	s := windowStats{Least: h[0], growth: (h[0].deadLetters - h[steps].deadLetters) / int64(steps)}
+	s := windowStats{Min: h[0], growth: (h[0].deadLetters - h[steps].deadLetters) / int64(steps)}
 	for _, m := range h[1 : steps+1] {
-		if m.deadLetters > s.Least.deadLetters {
+		if m.deadLetters > s.Min.deadLetters {
 			s.peaks++
 		}
-		s.Least = measurement{min(s.Least.total, m.total), min(s.Least.deadLetters, m.deadLetters), min(s.Least.Unacknowledged, m.Unacknowledged)}
+		s.Min = measurement{min(s.Min.total, m.total), min(s.Min.deadLetters, m.deadLetters), min(s.Min.Unacknowledged, m.Unacknowledged)}
 		s.changed = s.changed || m != h[0]
 	}
 	return s
 }
 
 // neverDrained reports whether there were dead letters all the time, and their number never fell.
-func (s windowStats) neverDrained() bool { return s.Least.deadLetters > 0 && s.peaks == 0 }
+func (s windowStats) neverDrained() bool { return s.Min.deadLetters > 0 && s.peaks == 0 }
 
 // isStuck reports whether the level's dead letters are stuck. c says whether a cause is known.
 func (h history) isStuck(c Cause) bool {
-	short, long := h.Last(ShortStay), h.Last(longWindow)
+	short, long := h.Last(ShortWindow), h.Last(longWindow)
 	// Certain and possible causes use the same window. The result therefore stays the same when a
 	// consumer makes room in a full queue, which turns a certain cause into a possible one.
-	blocked := short.Least.deadLetters >= Blocking || short.neverDrained() && (!short.changed || h[0].deadLetters >= Blocking)
-	if c == CertainCause && short.Least.deadLetters > 0 || c == PossibleCause && blocked {
+	blocked := short.Min.deadLetters >= WorkerPrefetch || short.neverDrained() && (!short.changed || h[0].deadLetters >= WorkerPrefetch)
+	if c == CertainCause && short.Min.deadLetters > 0 || c == PossibleCause && blocked {
 		return true
 	}
 	// Dead letters that were stuck in an earlier window count as stuck until their number falls.
-	for i := 0; h[i:].Last(MediumStay).neverDrained(); i++ {
-		if then := h[i:].Last(MediumStay); !then.changed || h[i].deadLetters >= Blocking && then.growth < maxStuckGrowth {
+	for i := 0; h[i:].Last(MediumWindow).neverDrained(); i++ {
+		if then := h[i:].Last(MediumWindow); !then.changed || h[i].deadLetters >= WorkerPrefetch && then.growth < maxStuckGrowth {
 			return true
 		}
 	}
 	const tolerated = 3 // peaks caused by healthy messages that overtake a few stuck ones
-	return long.Least.deadLetters > 0 && long.peaks <= tolerated
+	return long.Min.deadLetters > 0 && long.peaks <= tolerated
 }
 
 // mayBeStuck reports whether the dead letters have stopped draining, but too recently to be sure.
 func (h history) mayBeStuck() bool {
-	return h[0].deadLetters >= Blocking && h.Last(ShortStay).peaks == 0 || h.Last(MediumStay).neverDrained()
+	return h[0].deadLetters >= WorkerPrefetch && h.Last(ShortWindow).peaks == 0 || h.Last(MediumWindow).neverDrained()
 }
 
 // historyRanges are the time ranges that fetchHistory requests, in order. RabbitMQ keeps detailed
 // samples for ten minutes by default, but for less than one with its example configuration.
-var historyRanges = []struct{ age, step time.Duration }{{50 * time.Second, HistoryStep}, {9 * time.Minute, HistoryStep}, {time.Hour, time.Minute}}
+var historyRanges = []struct{ age, step time.Duration }{{50 * time.Second, HistoryInterval}, {9 * time.Minute, HistoryInterval}, {time.Hour, time.Minute}}
 
 // fetchHistory returns a queue and its samples, newest first. It reads further back while needsMore
 // returns true, up to an hour.

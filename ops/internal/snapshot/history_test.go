@@ -11,7 +11,7 @@ import (
 // historyOf returns the history of a level with these dead letters, newest first, and none before.
 // The ready messages of a busy level vary.
 func historyOf(busy bool, dead ...int64) history {
-	h := make(history, longWindow/HistoryStep+1)
+	h := make(history, longWindow/HistoryInterval+1)
 	for i := range h {
 		if i < len(dead) {
 			h[i] = measurement{total: dead[i], deadLetters: dead[i]}

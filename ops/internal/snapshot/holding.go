@@ -22,9 +22,9 @@ import (
 // Holding describes the ladder's holding queues. From RabbitMQ 4.4, these queues delay messages
 // natively, and publishers use them instead of the levels.
 type Holding struct {
-	Queues   []string        // the holding queues that exist
-	Blocked  []string        // the holding queues whose ready messages did not drain
-	Consumed map[string]bool // by queue
+	Queues      []string        // the holding queues that exist
+	Blocked     []string        // the holding queues whose ready messages did not drain
+	HasConsumer map[string]bool // by queue
 }
 
 // holdingTopology returns the holding queues with their exchanges and bindings. It omits the
@@ -38,7 +38,7 @@ func holdingTopology(l *ladder.Ladder) ladder.Topology {
 }
 
 // HeldMessages returns the number of messages in l's holding queues, according to the statistics.
-func (s *Snapshot) HeldBy(l *ladder.Ladder) (n int64) {
+func (s *Snapshot) HeldMessages(l *ladder.Ladder) (n int64) {
 	names := l.HoldingQueues()
 	for _, q := range s.Ladders.listed {
 		if q.Messages != nil && slices.Contains(names, q.Name) {
@@ -55,7 +55,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 		_, err := countHoldingQueues(ctx, client, sess, s, s.Holding.Queues...)
 		return err
 	}
-	if !holding.Offered(client.Ladder, sess) {
+	if !holding.Supported(client.Ladder, sess) {
 		return nil
 	}
 	// The broker logs an error for each missing queue, so try the first and the last one first.
@@ -64,7 +64,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 	if len(found) == 0 {
 		return err
 	}
-	s.Unseen = append(s.Unseen, "the arguments of the holding queues, and how many messages wait in them: this needs the management API")
+	s.Unchecked = append(s.Unchecked, "the arguments of the holding queues, and how many messages wait in them: this needs the management API")
 	s.Holding.Queues, err = countHoldingQueues(ctx, client, sess, s, names...)
 	return err
 }
@@ -72,18 +72,18 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 // countHoldingQueues counts messages and consumers by AMQP, and returns the queues that answered.
 func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
 	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
-	used := version.Holds(sess.Version()) || version.Holds(s.Broker.Version)
+	used := version.SupportsDeliveryTime(sess.Version()) || version.SupportsDeliveryTime(s.Broker.Version)
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
-		switch refused, ok := broker.Refusal(err); {
+		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
-			s.Depths.Ready[name], s.Holding.Consumed[name] = int64(state.Messages), used && state.Consumers > 0
+			s.Depths.Ready[name], s.Holding.HasConsumer[name] = int64(state.Messages), used && state.Consumers > 0
 			found = append(found, name)
 		case errors.Is(err, broker.ErrUncounted):
 		case !ok || ctx.Err() != nil:
-			return nil, broker.During(ctx, "look into queue "+name, err)
+			return nil, broker.WrapError(ctx, "look into queue "+name, err)
 		case refused.Code != amqp.NotFound && s.Ladders.hasListing:
-			s.Unseen = append(s.Unseen, "the depth of queue "+name+": "+refused.Reason)
+			s.Unchecked = append(s.Unchecked, "the depth of queue "+name+": "+refused.Reason)
 		}
 	}
 	return found, nil
@@ -98,7 +98,7 @@ const (
 // findBlockedHolding finds holding queues whose ready messages do not leave. A busy queue always
 // has some, but their number soon falls.
 func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
-	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsStopped(name) })
+	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsUnavailable(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
 		// Randomize the interval, or a periodic publisher could cause the same count in each
 		// sample.
@@ -117,7 +117,7 @@ func findBlockedHolding(ctx context.Context, client *broker.Client, sess *sessio
 
 // ExistingHoldingTopology returns the part of holdingTopology that the management API showed.
 // Missing objects are not a fault, because publishers then use the levels.
-func (s *Snapshot) PresentHolding(l *ladder.Ladder) ladder.Topology {
+func (s *Snapshot) ExistingHoldingTopology(l *ladder.Ladder) ladder.Topology {
 	t := holdingTopology(l)
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return s.Exchange[e.Name].Name == "" })
 	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return s.Queue[q.Name].Name == "" })

@@ -21,7 +21,7 @@ import (
 // objects that carry users' messages.
 type Journal struct {
 	// Known is true if the other fields could be read.
-	Seen bool
+	Known bool
 	// Queue and Exchange have no Name if they are missing, and no Type without the management API.
 	Queue    management.Queue
 	Exchange management.Exchange
@@ -41,8 +41,8 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return err
 	}
-	j := Journal{Seen: true, Queue: s.withTotals(q)}
-	j.Queue.Online = broker.MissingFrom(s.Broker.Down, q.Online) // the list of nodes is more recent than the statistics
+	j := Journal{Known: true, Queue: s.withTotals(q)}
+	j.Queue.Online = broker.MissingFrom(s.Broker.NodesDown, q.Online) // the list of nodes is more recent than the statistics
 	if j.Exists() {
 		if j.Exchange, err = client.Management.Exchange(ctx, client.VHost, name); err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
@@ -60,12 +60,12 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 // readJournalByAMQP fills s.Journal without the management API. It requires Config.Journal, because
 // the broker logs each passive declaration of a missing object. A timeout closes the session.
 func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
-	if !client.Ladder.Config().Journal || s.Journal.Seen {
+	if !client.Ladder.Config().Journal || s.Journal.Known {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
-	name, j := client.Ladder.JournalStream(), Journal{Seen: true}
+	name, j := client.Ladder.JournalStream(), Journal{Known: true}
 	err := sess.Do(limited, func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil)
 	})
@@ -76,15 +76,15 @@ func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session
 	if err == nil || broker.IsNotFound(err) {
 		state, _, err = broker.DeclarePassively(limited, sess, name)
 	}
-	switch refused, ok := broker.Refusal(err); {
+	switch refused, ok := broker.AsRefusal(err); {
 	case ctx.Err() != nil:
-		return broker.During(ctx, "look for stream "+name, err)
+		return broker.WrapError(ctx, "look for stream "+name, err)
 	case err == nil:
 		j.Queue = management.Queue{Name: name, Messages: new(int64(state.Messages))}
 	case ok && session.NodeDown(refused):
 		j.Queue = management.Queue{Name: name, State: NodeDown}
 	case !broker.IsNotFound(err):
-		j, s.Unseen = Journal{}, append(s.Unseen, "the journal: "+err.Error())
+		j, s.Unchecked = Journal{}, append(s.Unchecked, "the journal: "+err.Error())
 	}
 	s.Journal = j
 	return nil

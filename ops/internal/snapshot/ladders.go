@@ -21,8 +21,8 @@ type Ladders struct {
 	Others   []string // the names of the other ladders, such as "ladder.25x1s"
 	Siblings []Sibling
 	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
-	Shared    map[string][]string
-	InEntries map[string]int64 // number of messages in entry queues, by ladder
+	Shared        map[string][]string
+	EntryMessages map[string]int64 // number of messages in entry queues, by ladder
 	// listed has the level, parking and holding queues of all ladders, if hasListing is true.
 	listed     []management.Queue
 	hasListing bool
@@ -47,7 +47,7 @@ func (s *Snapshot) isListed(queue string) bool {
 // Shared.
 func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.Ladders.Siblings = findSiblings(client, s)
-	ours := s.Ways(client.Ladder)
+	ours := s.DeliveryBindings(client.Ladder)
 	s.Ladders.Shared = map[string][]string{}
 	for _, q := range s.Ladders.listed {
 		other, parking := strings.CutSuffix(q.Name, ".parking")
@@ -73,7 +73,7 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 type Sibling struct {
 	Ladder          *ladder.Ladder
 	Orphan          bool   // it has no parking queue, but messages in holding queues
-	Limited         bool   // reading its parking queue can drop or delay messages
+	UnsafeToRead    bool   // reading its parking queue can drop or delay messages
 	Parked, Waiting *int64 // nil if unknown
 }
 
@@ -85,9 +85,9 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 		switch {
 		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
-			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, Limited: s.ReadingHarms(q)})
-		case !s.isListed(l.ParkingQueue()) && s.HeldBy(l) > 0:
-			siblings = append(siblings, Sibling{Ladder: l, Orphan: true, Parked: new(int64), Waiting: new(s.HeldBy(l))})
+			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, UnsafeToRead: s.UnsafeToRead(q)})
+		case !s.isListed(l.ParkingQueue()) && s.HeldMessages(l) > 0:
+			siblings = append(siblings, Sibling{Ladder: l, Orphan: true, Parked: new(int64), Waiting: new(s.HeldMessages(l))})
 		}
 	}
 	return siblings
@@ -96,7 +96,7 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 // siblingOfQueue returns the sibling ladder that a parking or holding queue belongs to.
 func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
-	if !client.Format.Sized || name == client.Ladder.String() {
+	if !client.Format.ConfigurableSize || name == client.Ladder.String() {
 		return nil, false
 	}
 	config := client.Ladder.Config()
@@ -120,7 +120,7 @@ func countSibling(ctx context.Context, client *broker.Client, sess *session.Sess
 		return
 	}
 	sibling.Parked = new(int64(parking.Messages))
-	waiting := s.HeldBy(sibling.Ladder) + s.Ladders.InEntries[sibling.Ladder.String()]
+	waiting := s.HeldMessages(sibling.Ladder) + s.Ladders.EntryMessages[sibling.Ladder.String()]
 	for k := range sibling.Ladder.Config().Levels {
 		level, err := countQueue(ctx, client, sess, s, sibling.Ladder.Level(k))
 		if err != nil {
@@ -147,7 +147,7 @@ func findLegacySibling(ctx context.Context, client *broker.Client, sess *session
 		return
 	}
 	if ready, err := broker.DepthOf(ctx, sess, l.ParkingQueue()); err == nil {
-		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, Limited: config.QueueType == ladder.Quorum}}
+		s.Ladders.Siblings = []Sibling{{Ladder: l, Parked: &ready, UnsafeToRead: config.QueueType == ladder.Quorum}}
 		countSibling(ctx, client, sess, s, &s.Ladders.Siblings[0])
 	}
 }

@@ -34,7 +34,7 @@ type LeftoverEntry struct {
 
 // KnownEmpty reports whether the queue is missing or has statistics, which a new queue lacks. The
 // statistics of a leftover always show an empty queue.
-func (e LeftoverEntry) Counted() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
+func (e LeftoverEntry) KnownEmpty() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
 // findLeftovers fills s.Leftovers. It lists all queues of the virtual host only if the snapshot
 // lacks the consumer's queue of some entry.
@@ -124,7 +124,7 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	for i, prefix := range prefixes {
 		prefixes[i] = regexp.QuoteMeta(prefix)
 	}
-	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, regexp.MustCompile(broker.AnyOf(prefixes...)))
+	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, regexp.MustCompile(broker.AnyPrefix(prefixes...)))
 	for _, name := range exchanges {
 		if names, ok := entry.Owner(all.Ladder, name); ok {
 			e := entries[names]

@@ -23,7 +23,7 @@ type Pause struct {
 // listPauses lists these exchanges, and then makes one request for each.
 func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
 	all := entry.Names{Ladder: client.Ladder.String()}
-	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyOf(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
+	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyPrefix(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ type Policies struct {
 
 // Known reports whether the policies could be read. If not, the snapshot relies on the policy that
 // each queue reports, which can be some seconds old.
-func (p Policies) Seen() bool { return p.Regular != nil }
+func (p Policies) Known() bool { return p.Regular != nil }
 
 // ReadPolicies reads the policies and the operator policies.
 func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error {
@@ -38,7 +38,7 @@ func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error
 	s.Policies.operator = policy.NewList("operator policy", operators, s.Broker.Version)
 	for _, p := range slices.Concat(s.Policies.Regular.All, s.Policies.operator.All) {
 		if p.Matches == nil && !s.queuesReportPolicies() {
-			s.Unseen = append(s.Unseen, "where "+p.Title+" applies: only RabbitMQ understands its pattern, and the queues have no statistics")
+			s.Unchecked = append(s.Unchecked, "where "+p.Title+" applies: only RabbitMQ understands its pattern, and the queues have no statistics")
 		}
 	}
 	return nil
@@ -47,7 +47,7 @@ func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error
 // ReadSettings returns a snapshot with the policies and the given queues. It skips missing queues.
 func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (*Snapshot, error) {
 	s := New()
-	if err := s.Take(ctx, client, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
+	if err := s.RunSteps(ctx, client, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
 		return nil, err
 	}
 	return s, broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
@@ -66,7 +66,7 @@ func (s *Snapshot) queuesReportPolicies() bool {
 
 // ExchangePolicy returns the policy of an exchange, or nil. Operator policies apply only to queues.
 func (s *Snapshot) ExchangePolicy(name string) *policy.Policy {
-	return s.Policies.Regular.Of(policy.Target{Name: name, Kind: "exchange", Says: s.Exchange[name].Policy})
+	return s.Policies.Regular.Of(policy.Target{Name: name, Kind: "exchange", ReportedPolicy: s.Exchange[name].Policy})
 }
 
 // A PolicyValue is the value that a policy gives a key.
@@ -78,12 +78,12 @@ type PolicyValue struct {
 // PolicyValues returns the values that a queue's operator policy and regular policy give a key. For
 // a numeric limit it returns both, because the lower applies. Otherwise the operator policy wins.
 func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []PolicyValue) {
-	if !s.Policies.Seen() && q.Effective[key] != nil {
+	if !s.Policies.Known() && q.Effective[key] != nil {
 		return []PolicyValue{{reportedPolicies(q), q.Effective[key]}}
 	}
 	for _, p := range []*policy.Policy{
-		s.Policies.operator.Of(policy.Target{Name: q.Name, Kind: q.Type, Says: q.OperatorPolicy}),
-		s.Policies.Regular.Of(policy.Target{Name: q.Name, Kind: q.Type, Says: q.Policy}),
+		s.Policies.operator.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.OperatorPolicy}),
+		s.Policies.Regular.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.Policy}),
 	} {
 		if p == nil || p.Definition[key] == nil {
 			continue
@@ -131,20 +131,20 @@ func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
 }
 
 // UnsafeToRead reports whether a queue can drop or delay messages that are read and requeued.
-func (s *Snapshot) ReadingHarms(q management.Queue) bool {
-	return s.limitsDeliveries(q) || s.DelaysReturns(q)
+func (s *Snapshot) UnsafeToRead(q management.Queue) bool {
+	return s.limitsDeliveries(q) || s.DelaysRequeues(q)
 }
 
 // limitsDeliveries reports whether a queue drops messages that were requeued too often. RabbitMQ 4
 // gives quorum queues a default limit of 20.
 func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
 	limit := s.Setting(q, "delivery-limit")
-	return q.Type == string(ladder.Quorum) && (limit == nil || LimitsReturns(limit))
+	return q.Type == string(ladder.Quorum) && (limit == nil || IsEffectiveDeliveryLimit(limit))
 }
 
 // IsEffectiveDeliveryLimit reports whether a delivery-limit can be reached. A negative number means
 // no limit.
-func LimitsReturns(deliveryLimit any) bool {
+func IsEffectiveDeliveryLimit(deliveryLimit any) bool {
 	limit, ok := Integer(deliveryLimit)
 	return ok && 0 <= limit && limit < declare.NoDeliveryLimit
 }
@@ -160,14 +160,14 @@ const DelayedRetryType = "delayed-retry-type"
 
 // DelaysRequeues reports whether a queue delays the redelivery of requeued messages. The type
 // "failed" counts too: it does not apply after a nack, but does after a lost connection.
-func (s *Snapshot) DelaysReturns(q management.Queue) bool {
+func (s *Snapshot) DelaysRequeues(q management.Queue) bool {
 	kind := s.Setting(q, DelayedRetryType)
 	least, _ := Integer(s.Setting(q, "delayed-retry-min"))
 	return q.Type == string(ladder.Quorum) && kind != nil && kind != "disabled" && least > 0
 }
 
 // RejectsOnOverflow reports whether a queue rejects messages when it has reached a limit.
-func (s *Snapshot) Rejects(q management.Queue) bool {
+func (s *Snapshot) RejectsOnOverflow(q management.Queue) bool {
 	overflow, _ := s.Setting(q, "overflow").(string)
 	return strings.HasPrefix(overflow, "reject-publish")
 }
@@ -179,5 +179,5 @@ func (s *Snapshot) IsTemporary(q management.Queue) bool {
 
 // CanBeFull reports whether a queue has a limit at which it rejects messages.
 func (s *Snapshot) CanBeFull(q management.Queue) bool {
-	return s.Rejects(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)
+	return s.RejectsOnOverflow(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)
 }

@@ -18,6 +18,6 @@ func TestLowestLimitCounts(t *testing.T) {
 	for _, c := range [][3]float64{{3, 5, 7}, {5, 3, 7}, {7, 5, 3}, {-1, 3, -1}, {3, -1, -1}} {
 		s := &Snapshot{Policies: Policies{Regular: limit(c[0]), operator: limit(c[1])}}
 		q := management.Queue{Type: "quorum", Arguments: management.Definition{"x-delivery-limit": c[2]}}
-		assert.Equal(t, "3", broker.Plain(s.Setting(q, "delivery-limit")), c)
+		assert.Equal(t, "3", broker.FormatValue(s.Setting(q, "delivery-limit")), c)
 	}
 }

@@ -53,7 +53,7 @@ func readLeadersBestEffort(ctx context.Context, client *broker.Client, s *Snapsh
 // quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
 // error, it returns the part that it could read.
 func quorumQueues(ctx context.Context, client *broker.Client, s *Snapshot) (map[string]management.Queue, error) {
-	queues, err := client.Management.QuorumQueues(ctx, client.VHost, PatternWith(client, slices.Collect(maps.Keys(s.Queue))))
+	queues, err := client.Management.QuorumQueues(ctx, client.VHost, QueuePattern(client, slices.Collect(maps.Keys(s.Queue))))
 	if len(queues) > 0 && !version.Before(s.Broker.Version, 4, 1, 0) {
 		err = clearUnresponsiveLeaders(ctx, client, queues)
 	}
@@ -73,7 +73,7 @@ var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 
 // QueuePattern returns a name filter for the management API. It matches at least the given queues,
 // the queues of all ladders, and the failed queues.
-func PatternWith(client *broker.Client, queues []string) string {
+func QueuePattern(client *broker.Client, queues []string) string {
 	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), broker.RosterPattern(client.Ladder)}
 	for _, name := range slices.Concat(queues, client.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
@@ -102,7 +102,7 @@ func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues
 		return err
 	}
 	for _, name := range names {
-		if q, ok := queues[name]; ok && len(broker.MissingFrom(q.Members, cluster.Broker.Up)) == 0 {
+		if q, ok := queues[name]; ok && len(broker.MissingFrom(q.Members, cluster.Broker.NodesUp)) == 0 {
 			q.Leader = ""
 			queues[name] = q
 		}
@@ -135,7 +135,7 @@ func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 
 // IsUnavailable reports whether a quorum queue lacks a leader or a majority. Reading from such a
 // queue blocks for up to a minute.
-func (s *Snapshot) IsStopped(queue string) bool {
+func (s *Snapshot) IsUnavailable(queue string) bool {
 	q := s.Quorum[queue]
 	return len(q.Members) > 0 && q.Leader == "" || LacksMajority(q)
 }
@@ -143,7 +143,7 @@ func (s *Snapshot) IsStopped(queue string) bool {
 // ReadingCanBlock reports whether reading from a queue may hang. That includes any cluster with a
 // node down, because the node may only be partitioned and still accept our connection.
 func (s *Snapshot) ReadingCanBlock() bool {
-	return len(s.Broker.Down) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsStopped)
+	return len(s.Broker.NodesDown) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsUnavailable)
 }
 
 // LacksMajority reports whether half or more of a queue's members are down.
@@ -155,7 +155,7 @@ func LacksMajority(q management.Queue) bool {
 func (s *Snapshot) IsLeaderless(q management.Queue) bool {
 	running := q.Online
 	if s.Broker.Nodes() > 0 {
-		running = broker.MissingFrom(broker.MissingFrom(s.Broker.Up, q.Members), q.Members)
+		running = broker.MissingFrom(broker.MissingFrom(s.Broker.NodesUp, q.Members), q.Members)
 	}
 	// RabbitMQ 3 never reports the leader of a stream.
 	return q.Leader == "" && q.Type != "stream" && 2*len(running) > len(q.Members)
@@ -166,7 +166,7 @@ func (s *Snapshot) IsDown(q management.Queue) bool {
 	if len(q.Members) > 0 {
 		return false
 	}
-	return slices.Contains(s.Broker.Down, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
+	return slices.Contains(s.Broker.NodesDown, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
 }
 
 // NodeDown is the state of a classic queue whose node is down. Nothing else is known about such a
@@ -174,13 +174,13 @@ func (s *Snapshot) IsDown(q management.Queue) bool {
 const NodeDown = "down"
 
 // FaultTolerantMembers is the smallest size of a quorum queue that survives the loss of a node.
-const EnoughMembers = 3
+const FaultTolerantMembers = 3
 
 // WantedMembers returns how many members a quorum queue should have in this cluster.
-func (s *Snapshot) WantedMembers() int { return min(s.Broker.Nodes(), EnoughMembers) }
+func (s *Snapshot) WantedMembers() int { return min(s.Broker.Nodes(), FaultTolerantMembers) }
 
 // UnderReplicated returns the given queues that have fewer than WantedMembers members, sorted.
-func (s *Snapshot) WithFewMembers(queues []string) []string {
+func (s *Snapshot) UnderReplicated(queues []string) []string {
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(queues))), func(name string) bool {
 		members := len(s.Quorum[name].Members)
 		return members == 0 || members >= s.WantedMembers()
@@ -188,16 +188,16 @@ func (s *Snapshot) WithFewMembers(queues []string) []string {
 }
 
 // RosterQueues returns the queues in which the consumers with a RateLimit count each other.
-func (s *Snapshot) Rosters(l *ladder.Ladder) []string {
+func (s *Snapshot) RosterQueues(l *ladder.Ladder) []string {
 	roster := regexp.MustCompile(broker.RosterPattern(l))
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
 }
 
 // GrowAdvice returns instructions for an operator that bring the queues up to WantedMembers.
-func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
+func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 	var commands []string
 	added, verb := map[string]int{}, "Run "
-	for _, node := range slices.Concat(s.Broker.Up, s.Broker.Down) {
+	for _, node := range slices.Concat(s.Broker.NodesUp, s.Broker.NodesDown) {
 		var growing []string
 		for _, name := range queues {
 			if members := s.Quorum[name].Members; len(members)+added[name] < s.WantedMembers() && !slices.Contains(members, node) {
@@ -208,7 +208,7 @@ func (s *Snapshot) HowToGrow(l *ladder.Ladder, queues []string) string {
 		if len(growing) == 0 {
 			continue
 		}
-		if slices.Contains(s.Broker.Down, node) {
+		if slices.Contains(s.Broker.NodesDown, node) {
 			verb = "Start all nodes. Run "
 		}
 		commands = append(commands, fmt.Sprintf("`rabbitmq-queues grow %s all --vhost-pattern %s --queue-pattern %s`",
@@ -232,5 +232,5 @@ func (s *Snapshot) growPattern(l *ladder.Ladder, node string, queues []string) s
 			patterns[i] = regexp.QuoteMeta(prefix)
 		}
 	}
-	return broker.AnyOf(slices.Compact(patterns)...)
+	return broker.AnyPrefix(slices.Compact(patterns)...)
 }

@@ -21,16 +21,16 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 	s := New()
 	s.VHost = client.VHost
 	if client.Management == nil {
-		s.Unseen = append(s.Unseen, uncheckedWithoutAPI+"this needs the management API, and no URL of it is configured")
+		s.Unchecked = append(s.Unchecked, uncheckedWithoutAPI+"this needs the management API, and no URL of it is configured")
 	} else if err := readFromAPI(ctx, client, s); err != nil {
 		if !broker.CanContinueWithoutAPI(ctx, err) || errors.Is(err, ladder.ErrNotConnected) {
 			return nil, err
 		}
-		s.Failure = err
-		s.Unseen = append(s.Unseen, uncheckedWithoutAPI+err.Error())
+		s.APIError = err
+		s.Unchecked = append(s.Unchecked, uncheckedWithoutAPI+err.Error())
 	}
 	s.applyLeaders()
-	return s, client.Connected(ctx, func(sess *session.Session) error {
+	return s, client.WithSession(ctx, func(sess *session.Session) error {
 		if s.Broker.Version == "" {
 			s.Broker.Version = sess.Version()
 		}
@@ -41,7 +41,7 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 
 // readFromAPI reads everything that the management API shows.
 func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	err := s.Take(ctx, client,
+	err := s.RunSteps(ctx, client,
 		ReadOverview, listLadders, readTopology, readDestinations,
 		Optional("feature flags", readFeatureFlags),
 		Optional("memory and disk alarms", readAlarms),
@@ -54,7 +54,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		Optional("quorum queues without a leader", readLeaders),
 		readLevelHistories, findCrashedWorkers, sampleDeadLetters,
 	)
-	s.Managed, s.Legacy = err == nil, legacyQueues(client.Ladder, s)
+	s.UsedAPI, s.Legacy = err == nil, legacyQueues(client.Ladder, s)
 	s.reportMissingStatistics()
 	return err
 }
@@ -65,7 +65,7 @@ func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Sess
 	if err := ReadDepths(ctx, client, sess, s); err != nil {
 		return err
 	}
-	if err := findBlockedHolding(ctx, client, sess, s); err != nil || s.Managed || s.Depths.GaveUp {
+	if err := findBlockedHolding(ctx, client, sess, s); err != nil || s.UsedAPI || s.Depths.Aborted {
 		return err
 	}
 	if err := verifyObjects(ctx, client, sess, s); err != nil {
@@ -77,7 +77,7 @@ func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Sess
 
 // ReadSummary reads only what Operator.Glance needs from the management API. It returns the number
 // of stuck dead letters by queue, without searching for their causes.
-func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
+func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
 	if err := ReadOverview(ctx, client, s); err != nil {
 		return nil, err
 	}
@@ -106,9 +106,9 @@ func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stu
 	}
 	s.Ladders.Siblings = findSiblings(client, s)
 	readLeadersBestEffort(ctx, client, s)
-	err = s.Take(ctx, client, readLevelHistories, readFullestEntries, readFailedQueues, readConsumerQueues)
-	stuck, unchecked := s.JudgeDeadLetters(client.Ladder, NoCause)
-	s.Unseen = append(s.Unseen, unchecked...)
+	err = s.RunSteps(ctx, client, readLevelHistories, readFullestEntries, readFailedQueues, readConsumerQueues)
+	stuck, unchecked := s.StuckDeadLetters(client.Ladder, NoCause)
+	s.Unchecked = append(s.Unchecked, unchecked...)
 	return stuck, err
 }
 
@@ -116,7 +116,7 @@ func GlanceManaged(ctx context.Context, client *broker.Client, s *Snapshot) (stu
 type Step = func(context.Context, *broker.Client, *Snapshot) error
 
 // RunSteps runs steps in order, and stops at the first error.
-func (s *Snapshot) Take(ctx context.Context, client *broker.Client, steps ...Step) error {
+func (s *Snapshot) RunSteps(ctx context.Context, client *broker.Client, steps ...Step) error {
 	for _, step := range steps {
 		if err := step(ctx, client, s); err != nil {
 			return err
@@ -133,7 +133,7 @@ func Optional(subject string, step Step) Step {
 		defer cancel()
 		err := step(limited, client, s)
 		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
-			s.Unseen = append(s.Unseen, subject+": "+err.Error())
+			s.Unchecked = append(s.Unchecked, subject+": "+err.Error())
 			return nil
 		}
 		return err

@@ -17,7 +17,7 @@ import (
 //
 // A retry's destination can be an entry address. It leads to the entry queue in front of a
 // consumer's queue, and contains that queue's name or a hash of the name.
-type Reach struct {
+type Resolver struct {
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
 	// queueByAddress maps entry addresses to the names of bound queues.
@@ -26,8 +26,8 @@ type Reach struct {
 }
 
 // NewResolver reads the bindings. Without the management API, all destinations count as bound.
-func ReachOf(ctx context.Context, client *broker.Client) (*Reach, error) {
-	r := &Reach{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}}
+func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) {
+	r := &Resolver{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}}
 	if client.Management == nil {
 		return r, nil
 	}
@@ -47,7 +47,7 @@ func ReachOf(ctx context.Context, client *broker.Client) (*Reach, error) {
 
 // liveBindings returns the bindings of the delivery exchange, except bindings to entry queues that
 // lead to no queue. It fills r.entryTargets.
-func (r *Reach) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
+func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
 	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
 	// Publishing then reports that the exchange is missing.
 	if _, err := client.Management.Exchange(ctx, client.VHost, client.Ladder.DeliveryExchange()); err != nil {
@@ -69,15 +69,15 @@ func (r *Reach) liveBindings(ctx context.Context, client *broker.Client) ([]mana
 	return slices.DeleteFunc(bindings, func(b management.Binding) bool {
 		names, ok := entryOfBinding(client.Ladder.String(), b)
 		if ok {
-			r.entryTargets[b.Destination] = s.Behind(names)
+			r.entryTargets[b.Destination] = s.BoundTarget(names)
 		}
-		return ok && s.Behind(names) == ""
+		return ok && s.BoundTarget(names) == ""
 	}), nil
 }
 
 // Queues returns the queues that messages for a destination reach. complete is false if there may
 // be others.
-func (r *Reach) Queues(destination string) (queues []string, complete bool) {
+func (r *Resolver) Queues(destination string) (queues []string, complete bool) {
 	if r.routes == nil {
 		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
 			return []string{queue}, true
@@ -102,11 +102,11 @@ func (r *Reach) Queues(destination string) (queues []string, complete bool) {
 }
 
 // CopyQueueNames fills r.queueByAddress from another ladder, if r could not read its own bindings.
-func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
+func (r *Resolver) CopyQueueNames(ctx context.Context, from *broker.Client) error {
 	if r.routes != nil {
 		return nil
 	}
-	other, err := ReachOf(ctx, from)
+	other, err := NewResolver(ctx, from)
 	if err == nil {
 		maps.Copy(r.queueByAddress, other.queueByAddress)
 	}
@@ -116,7 +116,7 @@ func (r *Reach) LearnQueues(ctx context.Context, from *broker.Client) error {
 // Resolve returns the destination to publish a message to, and whether a queue may be bound for it.
 // It replaces an entry address by the queue's RetryDestination, unless the address is known to be
 // bound.
-func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
+func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true
 	}
@@ -133,13 +133,13 @@ func (r *Reach) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 
 // ReplaceEntryAddress replaces an entry address by the queue's RetryDestination, as far as that is
 // possible without reading bindings.
-func WithoutEntry(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
-	return (&Reach{ladder: l}).replaceEntryAddress(destination, d)
+func ReplaceEntryAddress(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
+	return (&Resolver{ladder: l}).replaceEntryAddress(destination, d)
 }
 
 // replaceEntryAddress replaces an entry address by the queue's RetryDestination. It returns a
 // hashed address unchanged if neither a binding nor the message reveals the queue's name.
-func (r *Reach) replaceEntryAddress(destination string, d *ladder.Delivery) string {
+func (r *Resolver) replaceEntryAddress(destination string, d *ladder.Delivery) string {
 	names, ok := entry.ParseAddress(r.ladder.String(), destination)
 	if !ok {
 		return destination

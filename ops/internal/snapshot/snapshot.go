@@ -16,9 +16,9 @@ type Snapshot struct {
 	At    time.Time
 	VHost string
 	// UsedAPI is true if the management API was read. If reading it failed, APIError says why.
-	Managed bool
-	Failure error
-	Unseen  []string // what could not be read, and why
+	UsedAPI   bool
+	APIError  error
+	Unchecked []string // what could not be read, and why
 
 	// The ladder's objects and the users' objects bound to it, as the management API shows them.
 
@@ -56,10 +56,10 @@ func New() *Snapshot {
 		DeadLetters: DeadLetters{
 			History: map[string]history{}, Stuck: map[string]int64{}, MaybeStuck: map[string]int64{}, workerStayedFull: map[string]bool{},
 		},
-		Holding: Holding{Consumed: map[string]bool{}},
+		Holding: Holding{HasConsumer: map[string]bool{}},
 		Entries: Entries{
 			Queues: map[entry.Names]management.Queue{}, BacklogAge: map[entry.Names]time.Duration{}, Switching: map[entry.Names]bool{},
 		},
-		Ladders: Ladders{InEntries: map[string]int64{}},
+		Ladders: Ladders{EntryMessages: map[string]int64{}},
 	}
 }

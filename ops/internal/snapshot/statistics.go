@@ -16,7 +16,7 @@ func readTotals(ctx context.Context, client *broker.Client, s *Snapshot) {
 	defer cancel()
 	var err error
 	if s.Broker.totals, err = client.Management.Totals(ctx, client.VHost); err != nil {
-		s.Unseen = append(s.Unseen, "messages that are stuck, being read or in holding queues: "+err.Error())
+		s.Unchecked = append(s.Unchecked, "messages that are stuck, being read or in holding queues: "+err.Error())
 	}
 }
 
@@ -50,9 +50,9 @@ func (s *Snapshot) reportMissingStatistics() {
 		return
 	}
 	const why = ": the broker collects no statistics (management_agent.disable_metrics_collector or management.disable_stats)"
-	s.Unseen = append(s.Unseen, "the broker's uptime, consumers, the age of messages, and a few stuck messages without a visible cause"+why)
+	s.Unchecked = append(s.Unchecked, "the broker's uptime, consumers, the age of messages, and a few stuck messages without a visible cause"+why)
 	if len(s.Holding.Queues) > 0 {
-		s.Unseen = append(s.Unseen, "stuck messages in the holding queues"+why)
+		s.Unchecked = append(s.Unchecked, "stuck messages in the holding queues"+why)
 	}
 }
 
@@ -68,8 +68,8 @@ func (s *Snapshot) Unacknowledged(queue string) int64 {
 // BeingRead is like [Snapshot.Unacknowledged] for a failed or parking queue. An operator who lists
 // such a queue leaves all messages unacknowledged, often too briefly for the statistics to show it.
 // So while the queue has a consumer, all messages that are not ready count, or it would look empty.
-func (s *Snapshot) Taken(queue string) int64 {
-	if !slices.Contains(s.Depths.Consumed, queue) {
+func (s *Snapshot) BeingRead(queue string) int64 {
+	if !slices.Contains(s.Depths.WithConsumers, queue) {
 		return s.Unacknowledged(queue)
 	}
 	return max(s.Unacknowledged(queue), OrZero(s.Queue[queue].Messages)-s.Depths.Ready[queue])

@@ -14,9 +14,9 @@ import (
 )
 
 func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	t := broker.WithParking(client.Ladder)
+	t := broker.TopologyWithParking(client.Ladder)
 	if len(s.Holding.Queues) > 0 {
-		t = broker.Joined(t, holdingTopology(client.Ladder))
+		t = broker.MergeTopologies(t, holdingTopology(client.Ladder))
 	}
 	var mu sync.Mutex
 	var calls []func() error
@@ -93,8 +93,8 @@ func legacyQueues(l *ladder.Ladder, s *Snapshot) (names []string) {
 	matches := func(want ladder.Queue) bool {
 		return len(broker.CompareArguments(broker.WithoutType(want.Arguments), broker.WithoutType(s.Queue[want.Name].Arguments))) == 0
 	}
-	current := broker.WithParking(l).Queues
-	for i, legacy := range broker.WithParking(broker.Internals.LegacyChain(l)).Queues {
+	current := broker.TopologyWithParking(l).Queues
+	for i, legacy := range broker.TopologyWithParking(broker.Internals.LegacyChain(l)).Queues {
 		if matches(legacy) && !matches(current[i]) {
 			names = append(names, legacy.Name)
 		}
@@ -117,14 +117,14 @@ func verifyObjects(ctx context.Context, client *broker.Client, sess *session.Ses
 	errs, s.Legacy = broker.Internals.VerifyEach(ctx, client.Ladder, sess)
 	for what, err := range errs {
 		var mismatch *ladder.TopologyMismatchError
-		_, refused := broker.Refusal(err)
+		_, refused := broker.AsRefusal(err)
 		switch {
 		case errors.As(err, &mismatch):
 			s.Verification.Mismatches = append(s.Verification.Mismatches, mismatch)
 		case errors.Is(err, ladder.ErrTopologyMissing):
 			s.Verification.Missing = append(s.Verification.Missing, what)
 		case !refused || ctx.Err() != nil:
-			return broker.During(ctx, "verify "+what, err)
+			return broker.WrapError(ctx, "verify "+what, err)
 		default:
 			s.Verification.Refused, s.Verification.Reason = append(s.Verification.Refused, what), err.Error()
 		}

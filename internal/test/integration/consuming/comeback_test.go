@@ -46,9 +46,9 @@ func TestConsumersComeBackToTheSharedConnection(t *testing.T) {
 		config.Connection, config.FailedQueue = connection, "failed"
 		c, err := ladder.NewConsumer(l, config)
 		require.NoError(t, err)
-		fixture.Internals.Subscriber(c).SetFirstStay(2 * time.Second)
+		fixture.Internals.Subscriber(c).SetRejoinDelay(2 * time.Second)
 		fixture.Internals.Subscriber(c).SetPauseInterval(50 * time.Millisecond)
-		fixture.Internals.IntakeOf(c).SetRenewal(50 * time.Millisecond)
+		fixture.Internals.BinderOf(c).SetRenewInterval(50 * time.Millisecond)
 		consumers = append(consumers, c)
 	}
 	var mu sync.Mutex

@@ -126,7 +126,7 @@ func TestBindingsComeBack(t *testing.T) {
 		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	})
 	require.NoError(t, err)
-	fixture.Internals.IntakeOf(c).SetRenewal(2 * time.Second)
+	fixture.Internals.BinderOf(c).SetRenewInterval(2 * time.Second)
 	retried := make(chan string, 10)
 	var published, finished atomic.Int64
 	fixture.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error {

@@ -81,7 +81,7 @@ func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Co
 	require.NoError(s.t, err)
 	fixture.Internals.Subscriber(c).SetPauseInterval(200 * time.Millisecond)
 	if s.longestWait > 0 {
-		fixture.Internals.Subscriber(c).SetLongestWait(s.longestWait)
+		fixture.Internals.Subscriber(c).SetMaxPermitWait(s.longestWait)
 	}
 	return c, fixture.StartConsumer(s.t, c, s.handler(name))
 }

@@ -177,7 +177,7 @@ func untilStopping(c *ladder.Consumer, interrupted bool) func() error {
 // Keeping the order counts a delivery. A consumer gives the order up before that loses a message.
 func TestStopsOfASingleActiveConsumerStayWithinTheDeliveryLimit(t *testing.T) {
 	t.Parallel()
-	if !version.RequeuesFreely(brokertest.For(t).Broker.Version()) {
+	if !version.NackSkipsDeliveryLimit(brokertest.For(t).Broker.Version()) {
 		t.Skip("before RabbitMQ 4.3, each requeue counts")
 	}
 	for passive, limit := range map[bool]int64{false: 4, true: 1} {

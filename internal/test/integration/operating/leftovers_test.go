@@ -38,7 +38,7 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	s.mark(mark)
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "payment.failed"}))
 	s.addQueue("foreign.failed", false, nil)
-	s.addQueue("target.failed", false, declare.FailedArguments())
+	s.addQueue("target.failed", false, declare.FailedQueueArguments())
 	s.addQueue("source", false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "target.failed"})
 	assert.Contains(t, s.finds(ops.Leftovers, "ladder "+l.String()).Remedy, " clean`")
 

@@ -362,7 +362,7 @@ func TestTLS(t *testing.T) {
 		deliveries, err := ch.Consume(q.Name, "", true, false, false, false, nil)
 		require.NoError(t, err)
 		require.NoError(t, ch.Publish("", q.Name, false, false, amqp.Publishing{Headers: amqp.Table{"many": make([]any, 9000)}}))
-		_, cut := session.Cut(fixture.Receive(t, deliveries).Headers)
+		_, cut := session.DroppedHeaders(fixture.Receive(t, deliveries).Headers)
 		assert.True(t, cut)
 		return nil
 	}))
