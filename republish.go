@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/pattern"
@@ -178,17 +179,16 @@ func cannotBeSent(err error) bool {
 func (w *worker) sendWithRetry(ctx context.Context, d *Delivery, send func() error) error {
 	ensureMessageID(d)
 	defer w.republishErrs.Delete(d)
-	for backoff := time.Second; ; backoff = min(2*backoff, time.Minute) {
+	backoff := await.Backoff{Initial: time.Second, Max: time.Minute}
+	for delay := backoff.Initial; ; delay = backoff.Next(delay) {
 		err := send()
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
 			return err
 		}
 		w.republishErrs.Store(d, err)
 		w.logger.Error("ladder: republishing a message failed, retrying",
-			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", backoff.String())...)
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", delay.String())...)
+		if await.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}

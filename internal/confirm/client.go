@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -48,7 +50,7 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 			return c.connectionFor(s), nil
 		case session.Refused(err):
 			return nil, err
-		case !backOff(ctx, 7):
+		case !retryBackoff.Wait(ctx, math.MaxInt): // up to retryBackoff.Max
 			return nil, fmt.Errorf("%w: %w", cmp.Or(c.connectionFor(s).blockedErr(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
 		}
 	}
@@ -77,7 +79,7 @@ func (c *Client) connectionFor(s *session.Session) *connection {
 func (c *Client) Send(ctx context.Context, m *Message) error {
 	var last error // why the previous attempt failed
 	var nacks nackBackoff
-	for try := 0; backOff(ctx, try); try++ {
+	for try := 0; retryBackoff.Wait(ctx, try); try++ {
 		connection, err := c.awaitConnection(ctx, m.Setup)
 		switch {
 		case err != nil && last != nil:
@@ -98,7 +100,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 			case <-connection.session.Done():
 			case <-ctx.Done():
 			}
-			try = -1 // the loop has just waited, so skip the next backOff
+			try = -1 // the loop has just waited, so skip the next wait
 		}
 	}
 	return fmt.Errorf("%w: %w", withSentinel(last), ctx.Err())
@@ -133,22 +135,7 @@ func (c *Client) sendWithReauth(ctx context.Context, s *session.Session, m *Mess
 	return errors.Is(failed, session.ErrNotConnected), err
 }
 
-// backOff waits before a retry, for up to a second. It returns false if ctx has ended.
-func backOff(ctx context.Context, try int) bool {
-	if try == 0 {
-		return ctx.Err() == nil
-	}
-	limit := time.Second
-	if try < 7 {
-		limit = 10 * time.Millisecond << try
-	}
-	select {
-	case <-time.After(rand.N(limit)):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
+var retryBackoff = await.Backoff{Initial: 20 * time.Millisecond, Max: time.Second}
 
 // A nackBackoff spaces the retries of a nacked message that is routed to several queues. If only
 // one queue rejects the message, each retry gives the other queues a duplicate. The delays

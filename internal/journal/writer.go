@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/connpool"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
@@ -21,11 +22,11 @@ const (
 	partialBatchBurst, partialBatchInterval = 25, 5 * time.Second
 	// idleTimeout is how long an unused connection stays open.
 	idleTimeout = time.Minute
-	// The delay before a failed batch is sent again doubles from minRetryDelay to maxRetryDelay.
-	minRetryDelay, maxRetryDelay = 250 * time.Millisecond, 30 * time.Second
-	// maxReconnectDelay replaces maxRetryDelay while the broker cannot be reached.
+	// maxReconnectDelay limits the delay before a retry while the broker cannot be reached.
 	maxReconnectDelay = 2 * time.Second
 )
+
+var backoff = await.Backoff{Initial: 250 * time.Millisecond, Max: 30 * time.Second}
 
 // HoldingInterval is how often a consumer with a tripped circuit breaker repeats its Holding note.
 const HoldingInterval = time.Minute
@@ -179,7 +180,7 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 	w.header.Time = time.Now().UnixMilli()
 	body := append(encodeLine(&w.header), batch.text...)
 	w.header.Dropped = 0
-	for failures, pause, last := 0, minRetryDelay, false; ; pause = min(2*pause, maxRetryDelay) {
+	for failures, pause, last := 0, backoff.Initial, false; ; pause = backoff.Next(pause) {
 		w.setSending(true)
 		err := w.config.Transport.Send(ctx, body)
 		if err != nil && (last || ctx.Err() != nil) {

@@ -117,7 +117,7 @@ func TestWriterDropsTheOldestNotesAndSaysSo(t *testing.T) {
 		assert.LessOrEqual(t, d.buffer.length(), maxBatches)
 		time.Sleep(time.Hour)
 		d.with(func() { d.fault = nil })
-		time.Sleep(maxRetryDelay + partialBatchInterval)
+		time.Sleep(backoff.Max + partialBatchInterval)
 		require.NoError(t, d.Close(t.Context()))
 
 		seen, dropped := d.seen()

@@ -148,7 +148,7 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 	var errs []error
 	for _, url := range urls {
 		conn, socket, err := dialURL(ctx, config, url)
-		for try := 1; try < maxLoginAttempts && errors.Is(err, errClosedDuringLogin) && BackOff(ctx, try); try++ {
+		for try := 1; try < maxLoginAttempts && errors.Is(err, errClosedDuringLogin) && Backoff.Wait(ctx, try); try++ {
 			conn, socket, err = dialURL(ctx, config, url)
 		}
 		if errors.Is(err, errClosedDuringLogin) && ctx.Err() == nil {

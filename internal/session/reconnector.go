@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -13,10 +12,10 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 )
 
-const (
-	backoffBase = 200 * time.Millisecond
-	backoffMax  = 5 * time.Second
+// Backoff spaces the attempts to connect, to log in and to subscribe.
+var Backoff = await.Backoff{Initial: 200 * time.Millisecond, Max: 5 * time.Second}
 
+const (
 	// A session that stays up for stableUptime resets the failure count. Shorter sessions count as
 	// failures, but the back-off stops growing after maxFlappingFailures of them, because the
 	// broker is reachable.
@@ -139,7 +138,7 @@ func (r *Reconnector) run() {
 				return
 			}
 			failures++
-			wait := randomWait(failures)
+			wait := Backoff.Jittered(failures)
 			level, refused := slog.LevelWarn, Refused(err)
 			if refused {
 				level = slog.LevelError
@@ -174,24 +173,11 @@ func (r *Reconnector) run() {
 			r.events.Lost(generation, session.Err())
 		}
 		generation++
-		if !BackOff(r.ctx, min(failures, maxFlappingFailures)) {
+		if !Backoff.Wait(r.ctx, min(failures, maxFlappingFailures)) {
 			return
 		}
 	}
 }
-
-// randomWait returns a random time up to a limit that doubles with each failure, so that clients of
-// the same broker do not reconnect all at once.
-func randomWait(failures int) time.Duration {
-	limit := backoffMax
-	if shift := failures - 1; shift < 7 {
-		limit = min(limit, backoffBase<<shift)
-	}
-	return rand.N(limit)
-}
-
-// BackOff waits after the given number of consecutive failures. It returns false if ctx has ended.
-func BackOff(ctx context.Context, failures int) bool { return sleep(ctx, randomWait(failures)) }
 
 func sleep(ctx context.Context, d time.Duration) bool {
 	return await.Sleep(ctx, d) == nil && ctx.Err() == nil
