@@ -75,7 +75,6 @@ func (c chart) barLength() time.Duration {
 	return c.end.Sub(c.Bars[0].From) / time.Duration(len(c.Bars))
 }
 
-// Label returns a short name for the beginning of a bar.
 func (c chart) Label(b bar) string {
 	switch {
 	case c.Daily():

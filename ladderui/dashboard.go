@@ -287,7 +287,6 @@ func (q consumerQueue) urgency() int {
 	return 0
 }
 
-// Sparkline returns the queue's length over time.
 func (q consumerQueue) Sparkline() (line sparkline) {
 	if q.Stats != nil {
 		for _, n := range q.Stats.Lengths {

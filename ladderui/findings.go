@@ -41,7 +41,6 @@ func (h *handler) showFindings(r *request) (any, error) {
 	return page, nil
 }
 
-// inspect checks the ladder and the timers.
 func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
 	var timers []finding
 	r.runWithProgress("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {

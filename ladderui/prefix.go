@@ -103,7 +103,6 @@ func (h *handler) showPrefix(r *request) (_ any, err error) {
 	return page, err
 }
 
-// previewPrefix counts the timers, and fetches the first ones.
 func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err error) {
 	entries, err := h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix})
 	if err != nil {

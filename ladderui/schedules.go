@@ -26,7 +26,6 @@ type listedSchedule struct {
 	Destination string
 }
 
-// Missed reports whether a paused schedule has missed a run.
 func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
 
 // showSchedules lists schedules. On a POST, it first pauses, resumes or ends one.

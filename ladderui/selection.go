@@ -5,7 +5,6 @@ import (
 	"html/template"
 	"strings"
 	"time"
-	_ "time/tzdata" // containers often have no time zones
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"

@@ -38,7 +38,6 @@ func (p *timerPage) Runs() []timer.Run {
 
 type listedTimer struct{ timer.DueEntry }
 
-// Text returns the beginning of the body.
 func (t listedTimer) Text() string {
 	body, cut := t.Body, t.Size > len(t.Body)
 	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // truncation may have split a UTF-8 sequence

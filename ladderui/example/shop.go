@@ -96,7 +96,6 @@ func (s service) consume(ctx context.Context, l *ladder.Ladder, rabbit *ladder.C
 	})
 }
 
-// publish sends messages with random delays.
 func (s service) publish(ctx context.Context, publisher *ladder.Publisher) {
 	for order, ticks := 1, time.Tick(s.publishInterval); ctx.Err() == nil; order++ {
 		destination, delay := s.destination, rand.N(s.maxDelay)
