@@ -114,9 +114,9 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsMarks reports whether the consumer would bind the destinations of an isolated queue
+// respectsIsolation reports whether the consumer would bind the destinations of an isolated queue
 // only to its entry queue. Binding the queue itself too would deliver each message twice.
-func (c *Consumer) respectsMarks() bool {
+func (c *Consumer) respectsIsolation() bool {
 	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }
 

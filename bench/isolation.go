@@ -134,7 +134,7 @@ func (h harm) measure(ctx context.Context, broker *brokertest.Broker, vhost stri
 	}
 	defer func() { err = errors.Join(err, on.publisher.Close(context.WithoutCancel(ctx))) }()
 
-	others := loadgen.Gather(h.callers, h.interval, func(i int) error {
+	others := loadgen.Start(h.callers, h.interval, func(i int) error {
 		return on.publisher.PublishDelayed(ctx, destination, h.delays[i%len(h.delays)], stamped(time.Time{}, 0))
 	})
 	defer others.End()

@@ -110,7 +110,7 @@ func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*s
 	s.mayAutoDelete = c.mayAutoDelete(ep)
 	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
 	c.choosePrefetch(s)
-	if c.config.RespectsMarks() {
+	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
 	if err := ep.session.Call(setup, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {

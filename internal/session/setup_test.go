@@ -15,11 +15,11 @@ import (
 )
 
 // interrupted is a setup whose session is closed before it has declared anything.
-type interrupted struct{ keeper *session.Reconnector }
+type interrupted struct{ reconnector *session.Reconnector }
 
 func (i interrupted) SetUp(ctx context.Context, s *session.Session) error {
 	return s.Do(ctx, func(ch *amqp.Channel) error {
-		if err := i.keeper.Close(ctx); err != nil {
+		if err := i.reconnector.Close(ctx); err != nil {
 			return err
 		}
 		return ch.ExchangeDeclare("late", "topic", true, false, false, false, nil)
@@ -33,11 +33,11 @@ func TestClosingWhileDeclaringIsNoError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	keeper := session.NewReconnector(session.Config{
+	reconnector := session.NewReconnector(session.Config{
 		URLs: []string{brokertest.VHost(t)}, DialTimeout: time.Minute, Heartbeat: 10 * time.Second, WriteTimeout: time.Minute, SetupTimeout: time.Minute,
 	}, logger, session.Events{})
-	s, err := keeper.Current(t.Context())
+	s, err := reconnector.Current(t.Context())
 	require.NoError(t, err)
-	require.ErrorIs(t, s.SetUp(t.Context(), interrupted{keeper}), amqp.ErrClosed)
+	require.ErrorIs(t, s.SetUp(t.Context(), interrupted{reconnector}), amqp.ErrClosed)
 	require.Empty(t, log.String())
 }

@@ -40,7 +40,7 @@ func (p *replica) exit() {
 	}
 }
 
-// consume runs a consumer, and waits until it is ready. Unlike rig.Start, it returns its errors,
+// consume runs a consumer, and waits until it is ready. Unlike fixture.Start, it returns its errors,
 // because events don't run in the test's goroutine.
 func (p *replica) consume(ctx context.Context, l *ladder.Ladder, config ladder.ConsumerConfig, handler ladder.Handler) (*ladder.Consumer, error) {
 	c, err := ladder.NewConsumer(l, config)

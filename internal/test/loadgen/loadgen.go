@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A Crowd is a group of callers. Each publishes one message after another.
-type Crowd struct {
+// A Load is a group of callers. Each publishes one message after another.
+type Load struct {
 	publish   func(i int) error
 	calling   sync.WaitGroup
 	ended     chan struct{}
@@ -22,11 +22,11 @@ type Crowd struct {
 	failed  []error
 }
 
-// Gather starts a crowd. Each caller calls publish once per interval, or less often if a call takes
+// Start starts a load. Each caller calls publish once per interval, or less often if a call takes
 // longer. The argument i increases with each call of a caller, from a different start for each
 // caller.
-func Gather(callers int, interval time.Duration, publish func(i int) error) *Crowd {
-	c := &Crowd{publish: publish, ended: make(chan struct{}), returned: make([]atomic.Int64, callers)}
+func Start(callers int, interval time.Duration, publish func(i int) error) *Load {
+	c := &Load{publish: publish, ended: make(chan struct{}), returned: make([]atomic.Int64, callers)}
 	c.end = sync.OnceFunc(func() {
 		close(c.ended)
 		c.calling.Wait()
@@ -49,7 +49,7 @@ func Gather(callers int, interval time.Duration, publish func(i int) error) *Cro
 	return c
 }
 
-func (c *Crowd) call(i int) {
+func (c *Load) call(i int) {
 	start := time.Now()
 	err := c.publish(i)
 	took := time.Since(start)
@@ -65,17 +65,17 @@ func (c *Crowd) call(i int) {
 }
 
 // Confirmed returns how many publishes have succeeded.
-func (c *Crowd) Confirmed() int { return int(c.confirmed.Load()) }
+func (c *Load) Confirmed() int { return int(c.confirmed.Load()) }
 
 // Rate measures for a period how many publishes succeed per second.
-func (c *Crowd) Rate(period time.Duration) float64 {
+func (c *Load) Rate(period time.Duration) float64 {
 	before, start := c.Confirmed(), time.Now()
 	time.Sleep(period)
 	return float64(c.Confirmed()-before) / time.Since(start).Seconds()
 }
 
 // Waiting returns a function that returns how many callers have been in the same call since then.
-func (c *Crowd) Waiting() func() int {
+func (c *Load) Waiting() func() int {
 	before := make([]int64, len(c.returned))
 	for i := range c.returned {
 		before[i] = c.returned[i].Load()
@@ -90,9 +90,9 @@ func (c *Crowd) Waiting() func() int {
 	}
 }
 
-// End stops the crowd after the current calls. It returns the duration of the slowest call and all
+// End stops the load after the current calls. It returns the duration of the slowest call and all
 // errors.
-func (c *Crowd) End() (slowest time.Duration, failed []error) {
+func (c *Load) End() (slowest time.Duration, failed []error) {
 	c.end()
 	return c.slowest, c.failed
 }

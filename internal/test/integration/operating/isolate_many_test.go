@@ -22,8 +22,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// crowd is twice the number of calls that an operator makes at a time.
-const crowd = 16
+// queueCount is twice the number of calls that an operator makes at a time.
+const queueCount = 16
 
 const crowdDestination = "news"
 
@@ -32,7 +32,7 @@ const crowdDestination = "news"
 func (s *site) declareCrowd() (queues, bound []string) {
 	s.Helper()
 	s.do(func(ch *amqp.Channel) error {
-		for i := range crowd {
+		for i := range queueCount {
 			queue := fmt.Sprint("tenant.", i)
 			_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 			require.NoError(s, err)
@@ -62,7 +62,7 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 	operator := s.filtered(func(r *http.Request) bool {
 		// No queue can finish without the second listing.
 		if strings.Contains(r.URL.Path, ".delivery/bindings") && listings.Add(1) == 2 {
-			assert.Eventually(t, func() bool { return s.marked("switching") == crowd }, testwait.Limit, testwait.Limit/1000)
+			assert.Eventually(t, func() bool { return s.marked("switching") == queueCount }, testwait.Limit, testwait.Limit/1000)
 			// A marked queue asks for a listing after BindingTime. This one is still running then, so the
 			// others must share the next.
 			time.Sleep(2 * entry.BindingTime)
@@ -72,13 +72,13 @@ func TestIsolateOverlapsQueuesAndSharesListings(t *testing.T) {
 
 	var done []int
 	require.NoError(t, isolate(fixture.Unhurried(t), operator, ops.IsolateConfig{Force: true, Progress: func(n, total int) {
-		assert.Equal(t, crowd, total)
+		assert.Equal(t, queueCount, total)
 		done = append(done, n)
 	}}, queues...))
-	assert.Len(t, done, crowd)
+	assert.Len(t, done, queueCount)
 	assert.True(t, slices.IsSorted(done))
-	assert.Less(t, int(listings.Load()), 1+2*crowd+len(bound), "what the queues need if they share none")
-	assert.Equal(t, crowd, s.marked("isolated"))
+	assert.Less(t, int(listings.Load()), 1+2*queueCount+len(bound), "what the queues need if they share none")
+	assert.Equal(t, queueCount, s.marked("isolated"))
 	assert.Zero(t, s.marked("switching"))
 	s.nextPassEntry(got, true)
 
@@ -101,9 +101,9 @@ func TestIsolateOverlapsLessUnderALimitOnQueues(t *testing.T) {
 	queues, _ := s.declareCrowd()
 	existing, err := s.broker.Queues(ctx, s.vhost)
 	require.NoError(t, err)
-	require.NoError(t, s.broker.LimitQueues(ctx, s.vhost, len(existing)+crowd+crowd/2))
+	require.NoError(t, s.broker.LimitQueues(ctx, s.vhost, len(existing)+queueCount+queueCount/2))
 	require.NoError(t, isolate(ctx, s.operator, forced, queues...))
-	assert.Equal(t, crowd, s.marked("isolated"))
+	assert.Equal(t, queueCount, s.marked("isolated"))
 }
 
 func TestCanceledIsolateFinishesTheQueuesThatItHasBegun(t *testing.T) {

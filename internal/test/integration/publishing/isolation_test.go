@@ -31,9 +31,9 @@ func isolated(t *testing.T) *ladder.Ladder {
 
 // gather starts callers that publish some 18 messages a second each, using the delays in turn.
 // Their only deadline is the publisher's Timeout.
-func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Duration) *loadgen.Crowd {
+func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Duration) *loadgen.Load {
 	t.Helper()
-	c := loadgen.Gather(callers, 55*time.Millisecond, func(i int) error {
+	c := loadgen.Start(callers, 55*time.Millisecond, func(i int) error {
 		return p.PublishDelayed(context.Background(), "work", delays[i%len(delays)], amqp.Publishing{})
 	})
 	t.Cleanup(func() { c.End() })
@@ -43,7 +43,7 @@ func gather(t *testing.T, p *ladder.Publisher, callers int, delays ...time.Durat
 // requireRate compares the callers of a publisher with the same number of callers of another one,
 // at the same time. So the result does not depend on how busy the machine is. It then stops those
 // of the other publisher.
-func requireRate(t *testing.T, others, undisturbed *loadgen.Crowd) {
+func requireRate(t *testing.T, others, undisturbed *loadgen.Load) {
 	t.Helper()
 	const enough = 500 // publishes, which take some seconds
 	with, without := others.Confirmed(), undisturbed.Confirmed()
@@ -54,8 +54,8 @@ func requireRate(t *testing.T, others, undisturbed *loadgen.Crowd) {
 	require.GreaterOrEqual(t, float64(with), keptRate*float64(without))
 }
 
-// requireUnharmed stops a crowd and checks that none of its publishes failed.
-func requireUnharmed(t *testing.T, c *loadgen.Crowd) {
+// requireUnharmed stops a load and checks that none of its publishes failed.
+func requireUnharmed(t *testing.T, c *loadgen.Load) {
 	t.Helper()
 	slowest, failed := c.End()
 	t.Logf("%d confirmed, %d failed, the slowest took %v", c.Confirmed(), len(failed), slowest.Round(time.Millisecond))
@@ -100,7 +100,7 @@ func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 	brokertest.UseLevels(t, url)
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url), Timeout: testwait.Limit})
 	var sent atomic.Int64
-	callers := loadgen.Gather(300, 10*time.Millisecond, func(i int) error {
+	callers := loadgen.Start(300, 10*time.Millisecond, func(i int) error {
 		return p.PublishDelayed(context.Background(), "work", time.Hour<<(i%3), amqp.Publishing{MessageId: fmt.Sprint(sent.Add(1))})
 	})
 	t.Cleanup(func() { callers.End() })

@@ -199,25 +199,25 @@ func TestObserverIsAskedOncePerMessage(t *testing.T) {
 	}
 }
 
-// A census is an observer that counts connections.
-type census struct {
+// A connectionCounter is an observer that counts connections.
+type connectionCounter struct {
 	ladder.NopObserver
 	mu                           sync.Mutex
 	up, lost, closed, stillOfAll int
 }
 
-func (c *census) add(count *int, n int) {
+func (c *connectionCounter) add(count *int, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	*count++
 	c.stillOfAll += n
 }
 
-func (c *census) ConnectionUp(ladder.ConnectionEvent)     { c.add(&c.up, 1) }
-func (c *census) ConnectionLost(ladder.ConnectionEvent)   { c.add(&c.lost, -1) }
-func (c *census) ConnectionClosed(ladder.ConnectionEvent) { c.add(&c.closed, -1) }
+func (c *connectionCounter) ConnectionUp(ladder.ConnectionEvent)     { c.add(&c.up, 1) }
+func (c *connectionCounter) ConnectionLost(ladder.ConnectionEvent)   { c.add(&c.lost, -1) }
+func (c *connectionCounter) ConnectionClosed(ladder.ConnectionEvent) { c.add(&c.closed, -1) }
 
-func (c *census) seen() [4]int {
+func (c *connectionCounter) seen() [4]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return [4]int{c.up, c.lost, c.closed, c.stillOfAll}
@@ -227,7 +227,7 @@ func TestEachSessionEndsOnce(t *testing.T) {
 	t.Parallel()
 	l, url := fixture.Small(t), brokertest.VHost(t)
 	proxy, through := brokertest.Proxied(t, url)
-	c := &census{}
+	c := &connectionCounter{}
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{through}, Observer: c})})
 	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: c}), Queue: "work"}, func(context.Context, *ladder.Delivery) error { return nil })
 	require.Equal(t, [4]int{3, 0, 0, 3}, c.seen())
