@@ -17,7 +17,7 @@ import (
 
 // declare declares the missing queues, binds the consumer's queue, and returns its properties.
 func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.QueueInfo, error) {
-	// The journal connects only now, so that the consumer comes first if connections are limited.
+	// Connect the journal only now, so that it cannot use up a connection that the consumer needs.
 	if c.ladder.config.Journal && c.recorder.Load() == nil {
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
 		c.recorder.Store(c.worker.recorder)
@@ -59,8 +59,9 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts decl
 	return facts, err
 }
 
-// setUpRoutes declares the entry queue and the failed queue, and binds the consumer's queue. A
-// temporary queue usually gets those two queues only when a message first needs them.
+// setUpRoutes binds the consumer's queue. It also declares the failed queue and the entry queue,
+// which buffers messages in front of the consumer's queue. For a temporary queue, these two are
+// usually declared only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.QueueInfo) error {
 	err := c.binder.DeferEntry(ctx, on, facts.Temporary)
 	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
@@ -91,9 +92,9 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	return err
 }
 
-// mayDeadLetterToFailed reports whether the broker may dead-letter messages to the failed queue,
-// which must then exist from the start. AMQP does not show policies, so a failed queue that looks
-// shared between queues is assumed to be the target of one.
+// mayDeadLetterToFailed reports whether the broker might dead-letter messages to the failed queue,
+// which must then exist from the start. AMQP does not show policies. If the failed queue's name
+// suggests that several queues share it, we assume that a dead-letter policy points to it.
 func (c *Consumer) mayDeadLetterToFailed(facts declare.QueueInfo) bool {
 	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
 	return shared || facts.Arguments == nil || facts.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
@@ -114,8 +115,8 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsIsolation reports whether the consumer would bind the destinations of an isolated queue
-// only to its entry queue. Binding the queue itself too would deliver each message twice.
+// respectsIsolation reports whether the consumer can keep its queue isolated. An isolated queue
+// gets its messages through its entry queue, so binding it directly would deliver each one twice.
 func (c *Consumer) respectsIsolation() bool {
 	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }

@@ -52,7 +52,7 @@
 // queues. They would make messages early, or delete them.
 //
 // On RabbitMQ 4.4 and later, a message waits in one of the [Ladder.HoldingQueues] instead, and its
-// delay is not rounded. Publishers and consumers choose that way once the broker has passed a test.
+// delay is not rounded. Publishers and consumers first test that these queues work on the broker.
 //
 // # Words
 //

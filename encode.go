@@ -39,9 +39,9 @@ func (l *Ladder) Units(d time.Duration) (uint64, error) {
 	return units, nil
 }
 
-// UnitsWithin returns the delay from d to d + slack with the fewest hops, in whole units, and the
-// shortest if there are several. For 1023 s with 1 s of slack it returns 1024 units of 1 s, which
-// take one hop. [Ladder.Units] returns 1023, which take ten.
+// UnitsWithin picks the delay between d and d + slack that has the fewest hops, and returns it in
+// whole units. In a tie, the shortest delay wins. For 1023 s with 1 s of slack it returns 1024
+// units of 1 s, which take one hop. [Ladder.Units] returns 1023, which take ten.
 //
 // The result is never less than that of Units. It is the same if slack is zero or negative, or if
 // the window contains no whole unit. The window ends at the horizon, however large slack is. The
@@ -56,13 +56,12 @@ func (l *Ladder) UnitsWithin(d, slack time.Duration) (uint64, error) {
 	return fewestBits(units, max(units, min(latest, l.maxUnits()))), nil
 }
 
-// fewestBits returns the value from least to most with the fewest 1 bits, and the smallest if there
-// are several. It takes least <= most < 1<<63.
+// fewestBits returns the value in [lo, hi] that has the fewest 1 bits. In a tie, the smallest value
+// wins. It requires lo <= hi < 1<<63.
 func fewestBits(least, most uint64) uint64 {
-	// All values in the range share the leading bits of least and most, so only the rest of the
-	// bits can change. If the rest of least has at most one 1 bit, least is the answer. Otherwise,
-	// round the rest up to a power of two. That stays in range, because the rest of most has a
-	// higher bit.
+	// All values in the range share a prefix of bits, so only the suffix can change. If lo's suffix
+	// has at most one 1 bit, lo is the answer. Otherwise, round that suffix up to a power of two.
+	// The result stays in range, because hi's suffix begins with 1 and lo's begins with 0.
 	rest := least & (1<<bits.Len64(least^most) - 1)
 	if rest&(rest-1) == 0 {
 		return least
@@ -70,8 +69,7 @@ func fewestBits(least, most uint64) uint64 {
 	return least - rest + 1<<bits.Len64(rest)
 }
 
-// slack returns the ladder's slack for a delay. The result is meaningless beyond the horizon, where
-// the product can overflow.
+// slack returns how much Config.Slack may add to d. It can overflow if d is beyond the horizon.
 func (l *Ladder) slack(d time.Duration) time.Duration {
 	if l.config.Slack == 0 {
 		return 0
@@ -113,8 +111,7 @@ func (l *Ladder) route(units uint64, destination string) Route {
 	}
 }
 
-// firstExchange returns the exchange of the highest 1 bit, so that a message skips the levels
-// above.
+// firstExchange returns the exchange of the highest level whose bit is 1.
 func (l *Ladder) firstExchange(units uint64) string {
 	if units == 0 {
 		return l.delivery
@@ -139,8 +136,7 @@ func (l *Ladder) AppendKey(dst []byte, units uint64, destination string) []byte 
 	return append(dst, destination...)
 }
 
-// fourBits holds the words of four bits for each value from 0 to 15. Writing four bits at a time is
-// faster than one by one.
+// fourBits maps 0 to 15 to their text, such as "0.1.0.1." for 5. It is faster than a loop per bit.
 var fourBits = func() (words [16][8]byte) {
 	for four := range words {
 		for i := range 4 {
@@ -215,8 +211,7 @@ func (l *Ladder) checkDestination(destination string) error {
 	return nil
 }
 
-// isPlain reports whether a destination has only ASCII characters and no wildcards, which is true
-// of nearly all. It is a fast path.
+// isPlain is a fast check for the usual destination, which is ASCII and has no wildcards.
 func isPlain(destination string) bool {
 	for i := range len(destination) {
 		// '*' and '#' differ in two bits, so one comparison finds both. It also matches '"' and
@@ -238,9 +233,9 @@ func wildcardWord(destination string) string {
 	return ""
 }
 
-// parkingRoute returns a route to the parking queue. Its exchange is internal, so the message goes
-// to the lowest level with a key that has no bits. No binding matches, and the level's alternate
-// exchange parks the message.
+// parkingRoute returns a route to the parking queue. Clients cannot publish to that queue's
+// exchange, so the message goes to the lowest level with a key that has no bits. No binding
+// matches, and the level's alternate exchange parks the message.
 func (l *Ladder) parkingRoute(destination string) (exchange, key string, err error) {
 	words, last := strings.Split(destination, "."), l.config.Levels-1
 	if last < len(words) && (words[last] == "0" || words[last] == "1") {

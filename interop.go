@@ -52,12 +52,11 @@ type CeleryConfig struct {
 // Messages from this library are never early.
 //
 // As with [NServiceBusV2], there is no parking queue, and messages without a binding can block the
-// ladder. Slack works in the same way, too.
+// ladder. To use slack, call [New] with Config.Slack, or publish with [WithSlack].
 func Celery(config CeleryConfig) (*Ladder, error) {
 	return New(Config{Format: FormatCelery, Name: config.Prefix, QueueType: config.QueueType})
 }
 
-// Headers of NServiceBus.
 const (
 	nsbDelay         = "NServiceBus.Transport.RabbitMQ.DelayInSeconds"
 	nsbTimeSent      = "NServiceBus.TimeSent"
@@ -86,7 +85,7 @@ func NServiceBusMessage(enclosedTypes, contentType string, body []byte) amqp.Pub
 // The time of an earlier retry is deleted, or [dueOfNServiceBus] would count from there.
 func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 	delete(headers, nsbRetriedAt)
-	// TimeSent has microseconds. With nanoseconds in due, 42 s would become 43.
+	// TimeSent has only microseconds. Leftover nanoseconds would round a delay of 42 s up to 43 s.
 	now, due = now.Truncate(time.Microsecond), due.Truncate(time.Microsecond)
 	text, _ := headers[nsbTimeSent].(string)
 	sent, ok := parseNServiceBusTime(text)
@@ -95,7 +94,7 @@ func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 		headers[nsbTimeSent] = formatNServiceBusTime(now)
 		delay = ceilUnits(max(due.Sub(now), 0), time.Second)
 	}
-	headers[nsbDelay] = int32(delay) // fits: it has 28 bits; NServiceBus's tool accepts only an int32
+	headers[nsbDelay] = int32(delay) // NServiceBus's tool accepts only an int32; 28 bits fit
 }
 
 // dueOfNServiceBus returns when a message is due according to NServiceBus's headers.
@@ -125,8 +124,8 @@ func dueOfCelery(headers amqp.Table) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// withoutBits removes extra bits at the front of a destination: some versions of Kombu add those of
-// the earlier delay each time a task is retried (kombu#2556).
+// withoutBits removes delay bits, such as "0.1.", from the front of a destination. Some versions of
+// Kombu leave the previous delay's bits in the routing key when they retry a task (kombu#2556).
 func withoutBits(destination string) string {
 	const n = 2 * foreignLevels
 	for len(destination) > n && strings.Count(destination[:n], "0.")+strings.Count(destination[:n], "1.") == foreignLevels {

@@ -58,7 +58,7 @@ type journalRecorder struct {
 
 	mu           sync.Mutex
 	holdBackNote journal.Note
-	repeatTimer  *time.Timer // nil unless the consumer holds back
+	repeatTimer  *time.Timer // repeats holdBackNote during an outage
 }
 
 // newJournalRecorder starts a recorder. config.Connection must have been validated.
@@ -93,7 +93,7 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 	return s
 }
 
-// close sends the last notes, if no other consumer shares the writer.
+// close releases the shared writer. The last consumer to do so flushes the remaining notes.
 func (s *journalRecorder) close(ctx context.Context) {
 	if s != nil {
 		_ = s.releaseWriter(ctx) // the writer reports what it drops
@@ -144,8 +144,8 @@ func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	}
 }
 
-// recordHoldBack records that the consumer has stopped for an outage. It repeats the note until
-// recordHoldBackEnd, because a consumer that is killed cannot record the end.
+// recordHoldBack records that the consumer has stopped for an outage. It repeats the note as a
+// heartbeat until recordHoldBackEnd, because a consumer that is killed cannot record the end.
 func (s *journalRecorder) recordHoldBack(cause error) {
 	if s == nil {
 		return

@@ -43,13 +43,13 @@ type Observer interface {
 	Unblocked(ConnectionEvent)
 }
 
-// A HoldBackObserver is an [Observer] that also learns when a consumer holds back; see
-// [Unavailable]. The calls for one consumer come in order.
+// A HoldBackObserver is an [Observer] that is also notified when a consumer holds back: it stops
+// handling messages while a dependency is [Unavailable]. The calls for one consumer come in order.
 type HoldBackObserver interface {
 	// HoldBackBegan is called when a consumer begins to hold back.
 	HoldBackBegan(HoldBackEvent)
-	// HoldBackEnded is called once for each HoldBackBegan: when a probe's result is not
-	// [Unavailable], after five minutes without a message to probe with, or at the end of Run.
+	// HoldBackEnded is called once for each HoldBackBegan: when a trial message no longer fails
+	// with [Unavailable], after five minutes without a message to try, or at the end of Run.
 	HoldBackEnded(HoldBackEvent)
 }
 
@@ -63,8 +63,8 @@ type HoldBackEvent struct {
 	Duration time.Duration
 }
 
-// A JournalObserver is an [Observer] that also learns when notes for the journal are lost; see
-// Config.Journal.
+// A JournalObserver is an [Observer] that is also notified when notes are lost. Notes are the
+// records that consumers write to the journal's stream; see Config.Journal.
 type JournalObserver interface {
 	// NotesDropped is called when consumers drop notes that the stream has not accepted. They drop
 	// the oldest when their buffer of 8 MiB is full, and all at the end of Run.
@@ -129,8 +129,8 @@ type PublishEvent struct {
 	// Destination and MessageID are the message's. Use them in traces and logs, but not as metric
 	// labels: there are too many values.
 	Destination, MessageID string
-	// Level is the level at which the message entered the ladder in its last attempt, from 0, or -1
-	// if it went to the delivery exchange or a holding queue, or there was no attempt.
+	// Level is the level, counted from 0, that the last attempt was published to. It is -1 if the
+	// message went to the delivery exchange or a holding queue, or was never sent.
 	Level int
 	// Hops is the number of queues that the message waits in on its route.
 	Hops int
@@ -166,11 +166,10 @@ type HandleEvent struct {
 	// Postponed is true if Outcome is OutcomeRetried and the attempt did not count: after a
 	// [RetryAfter], or after [Unavailable] while the consumer holds back.
 	Postponed bool
-	// Err is what the handler returned, a [*PanicError] if it panicked. If the handler was not
-	// called, it says why, for example with [ErrTooOld].
+	// Err is what the handler returned, or a [*PanicError] if it panicked. If the handler was not
+	// called, Err is the reason, such as [ErrTooOld].
 	Err error
-	// SendErr is why the message could not be republished, for another attempt or to the failed
-	// queue.
+	// SendErr is why the message could not be republished for a retry or to the failed queue.
 	SendErr error
 	// SettleErr is why the message could not be acknowledged or requeued. The broker delivers it
 	// again. The error wraps [ErrConnectionLost].
@@ -189,7 +188,6 @@ type ConnectionEvent struct {
 	Reason string
 }
 
-// sessionEvents passes what happens to sessions on to an observer.
 func sessionEvents(connection string, o Observer) session.Events {
 	if o == nil {
 		return session.Events{}

@@ -18,11 +18,10 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// This file republishes the messages that a handler has not finished: into the ladder for another
-// attempt, or to the failed queue.
+// This file republishes messages: into the ladder for another attempt, or to the failed queue.
 
-// store republishes a message as the decision says, and returns what was really done. A message
-// that cannot pass the ladder again goes to the failed queue, and after an error it must be requeued.
+// store republishes a message as v says, and returns v with the actual outcome. A retry that is
+// invalid for the ladder goes to the failed queue. After an error, the outcome is OutcomeRequeued.
 func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, ended time.Time) (_ decision, err error) {
 	ctx, d := lifetimes.Sending, r.delivery
 	if v.outcome == OutcomeRetried {
@@ -45,8 +44,7 @@ func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decisi
 	return v, err
 }
 
-// retry sends a message into the ladder for another attempt. The delay counts from ended, the time
-// at which the handler returned.
+// retry sends a message into the ladder for another attempt, which is due at endedAt plus v.delay.
 func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
 	d := r.delivery
 	headers, attempt := unchangedHeaders(d), d.Attempt
@@ -58,8 +56,9 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 	}
 	w.addOrigin(r, headers)
 	if v.failedProbe && (w.isClassic.Load() || d.Priority > defaultQuorumPriority) {
-		// With its priority, the message would overtake all others and be the next probe too. The
-		// handler still sees the priority, which the origin header keeps.
+		// The consumer used this message to test whether an outage is over. Drop its priority, or
+		// it would overtake all others and be used for the next test too. The handler still sees
+		// the priority, because addOrigin has saved it in a header.
 		d.Priority = 0
 	}
 	return w.sendToLadder(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
@@ -68,8 +67,8 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 // defaultQuorumPriority is the priority that a quorum queue gives to a message without one.
 const defaultQuorumPriority = 4
 
-// moveToBack sends a message whose handler may not start now to the end of its queue. The message
-// keeps its due time.
+// moveToBack sends a message to the end of its queue, with the same due time. It is for messages
+// whose handler is not allowed to start now.
 func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 	d, outcome := r.delivery, OutcomeRetried
 	due := d.NotBefore
@@ -154,7 +153,7 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 		return send(w.ladder.RetryDestination(d.Queue), false)
 	}
 	err := send(w.binder.EntryDestination(), true)
-	// A topic permission may allow only the queue's RetryDestination.
+	// A topic permission might forbid the route through the entry queue. Try the direct route.
 	if errors.Is(err, ErrAccessRefused) && send(w.ladder.RetryDestination(d.Queue), false) == nil {
 		w.binder.AvoidEntry(err)
 		return nil
@@ -168,8 +167,7 @@ func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amq
 	return w.publisher.send(ctx, out)
 }
 
-// cannotBeSent reports whether an error is due to the message itself, so that a retry would fail
-// too.
+// cannotBeSent reports whether the message itself caused err, so that resending cannot help.
 func cannotBeSent(err error) bool {
 	return errors.Is(err, ErrInvalidMessage) || errors.Is(err, ErrMessageTooLarge) || errors.Is(err, ErrDelayTooLong)
 }

@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// Append appends the cause of a reason. "…" replaces each word with a digit, and the part of an
-// email address before its @. HTTP status codes stay. So do the hosts of URLs, because they show
-// which service is affected.
+// Append appends the cause of a reason to dst. Each word that contains a digit becomes "…", and so
+// does the part of an email address before its @. HTTP status codes stay. So do the hosts of URLs,
+// because they show which service is affected.
 func Append(to []byte, reason string) []byte { return appendCause(to, reason, func(string) {}) }
 
-// Of returns the cause of a reason, and the words with a digit that "…" has replaced.
+// Of returns the cause of a reason. It also returns the replaced words that contain a digit.
 func Of(reason string) (cause string, words []string) {
 	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
 	return string(text), words

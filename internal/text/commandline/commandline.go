@@ -24,8 +24,7 @@ var (
 // WithoutPrefixes removes each error prefix "ladder: " from a text, except inside quoted commands.
 func WithoutPrefixes(text string) string { return commandOrPrefix.ReplaceAllString(text, "$1") }
 
-// Complete adds the flags that select ladder l to each `ladder ...` in a text. It leaves out flags
-// with default values.
+// Complete adds the non-default flags that select l to each `ladder ...` command in a text.
 func Complete(text string, l *ladder.Ladder) string {
 	return commandPattern.ReplaceAllStringFunc(text, func(command string) string {
 		if rest, ok := strings.CutPrefix(command, "`ladder "); ok {
@@ -38,8 +37,7 @@ func Complete(text string, l *ladder.Ladder) string {
 // Flags returns the flags that select a ladder, each followed by a space.
 func Flags(l *ladder.Ladder) string { return inside.Of(l).CommandFlags(l) }
 
-// For returns `ladder verb arguments...`, with the arguments quoted for a shell. verb can include
-// flags.
+// For returns `ladder verb arguments...` with shell-quoted arguments. The verb can include flags.
 func For(verb string, arguments ...string) string {
 	return "`" + suggest.Program{}.Command(verb, arguments...) + "`"
 }

@@ -82,7 +82,7 @@ func InWords(d time.Duration) string {
 	return fmt.Sprintf("%dd%s", days, text)
 }
 
-// FromNow says when something happens that is d from now: "in 3h2m", "now" or "5s ago".
+// FromNow formats an offset from the current time: "in 3h2m", "now" or "5s ago".
 func FromNow(d time.Duration) string {
 	unit := time.Second
 	if d.Abs() >= time.Hour {

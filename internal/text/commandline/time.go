@@ -11,8 +11,8 @@ import (
 )
 
 // ParseTime parses a time as people type it: "2026-12-24 09:00", "24.12.2026 9:00 pm", RFC 3339. A
-// date alone is the start of that day. The time is in zone, unless it ends with an offset such as
-// Z, +01:00 or GMT+1. A time that a clock change skips or repeats is an error.
+// date alone is the start of that day. An offset at the end, such as Z, +01:00 or GMT+1, overrides
+// the given zone. A time that a clock change skips or repeats is an error.
 func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	civil, err := scanTime(text, zone)
 	if err != nil {
@@ -21,15 +21,14 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	return civil.instant()
 }
 
-// ParsePeriod parses the bounds of the period from <= t < to. Each bound is empty for no limit, a
-// time as for [ParseTime], or a duration before now such as "2h". If until is a date without a
-// time, the period includes that whole day.
+// ParsePeriod parses the bounds of the half-open period [from, to). Each bound is empty for no
+// limit, a time as for [ParseTime], or a duration before now such as "2h". If the upper bound is a
+// date without a time, the period includes that whole day.
 func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, false)
 }
 
-// ParseComingPeriod is like [ParsePeriod], but "2h" means two hours after now. "2h ago" is still in
-// the past.
+// ParseComingPeriod is like [ParsePeriod], but "2h" is in the future. "2h ago" is in the past.
 func ParseComingPeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, true)
 }
@@ -76,7 +75,7 @@ func parseBound(text string, zone *time.Location, now time.Time, future, isEnd b
 	return civil.instant()
 }
 
-// normalizeSpace leaves one plain space between words, and drops the invisible characters of copied text.
+// normalizeSpace collapses white space, and drops the invisible characters of pasted text.
 func normalizeSpace(text string) string {
 	return strings.Join(strings.Fields(strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Cf, r) {
@@ -116,7 +115,7 @@ func scanTime(text string, zone *time.Location) (civilTime, error) {
 		sinceMidnight, err = scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
 		civil.wall, civil.dateOnly, rest = date.Add(sinceMidnight), false, clock[6]
 	} else if strings.HasPrefix(strings.TrimSpace(rest), "-") {
-		err = errInvalidTime // 2026-12-24-09:00 is more likely a time than an offset
+		err = errInvalidTime // in 2026-12-24-09:00, "-09:00" is probably a mistyped time, not an offset
 	}
 	if err == nil && rest != "" {
 		civil.zone, err = scanOffset(strings.TrimSpace(rest), len(clock) > 0 && clock[3] != "")
@@ -205,8 +204,8 @@ func (t civilTime) instant() (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%.100q does not exist because the clocks go forward: use an earlier or later time", t.text)
 }
 
-// withOffsetAt converts t with the UTC offset that its zone has at the reference time. fits reports
-// whether that offset is also in effect at the resulting time.
+// withOffsetAt converts t with the UTC offset that its zone has at the reference time. The bool
+// reports whether that offset is also in effect at the resulting time.
 func (t civilTime) withOffsetAt(reference time.Time) (result time.Time, fits bool) {
 	_, offset := reference.In(t.zone).Zone()
 	result = t.wall.Add(-time.Duration(offset) * time.Second).In(t.zone)

@@ -34,7 +34,7 @@ func charsetOf(contentType string) string {
 }
 
 // toUTF8 converts a decompressed body from UTF-16 to UTF-8, and fails for character sets that it
-// cannot convert. If neither the arguments nor the bytes indicate one, the body is unchanged.
+// cannot convert. A body with no declared or detectable character set is returned unchanged.
 func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
 	byType, byEncoding := parseEncoding(charset), parseEncoding(encoding)

@@ -67,9 +67,9 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 	return decoded, nil
 }
 
-// Searchable is like [Text], but also decompresses a body whose encoding names no compression, as
-// Celery sends it. A body that looks like UTF-16 can be something else, so forms then has both the
-// converted and the unconverted bytes. Even with an error, forms has a body to search.
+// Searchable returns the forms of a body to search in: at least one, even with an error. It decodes
+// like [Text], and also detects undeclared compression, which Celery uses. A body that looks like
+// UTF-16 might be something else, so it is returned both converted and unconverted.
 func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err
@@ -78,7 +78,7 @@ func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err 
 		decoded, err := decompress(compression, body)
 		if err == nil {
 			body = decoded
-		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // plain text can look like a zlib header
+		} else if compression == "gzip" || errors.Is(err, errTooLarge) { // ignore other zlib errors: plain text can look like a zlib header
 			return [][]byte{body}, fmt.Errorf("it is compressed with %s, but %w", compression, err)
 		}
 	}

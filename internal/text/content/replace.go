@@ -14,8 +14,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// Replace encodes body so that it can replace the body old in a message with the given content type
-// and encoding. body may already be compressed.
+// Replace encodes a message's new body to match its content type, its encoding and its old body.
+// The new body may already be compressed.
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	enc := parseEncoding(encoding)
 	if enc.unknown || enc.utf16 {
@@ -41,8 +41,8 @@ func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 }
 
 // normalizeBody converts an edited body to UTF-8 without a byte-order mark, if the message is UTF-8
-// text or JSON. If the content type says JSON, the new body must be valid JSON. That check is
-// skipped if the old body was not JSON either and the new body has no byte-order mark.
+// text or JSON. For a JSON content type it also checks the new body's syntax, provided that the old
+// body was valid JSON or the new body has a byte-order mark.
 func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([]byte, error) {
 	declared := declaresJSON(contentType)
 	if charset := parseEncoding(charsetOf(contentType)); enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {

@@ -17,7 +17,7 @@ const (
 
 // sanitizeCell escapes and truncates text, so that a spreadsheet shows it as plain text.
 func sanitizeCell(text string) string {
-	// Avoid escaping a huge text. Even at four bytes per character, this keeps more than a cell holds.
+	// Cut a huge text before escaping it. Even with four-byte characters, this overfills a cell.
 	text = text[:min(len(text), 4*(maxCellLength+1))]
 	return truncateCell(escapeFormulas(escapeControls(text)))
 }

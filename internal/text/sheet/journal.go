@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// Retries returns a writer for the results of [ops.Journal.Retries], with times in zone.
+// Retries returns a writer for the results of [ops.Journal.Retries], with times in the given zone.
 func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"message_id", "queue", "destination", "attempt", "kind", "time", "time_zone", "next", "next_zone", "overdue",
@@ -24,7 +24,7 @@ func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	})
 }
 
-// History returns a writer for the results of [ops.Journal.History], with times in zone.
+// History returns a writer for the results of [ops.Journal.History], with times in the given zone.
 func History(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"time", "time_zone", "message_id", "queue", "destination", "attempt", "kind", "due", "due_zone", "next", "next_zone",
@@ -41,7 +41,7 @@ func History(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	})
 }
 
-// Failures returns a writer for counts of failed attempts, with times in zone.
+// Failures returns a writer for counts of failed attempts, with times in the given zone.
 func Failures(w io.Writer, zone *time.Location) *Writer[ops.Failures] {
 	heading := []string{
 		"from", "from_zone", "queue", "cause", "attempts", "retried", "postponed", "failed", "first", "first_zone", "last", "last_zone",
@@ -57,8 +57,7 @@ func Failures(w io.Writer, zone *time.Location) *Writer[ops.Failures] {
 	})
 }
 
-// Holds returns a writer for the queues whose consumers hold back, which means that they wait for
-// an outage to end. Times are in zone.
+// Holds returns a writer for the queues whose consumers are waiting for an outage to end.
 func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
 	return New(w, []string{"queue", "since", "since_zone", "consumers", "reason"}, func(h ops.Hold) []string {
 		since, sinceZone := Time(h.Since, zone)
@@ -66,7 +65,7 @@ func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
 	})
 }
 
-// Actions returns a writer for the actions of operators, with times in zone.
+// Actions returns a writer for the actions of operators, with times in the given zone.
 func Actions(w io.Writer, zone *time.Location) *Writer[ops.Action] {
 	heading := []string{"time", "time_zone", "by", "action", "queue", "count", "filter", "note", "error", "unfinished", "program"}
 	return New(w, heading, func(a ops.Action) []string {

@@ -23,8 +23,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// Failed returns a writer for failed messages, in the order of their last failure. Times are in
-// zone.
+// Failed returns a writer for failed messages, sorted by the time of their last failure.
 func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 	heading := []string{
 		"message_id", "correlation_id", "destination", "queue", "attempts",
@@ -45,7 +44,7 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 	})
 }
 
-// Parked returns a writer for parked (unroutable) messages, sorted by due time. Times are in zone.
+// Parked returns a writer for parked (unroutable) messages, sorted by due time.
 func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
 	at := func(p ops.Parked) time.Time { return p.NotBefore }

@@ -19,7 +19,7 @@ type Writer[T any] struct {
 	row     func(T) []string
 }
 
-// New returns a writer for any list. row returns a cell for each column of the heading.
+// New returns a writer for any list. The row function returns one cell per column of the heading.
 func New[T any](w io.Writer, heading []string, row func(T) []string) *Writer[T] {
 	return &Writer[T]{out: w, heading: heading, row: row}
 }

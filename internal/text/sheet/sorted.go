@@ -54,7 +54,7 @@ func (s *sorter) add(at time.Time, text []byte) error {
 	return nil
 }
 
-// spill appends the lines in memory to the file, as a run.
+// spill sorts the lines that are in memory, and moves them to the end of the file.
 func (s *sorter) spill() (err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp("", "ladder-*"); err != nil {
@@ -107,7 +107,6 @@ func (s *sorter) runs() []sortedRun {
 	return runs
 }
 
-// writeTo writes all lines in order.
 func (s *sorter) writeTo(out io.Writer) error {
 	var waiting []sortedRun // sorted by head, with the smallest last
 	advance := func(r sortedRun) (err error) {
@@ -147,7 +146,7 @@ func (s *sorter) discard() {
 // A Sorted is a [Writer] that orders its rows by time, whatever order they come in. It writes
 // nothing before Close.
 type Sorted[T any] struct {
-	rows    *Writer[T] // writes to encoded
+	rows    *Writer[T] // writes to the buffer below
 	encoded bytes.Buffer
 	out     io.Writer
 	timeOf  func(T) time.Time

@@ -33,7 +33,7 @@ func Decode(file []byte) ([]byte, error) {
 	return bytes.TrimPrefix(file, []byte("\ufeff")), nil
 }
 
-// Line returns the number of the line that has the byte at an offset, counted from 1.
+// Line returns the line number, counted from 1, of the byte at the given offset.
 func Line(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }
 
 // NewReader returns a reader that converts UTF-16 to UTF-8, and passes other input on. It keeps a
@@ -81,7 +81,7 @@ func (u *utf16Reader) Read(into []byte) (int, error) {
 	return u.out.Read(into)
 }
 
-// convertRune moves one character from in to out.
+// convertRune reads one character from u.in, and writes it to u.out as UTF-8.
 func (u *utf16Reader) convertRune() error {
 	const invalid = 0xff
 	data, err := u.in.Peek(2)

@@ -33,8 +33,8 @@ type Timer struct {
 	Body        []byte
 }
 
-// Read calls do for each timer in the input, which may have up to maxBytes. It stops at the first
-// error, and adds the line number. Times must not be before now. A time without a UTC offset is in
+// Read calls fn for each timer in the input, which is limited to maxBytes. It returns the first
+// error, with its line number. A time in the past is an error. A time without a UTC offset is in
 // now.Location().
 func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error {
 	lineOf := map[string]int{}
@@ -58,8 +58,8 @@ func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error
 // maxLineBytes is enough for the largest timer, even if JSON escapes each of its characters.
 const maxLineBytes = 4 << 20
 
-// eachLine calls do with each non-blank line, converted to UTF-8. It stops at the first error, and
-// adds the line number. More than maxBytes of text is an error.
+// eachLine calls fn with each non-blank line, converted to UTF-8. It returns the first error, with
+// its line number. More than maxBytes of text is an error.
 func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error) error {
 	text, err := textfile.NewReader(in)
 	if err != nil {
@@ -68,7 +68,7 @@ func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, maxLineBytes)
 	number, size := 1, 0
-	// After a read error, a scanner still returns the incomplete line.
+	// Check Err too, because after a read error Scan still returns the incomplete last line.
 	for ; lines.Scan() && lines.Err() == nil; number++ {
 		size += len(lines.Bytes()) + 1
 		line := bytes.Trim(lines.Bytes(), "\ufeff \t\r") // concatenated files have byte-order marks on later lines, too
@@ -182,8 +182,7 @@ func parseText(name string, value json.RawMessage) (text string, err error) {
 	return text, nil
 }
 
-// eachField calls do for each field of a JSON object. Unlike json.Unmarshal, it rejects a name that
-// occurs twice.
+// eachField calls fn for each field of a JSON object. Unlike json.Unmarshal, it rejects duplicates.
 func eachField(object []byte, do func(name string, value json.RawMessage) error) error {
 	if object[0] != '{' {
 		return fmt.Errorf("%.40q: each line must be a JSON object such as %s", object, Example)
