@@ -22,49 +22,49 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
 		c.recorder.Store(c.worker.recorder)
 	}
-	facts, err := c.examine(ctx, on)
+	info, err := c.examine(ctx, on)
 	switch {
 	case err != nil:
 	case c.config.Passive:
 		err = c.binder.UseExistingEntry(ctx, on)
 	default:
-		err = c.setUpRoutes(ctx, on, facts)
+		err = c.setUpRoutes(ctx, on, info)
 	}
 	if err != nil {
-		return facts, err
+		return info, err
 	}
-	c.worker.isClassic.Store(facts.Classic)
-	c.worker.checkDeadLetterKeys(facts)
+	c.worker.queueIsClassic.Store(info.Classic)
+	c.worker.checkDeadLetterKeys(info)
 	if len(c.config.Destinations) > 0 {
-		c.binder.WarnIfNotIsolated(facts)
+		c.binder.WarnIfNotIsolated(info)
 	}
-	return facts, nil
+	return info, nil
 }
 
 // examine returns the properties of the consumer's queue. It declares a missing queue, unless the
 // consumer is passive or the queue belongs to another program.
-func (c *Consumer) examine(ctx context.Context, on *session.Session) (facts declare.QueueInfo, err error) {
+func (c *Consumer) examine(ctx context.Context, on *session.Session) (info declare.QueueInfo, err error) {
 	if !c.config.Passive {
 		c.binder.ForgetRefusal()
 		if !c.examiner.IsForeign() {
 			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)
 		}
 		if err == nil {
-			facts, err = c.examiner.Examine(ctx, on)
+			info, err = c.examiner.Examine(ctx, on)
 		}
 	}
-	if err == nil && facts.Arguments == nil {
-		facts.Classic, err = c.checkType(ctx, on)
+	if err == nil && info.Arguments == nil {
+		info.Classic, err = c.checkType(ctx, on)
 	}
-	return facts, err
+	return info, err
 }
 
 // setUpRoutes binds the consumer's queue. It also declares the failed queue and the entry queue,
 // which buffers messages in front of the consumer's queue. For a temporary queue, these two are
 // usually declared only when a message first needs them.
-func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, facts declare.QueueInfo) error {
-	err := c.binder.DeferEntry(ctx, on, facts.Temporary)
-	if err == nil && (!facts.Temporary || c.mayDeadLetterToFailed(facts)) {
+func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info declare.QueueInfo) error {
+	err := c.binder.DeferEntry(ctx, on, info.Temporary)
+	if err == nil && (!info.Temporary || c.mayDeadLetterToFailed(info)) {
 		err = on.SetUp(ctx, c.worker.failedQueue)
 	}
 	if err != nil {
@@ -95,9 +95,9 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 // mayDeadLetterToFailed reports whether the broker might dead-letter messages to the failed queue,
 // which must then exist from the start. AMQP does not show policies. If the failed queue's name
 // suggests that several queues share it, we assume that a dead-letter policy points to it.
-func (c *Consumer) mayDeadLetterToFailed(facts declare.QueueInfo) bool {
+func (c *Consumer) mayDeadLetterToFailed(info declare.QueueInfo) bool {
 	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
-	return shared || facts.Arguments == nil || facts.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
+	return shared || info.Arguments == nil || info.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
 
 // checkType returns an error if the queue is a stream, because RabbitMQ closes the connection when

@@ -58,15 +58,15 @@ func (l *Ladder) UnitsWithin(d, slack time.Duration) (uint64, error) {
 
 // fewestBits returns the value in [lo, hi] that has the fewest 1 bits. In a tie, the smallest value
 // wins. It requires lo <= hi < 1<<63.
-func fewestBits(least, most uint64) uint64 {
+func fewestBits(lo, hi uint64) uint64 {
 	// All values in the range share a prefix of bits, so only the suffix can change. If lo's suffix
 	// has at most one 1 bit, lo is the answer. Otherwise, round that suffix up to a power of two.
 	// The result stays in range, because hi's suffix begins with 1 and lo's begins with 0.
-	rest := least & (1<<bits.Len64(least^most) - 1)
-	if rest&(rest-1) == 0 {
-		return least
+	suffix := lo & (1<<bits.Len64(lo^hi) - 1)
+	if suffix&(suffix-1) == 0 {
+		return lo
 	}
-	return least - rest + 1<<bits.Len64(rest)
+	return lo - suffix + 1<<bits.Len64(suffix)
 }
 
 // slack returns how much Config.Slack may add to d. It can overflow if d is beyond the horizon.
@@ -164,8 +164,8 @@ func (l *Ladder) ParseKey(key string) (units uint64, destination string, err err
 		units = units<<1 | uint64(bit)
 	}
 	destination = key[n:]
-	if l.format.trim != nil {
-		destination = l.format.trim(destination)
+	if l.format.trimDestination != nil {
+		destination = l.format.trimDestination(destination)
 	}
 	if err := l.checkDestination(destination); err != nil {
 		return 0, "", fmt.Errorf("%w %.80q: %w", ErrInvalidKey, key, err)

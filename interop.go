@@ -124,9 +124,9 @@ func dueOfCelery(headers amqp.Table) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// withoutBits removes delay bits, such as "0.1.", from the front of a destination. Some versions of
+// trimDelayBits removes delay bits, such as "0.1.", that begin a destination. Some versions of
 // Kombu leave the previous delay's bits in the routing key when they retry a task (kombu#2556).
-func withoutBits(destination string) string {
+func trimDelayBits(destination string) string {
 	const n = 2 * foreignLevels
 	for len(destination) > n && strings.Count(destination[:n], "0.")+strings.Count(destination[:n], "1.") == foreignLevels {
 		destination = destination[n:]

@@ -101,7 +101,7 @@ func (s *journalRecorder) close(ctx context.Context) {
 }
 
 // recordAttempt records the result of an attempt, unless it is a success at the first try.
-func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ended time.Time) {
+func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, endedAt time.Time) {
 	if s == nil {
 		return
 	}
@@ -109,12 +109,12 @@ func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ende
 	var n *journal.Note
 	switch {
 	case v.outcome == OutcomeHandled && again:
-		n = newNote(journal.Succeeded, d, ended)
+		n = newNote(journal.Succeeded, d, endedAt)
 	case v.outcome == OutcomeFailed:
-		n = newNote(journal.Failed, d, ended)
+		n = newNote(journal.Failed, d, endedAt)
 	case v.outcome == OutcomeRetried:
-		n = newNote(journal.Retried, d, ended)
-		n.Next = ended.Add(v.delay).UnixMilli()
+		n = newNote(journal.Retried, d, endedAt)
+		n.Next = endedAt.Add(v.delay).UnixMilli()
 		if !v.countsAsAttempt {
 			n.Kind, v.reason = journal.Postponed, fmt.Sprint(err)
 		}

@@ -32,7 +32,7 @@ func provenPacker(t *testing.T, config Config) *builder {
 // write returns a message as a connection would write it now.
 func write(t *testing.T, out *outgoing, generation uint64) amqp.Publishing {
 	t.Helper()
-	require.NoError(t, out.checkErr)
+	require.NoError(t, out.validationErr)
 	require.NoError(t, out.Fit(confirm.Peer{Generation: generation}))
 	var err error
 	out.Exchange, out.Key, err = out.Route()

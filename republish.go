@@ -20,13 +20,13 @@ import (
 
 // This file republishes messages: into the ladder for another attempt, or to the failed queue.
 
-// store republishes a message as v says, and returns v with the actual outcome. A retry that is
+// republish sends a message where v says, and returns v with the actual outcome. A retry that is
 // invalid for the ladder goes to the failed queue. After an error, the outcome is OutcomeRequeued.
-func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, ended time.Time) (_ decision, err error) {
+func (w *worker) republish(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, endedAt time.Time) (_ decision, err error) {
 	ctx, d := lifetimes.Sending, r.delivery
 	if v.outcome == OutcomeRetried {
 		err = w.sendWithRetry(ctx, d, func() error {
-			err := w.retry(ctx, r, v, ended)
+			err := w.retry(ctx, r, v, endedAt)
 			if cannotBeSent(err) {
 				v.outcome = OutcomeFailed
 				v.reason = fmt.Sprintf("the message cannot be sent through the ladder again: %v; the handler's error: %v", err, handlerErr)
@@ -36,7 +36,7 @@ func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decisi
 		})
 	}
 	if v.outcome == OutcomeFailed {
-		err = w.sendWithRetry(ctx, d, func() error { return w.fail(lifetimes, r, failureHeaders(d, v.reason, ended)) })
+		err = w.sendWithRetry(ctx, d, func() error { return w.fail(lifetimes, r, failureHeaders(d, v.reason, endedAt)) })
 	}
 	if err != nil {
 		v.outcome = OutcomeRequeued
@@ -45,23 +45,23 @@ func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decisi
 }
 
 // retry sends a message into the ladder for another attempt, which is due at endedAt plus v.delay.
-func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ended time.Time) error {
+func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, endedAt time.Time) error {
 	d := r.delivery
 	headers, attempt := unchangedHeaders(d), d.Attempt
 	if v.countsAsAttempt {
-		headers, attempt = failureHeaders(d, v.reason, ended), d.Attempt+1
+		headers, attempt = failureHeaders(d, v.reason, endedAt), d.Attempt+1
 	}
 	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // only moveToBack passes no outcome
 		headers[headerUntried] = true
 	}
 	w.addOrigin(r, headers)
-	if v.failedProbe && (w.isClassic.Load() || d.Priority > defaultQuorumPriority) {
+	if v.failedProbe && (w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority) {
 		// The consumer used this message to test whether an outage is over. Drop its priority, or
 		// it would overtake all others and be used for the next test too. The handler still sees
 		// the priority, because addOrigin has saved it in a header.
 		d.Priority = 0
 	}
-	return w.sendToLadder(ctx, d, attempt, headers, ended.Add(v.delay), v.slack)
+	return w.sendToLadder(ctx, d, attempt, headers, endedAt.Add(v.delay), v.slack)
 }
 
 // defaultQuorumPriority is the priority that a quorum queue gives to a message without one.
@@ -287,8 +287,8 @@ func addAge(d *Delivery, headers amqp.Table) {
 // checkDeadLetterKeys warns if the queue dead-letters messages with their own routing keys, and
 // retries are likely to lose those keys. It sees only the queue's arguments. `ladder inspect` also
 // sees policies, and the bindings of the dead-letter exchange.
-func (w *worker) checkDeadLetterKeys(facts declare.QueueInfo) {
-	keyed := facts.Arguments["x-dead-letter-exchange"] != nil && facts.Arguments["x-dead-letter-routing-key"] == nil
+func (w *worker) checkDeadLetterKeys(info declare.QueueInfo) {
+	keyed := info.Arguments["x-dead-letter-exchange"] != nil && info.Arguments["x-dead-letter-routing-key"] == nil
 	w.deadLettersByKey.Store(keyed)
 	switch c := w.ladder.config; {
 	case len(w.config.Destinations) > 0:
@@ -304,7 +304,7 @@ func (w *worker) warnDeadLetterKeys(reason string) {
 	if !w.deadLettersByKey.Load() {
 		return
 	}
-	w.keyWarning.Do(func() {
+	w.deadLetterKeyWarning.Do(func() {
 		w.logger.Warn("ladder: queue dead-letters by routing key, so retries that expire or overflow in it are lost unless its "+
 			"dead-letter exchange routes every key; give the queue a policy with dead-letter-routing-key",
 			"queue", w.config.Queue, "reason", reason, suggest.Key, w.program.Command("verify"))

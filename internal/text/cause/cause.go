@@ -13,7 +13,7 @@ import (
 // Append appends the cause of a reason to dst. Each word that contains a digit becomes "…", and so
 // does the part of an email address before its @. HTTP status codes stay. So do the hosts of URLs,
 // because they show which service is affected.
-func Append(to []byte, reason string) []byte { return appendCause(to, reason, func(string) {}) }
+func Append(dst []byte, reason string) []byte { return appendCause(dst, reason, func(string) {}) }
 
 // Of returns the cause of a reason. It also returns the replaced words that contain a digit.
 func Of(reason string) (cause string, words []string) {
@@ -49,18 +49,18 @@ func beforeAny(text, characters string) string {
 	return text
 }
 
-func appendCause(to []byte, reason string, replaced func(word string)) []byte {
-	start := len(to)
+func appendCause(dst []byte, reason string, replaced func(word string)) []byte {
+	start := len(dst)
 	for i := 0; i < len(reason); {
 		if strings.HasSuffix(reason[:i], "://") {
 			authority := beforeAny(reason[i:], "/?#"+urlTerminators)
-			to = append(to, authority[strings.LastIndexByte(authority, '@')+1:]...)
+			dst = append(dst, authority[strings.LastIndexByte(authority, '@')+1:]...)
 			if i += len(authority); i == len(reason) {
 				break
 			}
 		}
 		if reason[i] == '@' {
-			to = append(to[:start+bytes.LastIndexAny(to[start:], " \t\n\"'<([,;:=/")+1], "…"...)
+			dst = append(dst[:start+bytes.LastIndexAny(dst[start:], " \t\n\"'<([,;:=/")+1], "…"...)
 		}
 		end, digits := i, false
 		for ; end < len(reason) && inWord(reason, end); end++ {
@@ -72,9 +72,9 @@ func appendCause(to []byte, reason string, replaced func(word string)) []byte {
 			replaced(word)
 			word = "…"
 		}
-		to, i = append(to, word...), end
+		dst, i = append(dst, word...), end
 	}
-	return to
+	return dst
 }
 
 // inWord reports whether text[i] is part of a word. "-" and "." count if they stand between word

@@ -36,7 +36,7 @@ type Timer struct {
 // Read calls fn for each timer in the input, which is limited to maxBytes. It returns the first
 // error, with its line number. A time in the past is an error. A time without a UTC offset is in
 // now.Location().
-func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error {
+func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error {
 	lineOf := map[string]int{}
 	err := eachLine(in, maxBytes, func(number int, line []byte) error {
 		t, err := parseTimer(line, now)
@@ -47,7 +47,7 @@ func Read(in io.Reader, maxBytes int, now time.Time, do func(Timer) error) error
 			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOf[t.Key])
 		}
 		t.Line, lineOf[t.Key] = number, number
-		return do(t)
+		return fn(t)
 	})
 	if err == nil && len(lineOf) == 0 { // for example, an earlier command in a shell pipeline failed
 		return errors.New("the input has no timers: write lines such as " + Example)
@@ -60,7 +60,7 @@ const maxLineBytes = 4 << 20
 
 // eachLine calls fn with each non-blank line, converted to UTF-8. It returns the first error, with
 // its line number. More than maxBytes of text is an error.
-func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error) error {
+func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error) error {
 	text, err := textfile.NewReader(in)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func eachLine(in io.Reader, maxBytes int, do func(number int, line []byte) error
 		case !utf8.Valid(line):
 			return fmt.Errorf("line %d: %w", number, textfile.ErrEncoding)
 		case len(line) > 0:
-			if err := do(number, line); err != nil {
+			if err := fn(number, line); err != nil {
 				return fmt.Errorf("line %d: %w", number, err)
 			}
 		}
@@ -183,7 +183,7 @@ func parseText(name string, value json.RawMessage) (text string, err error) {
 }
 
 // eachField calls fn for each field of a JSON object. Unlike json.Unmarshal, it rejects duplicates.
-func eachField(object []byte, do func(name string, value json.RawMessage) error) error {
+func eachField(object []byte, fn func(name string, value json.RawMessage) error) error {
 	if object[0] != '{' {
 		return fmt.Errorf("%.40q: each line must be a JSON object such as %s", object, Example)
 	}
@@ -203,7 +203,7 @@ func eachField(object []byte, do func(name string, value json.RawMessage) error)
 		if err := d.Decode(&value); err != nil {
 			return err
 		}
-		if err := do(name, value); err != nil {
+		if err := fn(name, value); err != nil {
 			return err
 		}
 	}
