@@ -9,13 +9,13 @@ import (
 // A Backoff is a delay that doubles after each failure, from Initial up to Max.
 type Backoff struct{ Initial, Max time.Duration }
 
-// Next returns the delay that follows the previous one. The first delay follows 0.
+// Next returns the delay that follows the previous one. Pass 0 to get the first delay.
 func (b Backoff) Next(previous time.Duration) time.Duration {
 	return min(max(2*previous, b.Initial), b.Max)
 }
 
-// Jittered returns a random time below the delay after a number of consecutive failures, so that
-// clients which failed together do not retry together. It returns 0 if nothing has failed.
+// Jittered computes the delay for this many consecutive failures, and returns a random part of it,
+// so that clients which failed together do not retry together. It returns 0 if nothing has failed.
 func (b Backoff) Jittered(failures int) time.Duration {
 	var delay time.Duration
 	for ; failures > 0 && delay < b.Max; failures-- {

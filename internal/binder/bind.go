@@ -17,8 +17,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
-// Bind binds the destinations and the queue's retries. It also declares the entry queue, a buffer
-// in front of the consumer's queue, unless DeferEntry has postponed that.
+// Bind routes the destinations, and the consumer's own retries, to the consumer's queue. It also
+// declares the entry queue, a buffer in front of that queue, unless DeferEntry has postponed that.
+// If the queue is isolated, the destinations are bound to its entry queue instead.
 func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
 	return b.bind(ctx, on, destinations, b.bindEntry)
 }
@@ -26,8 +27,8 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
 	direct, movable := b.splitDestinations(destinations)
 	// Bind the direct destinations first. They include RetryDestination, which earlier versions of
-	// this library need. If this fails, the ladder was removed or the user may not bind the queue,
-	// so an entry queue would be useless.
+	// this library need. A failure means that the ladder was removed, or that the user lacks
+	// permission to bind the queue. In both cases an entry queue would be useless.
 	err := b.bindEach(ctx, on, b.queue, direct)
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
@@ -68,8 +69,8 @@ func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 
 // bindDestinations binds destinations to the entry queue if the consumer's queue is isolated, and
 // otherwise to the queue itself. If `ladder isolate` changes the isolation meanwhile,
-// bindDestinations moves its new bindings. It unbinds in no other case, because an unbind that
-// stalls during such a change could remove the only binding.
+// bindDestinations moves its new bindings. That is the only case in which it unbinds, because an
+// unbind that reaches the broker late, after such a change, could remove the only binding.
 func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
@@ -77,7 +78,7 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 	l, asked := b.ladder, time.Now()
 	isolated, err := b.isIsolated(ctx, on)
 	if errors.Is(err, session.ErrAccessRefused) {
-		// Operators must be able to see that this consumer bypasses the entry queue.
+		// Record the refusal, so that operators can see that the consumer bypasses the entry queue.
 		_ = b.recordEntryResult(err)
 		return b.bindEach(ctx, on, b.queue, destinations)
 	}
@@ -95,8 +96,8 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 				return l.Unbind(ctx, ch, other, destination)
 			})
 		} else if failed = b.bindEach(ctx, on, to, destinations); failed == nil && since(asked) < entry.BindingTime/4 {
-			// No second check is needed. If `ladder isolate` has started meanwhile, it is still
-			// waiting for entry.BindingTime, and will then find these bindings.
+			// Binding was quick, so the isolation needs no second check. A `ladder isolate` that
+			// has just started waits for entry.BindingTime, and will then find these bindings.
 			return nil
 		}
 		before := isolated
@@ -155,9 +156,9 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 	b.isolated.Store(isolated)
 	b.isolatedKnown.Store(true)
 	if isolated && (b.entryRefused.Load() || b.entryDeferred.Load()) {
-		// The marker exchange can exist without an entry queue: it is set before the broker can
-		// refuse the entry queue, and it survives the deletion of the consumer's queue. Remove such
-		// a stale marker.
+		// The exchange that marks the queue as isolated is stale if there is no entry queue, so
+		// remove it. This happens because the marker is set before the entry queue is declared,
+		// which can fail, and because it survives the deletion of the consumer's queue.
 		if err = b.CheckEntryExists(ctx, on); errors.Is(err, session.ErrMissing) {
 			return false, b.names.Isolated().Clear(ctx, on)
 		}
@@ -202,8 +203,8 @@ func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string
 
 const (
 	defaultRenewInterval = 20 * time.Second
-	// renewalCallsPerSecond limits the broker calls for the renewals of all consumers in a Group.
-	// With many queues or destinations, the interval grows.
+	// renewalCallsPerSecond limits the broker calls with which all consumers in a Group renew their
+	// bindings. With many queues or destinations, each consumer renews less often.
 	renewalCallsPerSecond = 15
 )
 

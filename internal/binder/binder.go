@@ -33,9 +33,9 @@ type Ladder interface {
 	Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error
 }
 
-// A Binder manages the bindings of one queue. It does not isolate every queue, because earlier
-// versions of this library bind the queue directly, and with both bindings each message would
-// arrive twice.
+// A Binder manages the bindings of one queue. Queues are not isolated by default, because earlier
+// versions of this library always bind a queue directly. If its entry queue were bound too, each
+// message would arrive twice.
 type Binder struct {
 	ladder           Ladder
 	queue            string
@@ -45,14 +45,13 @@ type Binder struct {
 	logger           *slog.Logger
 	program          suggest.Program
 
-	// declareEntry is nil if the ladder has no entry queues.
 	declareEntry func(context.Context, *session.Session) error
 
 	entryExists         atomic.Bool
-	entryRefused        atomic.Bool // the broker has refused the entry queue since ForgetRefusal
+	entryRefused        atomic.Bool // the broker has refused the entry queue; ForgetRefusal clears this
 	entryDeferred       atomic.Bool // the entry queue is not declared until the first retry
 	entryAvoided        atomic.Bool // retries must bypass the entry queue
-	isolated            atomic.Bool // the last known state, or a guess unless isolatedKnown
+	isolated            atomic.Bool // the last known state; only a guess while isolatedKnown is false
 	isolatedKnown       atomic.Bool
 	warnNoEntryOnce     sync.Once
 	warnNotIsolatedOnce sync.Once
@@ -78,7 +77,8 @@ func (b *Binder) EntryDestination() string { return b.entryDestination }
 // HasEntry reports whether the entry queue existed at the last check.
 func (b *Binder) HasEntry() bool { return b.entryExists.Load() }
 
-// DeclareEntry only declares the entry queue. The ladder must have entry queues.
+// DeclareEntry declares the entry queue, but binds none of the consumer's destinations. It must be
+// called only if the ladder has entry queues.
 func (b *Binder) DeclareEntry(ctx context.Context, on *session.Session) error {
 	return b.declareEntry(ctx, on)
 }
@@ -88,9 +88,9 @@ func (b *Binder) ladderHasEntries() bool { return b.declareEntry != nil }
 // ForgetRefusal makes Bind try again to declare an entry queue that the broker has refused.
 func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
 
-// IsolateIfNew marks a queue that does not exist yet as isolated, if it will reject messages when
-// full or `ladder isolate --all` has been run. Other queues stay unmarked, so that earlier versions
-// of this library can share them.
+// IsolateIfNew marks a queue as isolated if it does not exist yet, and either its arguments make it
+// reject messages when full or `ladder isolate --all` has been run. Other queues stay unmarked, so
+// that earlier versions of this library can share them.
 //
 // Call it before declaring the queue, so that no program finds the queue without its marker.
 func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, arguments map[string]any) error {
@@ -101,7 +101,7 @@ func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, argument
 	all, err := b.group.allIsolated(ctx, on, b.names.Ladder)
 	if all || RejectsWhenFull(arguments) {
 		if !b.isolatedKnown.Load() {
-			b.isolated.Store(true) // a correct guess avoids an error in the broker's log
+			b.isolated.Store(true) // guess "isolated", because the broker logs an error if the next check guesses wrong
 		}
 		// If the entry queue exists, the queue has existed before, and an operator may have turned
 		// its isolation off on purpose.
@@ -132,7 +132,7 @@ func (b *Binder) CheckEntryExists(ctx context.Context, on *session.Session) erro
 	}))
 }
 
-// UseExistingEntry makes a consumer that declares nothing use the entry queue, if it exists.
+// UseExistingEntry starts using the entry queue if it exists. It is for passive consumers.
 func (b *Binder) UseExistingEntry(ctx context.Context, on *session.Session) error {
 	if !b.ladderHasEntries() {
 		return nil
@@ -163,9 +163,9 @@ func (b *Binder) AvoidEntry(reason error) {
 	b.warnNoEntry(reason)
 }
 
-// DetectDuplicateRetry takes the exchange and routing key of a delivery from the ladder. If a retry
-// addressed to the entry queue has arrived directly, a wildcard binding has copied it. Further
-// retries then bypass the entry queue, or the copies would double with each attempt.
+// DetectDuplicateRetry checks whether a retry addressed to the entry queue has reached the
+// consumer's queue directly, which means that a wildcard binding has copied it. Further retries
+// then bypass the entry queue, because the copies would otherwise double with each attempt.
 func (b *Binder) DetectDuplicateRetry(exchange, key string) {
 	if strings.HasSuffix(key, b.entryDestination) && exchange != b.names.Queue() {
 		b.AvoidEntry(errors.New("a binding of the queue with a wildcard doubles them"))
@@ -179,7 +179,7 @@ func (b *Binder) warnNoEntry(reason error) {
 	})
 }
 
-// DeferEntry postpones the entry queue of a temporary queue until the first retry, because the
+// DeferEntry postpones declaring a temporary queue's entry queue until the first retry, because the
 // entry queue is left behind when the broker deletes the temporary queue. An existing entry queue
 // stays in use, because retries may be on their way to it. Call DeferEntry before Bind.
 func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary bool) error {
@@ -228,7 +228,7 @@ func (b *Binder) DeclareDeferredEntry(ctx context.Context, connect func(context.
 // An entrySetup declares a deferred entry queue, once for all retries that are waiting.
 type entrySetup struct{ binder *Binder }
 
-// SetUp declares the entry queue, unless the consumer's queue cannot be bound.
+// SetUp binds the consumer's queue, and declares the entry queue if that succeeds.
 func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	b := s.binder
 	defer b.entryDeferred.Store(false)
@@ -249,9 +249,9 @@ type Group struct {
 	marks map[string]*markState
 }
 
-// A markState remembers whether a marker exchange existed at the last check. Each check must guess
-// the answer, and the broker logs an error for a wrong guess. Concurrent checks therefore wait for
-// the result of the first.
+// A markState remembers whether a marker exchange existed at the last check. AMQP can only test a
+// guess about that, and the broker logs an error for a wrong guess. Concurrent checks therefore
+// wait for the first check, and use its result as their guess.
 type markState struct {
 	firstCheck sync.Once
 	exists     atomic.Bool

@@ -22,7 +22,8 @@ type Config struct {
 	Events  session.Events
 }
 
-// A Client sends messages to a broker. Publishers with different setups can share one.
+// A Client sends messages to a broker. Several publishers can share a Client, each with its own
+// Setup, which declares the exchanges and queues that it needs.
 type Client struct {
 	config      Config
 	reconnector *session.Reconnector
@@ -36,8 +37,8 @@ func New(config Config) *Client {
 	return &Client{config: config, reconnector: session.NewReconnector(config.Session, config.Logger, config.Events)}
 }
 
-// awaitConnection waits for a connection on which setup has run. It returns an error at once if the
-// broker refuses the connection or setup.
+// awaitConnection waits for a connection on which the setup has run. It returns an error at once if
+// the broker refuses the connection or the setup.
 func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection, error) {
 	for {
 		s, err := c.reconnector.Ready(ctx)
@@ -50,7 +51,7 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 			return c.connectionFor(s), nil
 		case session.Refused(err):
 			return nil, err
-		case !retryBackoff.Wait(ctx, math.MaxInt): // up to retryBackoff.Max
+		case !retryBackoff.Wait(ctx, math.MaxInt): // math.MaxInt selects the longest back-off
 			return nil, fmt.Errorf("%w: %w", cmp.Or(c.connectionFor(s).blockedErr(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
 		}
 	}
@@ -106,8 +107,8 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 	return fmt.Errorf("%w: %w", withSentinel(last), ctx.Err())
 }
 
-// withSentinel returns err if it wraps a sentinel error that callers can test for. Any other err,
-// or nil, means that no channel took the message, so withSentinel adds ErrNotConnected.
+// withSentinel makes sure that err wraps a sentinel error that callers can test for. If err is nil
+// or has no sentinel, the message never reached a channel, so withSentinel adds ErrNotConnected.
 func withSentinel(err error) error {
 	for _, known := range []error{ErrNacked, ErrUnroutable, ErrBlocked, ErrOutcomeUnknown, session.ErrMissing, session.ErrAccessRefused} {
 		if errors.Is(err, known) {
@@ -142,7 +143,7 @@ var retryBackoff = await.Backoff{Initial: 20 * time.Millisecond, Max: time.Secon
 // therefore grow quickly, to allow only about six attempts in 30 seconds.
 type nackBackoff struct {
 	delay        time.Duration // the previous delay, without jitter
-	usedDeadline time.Time     // a final attempt was already scheduled before this deadline
+	usedDeadline time.Time     // the deadline for which a final attempt has already been scheduled
 }
 
 const minNackDelay, maxNackDelay = 300 * time.Millisecond, time.Minute
@@ -161,7 +162,7 @@ func (b *nackBackoff) next(ctx context.Context) time.Duration {
 	case !hasDeadline || wait < latest:
 		return wait
 	case deadline.Equal(b.usedDeadline):
-		return left + minNackDelay // outlasts ctx, unless a Batch extends its deadline
+		return left + minNackDelay // wait past the deadline, so that a retry follows only if a Batch extends it
 	default:
 		b.usedDeadline = deadline
 		return latest
@@ -178,7 +179,7 @@ func (c *Client) Ready(ctx context.Context, setup Setup) error {
 		if until, _ := s.Blocked(); until != nil {
 			return nil
 		}
-		short, cancel := context.WithTimeout(ctx, time.Second) // then check Blocked again
+		short, cancel := context.WithTimeout(ctx, time.Second) // check every second whether the connection is blocked
 		_, err = c.awaitConnection(short, setup)
 		cancel()
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {

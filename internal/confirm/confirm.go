@@ -58,13 +58,13 @@ type Message struct {
 	Nacked bool
 
 	writtenAt          time.Time // when the last attempt was written
-	interruptedByOther bool      // the broker has closed its channel because of another message
-	connectionCloses   int       // how often the broker closed the connection with it in flight
+	interruptedByOther bool      // another message has made the broker close this message's channel
+	connectionCloses   int       // how often the broker closed the connection with this message in flight
 	returnedBefore     bool
 }
 
-// SignalEnqueued sends the value on m.Enqueued. Further calls do nothing. Only the goroutine that
-// sends m may call it.
+// SignalEnqueued notifies m.Enqueued. Further calls do nothing. Only the goroutine that sends m may
+// call it.
 func (m *Message) SignalEnqueued() {
 	if m.Enqueued != nil {
 		m.Enqueued <- struct{}{}
@@ -77,22 +77,21 @@ type Path interface {
 	// Fit checks the message against the limits of a connection, such as its frame size, and may
 	// adapt the message to them. Send calls Fit before each attempt.
 	Fit(Peer) error
-	// Route returns the exchange and the routing key. Send calls it again right before the write,
-	// in another goroutine, because the result can depend on the time. It must not change anything.
+	// Route returns the exchange and the routing key, and must have no side effects. The result can
+	// depend on the time, so Send calls Route again right before the write, in another goroutine.
 	Route() (exchange, key string, err error)
 	// Stamp returns the properties and headers to publish, which can depend on the time and on
 	// Message.Exchange. Send calls Stamp right before the write. Stamp must have no side effects.
 	Stamp() amqp.Publishing
-	// Avoid asks the Path to choose another route, because an optional exchange has refused the
-	// message or does not answer. Avoid can be called in another goroutine, and after Send has
-	// returned.
+	// Avoid asks the Path to choose another route, because the exchange has refused the message or
+	// does not answer. It is called only if Exchange.Optional is true. The call can come from
+	// another goroutine, and after Send has returned.
 	Avoid(reason error)
 }
 
 // A Setup declares what messages need on the broker. Equal values are the same setup.
 type Setup interface {
 	session.Setup
-	// Exchange describes an exchange.
 	Exchange(name string) Exchange
 }
 
@@ -129,15 +128,15 @@ type Sender interface {
 	// Send returns nil when the broker has confirmed m. It retries until ctx ends, unless a retry
 	// cannot help. The caller may change the message's body as soon as Send has returned.
 	Send(ctx context.Context, m *Message) error
-	// Ready waits for a connection, and until setup has run. It does not wait for setup while the
-	// broker blocks the connection. If ctx ends first, the error has the reason. If the broker
-	// refuses the connection or setup, Ready returns at once.
+	// Ready waits for a connection, and until the setup has run. If the broker blocks the
+	// connection, Ready returns nil without waiting for the setup. It fails at once if the broker
+	// refuses the connection or the setup. If ctx ends first, the error says what was in the way.
 	Ready(ctx context.Context, setup Setup) error
 	// Ping is like Ready, but also waits while the broker blocks the connection.
 	Ping(ctx context.Context, setup Setup) error
-	// HealthErr returns an error if messages that need setup cannot be sent now.
+	// HealthErr returns an error if messages with this Setup cannot be sent now.
 	HealthErr(setup Setup) error
-	// Healthy is like HealthErr, but also returns an error until setup has succeeded on the present
-	// connection. It starts setup if necessary.
+	// Healthy is like HealthErr, but also returns an error until the setup has succeeded on the
+	// current connection. It starts the setup if necessary.
 	Healthy(setup Setup) error
 }

@@ -59,7 +59,7 @@ func (c *connection) drainAndDrop() {
 	c.session.Drop(errTooManyChannels)
 }
 
-// sendOnce makes one attempt to send a message. retry is true if another attempt can succeed.
+// sendOnce makes one attempt to send a message. It returns true if another attempt can succeed.
 func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err error) {
 	peer := Peer{User: c.session.User, Version: c.session.Version(), FrameSize: c.session.FrameSize(), Generation: c.session.Generation}
 	if err := cmp.Or(m.Path.Fit(peer), c.limits.checkSize(m)); err != nil {
@@ -95,7 +95,7 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 }
 
 // rerouteIfRefused reports whether the broker has refused a message. If so, it asks the message's
-// Path to choose another route. The message's exchange must be optional.
+// Path to choose another route. Call it only if the message has a fallback route.
 func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 	var reason error
 	switch outcome {
@@ -155,8 +155,8 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 }
 
 // maxDedicatedChannels returns how many channels may be dedicated to one exchange each. The rest of
-// maxChannels is reserved for the overflow channels, and for one quarantine channel that sends
-// suspect messages one at a time.
+// maxChannels is reserved for overflow channels, which further exchanges share, and for one
+// quarantine channel, which sends messages one at a time if the broker is likely to refuse them.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
 // overflowKey maps key to a shared channel, for use when all dedicated channels are taken.
@@ -176,9 +176,9 @@ func (c *connection) blockedErr() error {
 	return nil
 }
 
-// awaitWritable waits until the message's setup has run and the connection is not blocked. It
-// returns false if ctx ends first or the setup fails. The message must not be written then, because
-// an exchange without its bindings would send it to the parking queue.
+// awaitWritable waits until the message's Setup has run and the connection is not blocked. It
+// returns false if ctx ends first or the Setup fails. The message must not be written then, because
+// its exchange may lack bindings, and would send it to the parking queue for unroutable messages.
 func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
 	for {
 		if c.session.SetUp(ctx, m.Setup) != nil {
@@ -219,7 +219,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 		}
 	case !refused.Recover: // the broker closed the whole connection, so any message may be the cause
 		m.connectionCloses++
-		if m.connectionCloses > 2 { // the last two times, it was alone on the quarantine channel
+		if m.connectionCloses > 2 { // m is the cause: the last two times, it was alone on the quarantine channel
 			m.MaybeSent = true
 			return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 		}
@@ -236,7 +236,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
 		m.OwnChannel = true
 	default:
-		// Another message was the cause. If that happens again, the case above isolates m.
+		// Another message was the cause. If that happens again, m gets a channel to itself.
 		m.interruptedByOther = true
 	}
 	m.MaybeSent = true

@@ -21,11 +21,12 @@ const (
 	// whole connection.
 	maxInFlight = 200
 
-	// Messages to an exchange with several queues are spread over destinationGroups channels by
-	// their destination. A channel that serves several queues has the lower limit
-	// maxInFlightShared: if more than 32 messages wait for one queue, RabbitMQ at first keeps
-	// reading messages for the other queues, but then stops reading from the whole connection.
+	// Messages to an exchange with several queues are spread by destination over a fixed number of
+	// channels, destinationGroups.
 	destinationGroups = 16
+	// maxInFlightShared replaces maxInFlight on a channel that serves several queues. If more than
+	// 32 messages wait for one queue, RabbitMQ at first keeps reading messages for the other
+	// queues, but then stops reading from the whole connection.
 	maxInFlightShared = 32
 
 	// stallTimeout is how long messages may wait without any confirm on the connection before the
@@ -34,8 +35,8 @@ const (
 	stallTimeout = 10 * time.Second
 
 	// channelStallTimeout is how long one channel may wait for a confirm while other channels still
-	// get theirs, for example because its queue has no leader. The session is then dropped, in case
-	// the confirm was lost.
+	// get theirs. That happens, for example, if its queue has no leader. After this time the
+	// session is dropped, in case the confirm was lost.
 	channelStallTimeout = 30 * stallTimeout
 )
 
@@ -45,19 +46,19 @@ const (
 type publishChannel struct {
 	*connection
 	exchange string
-	slots    chan struct{} // holds a token for each message in flight
+	slots    chan struct{} // semaphore: each message in flight takes one slot
 	// unconfirmed counts the messages that were written, but neither acked nor nacked. If the
 	// broker closes the channel, only these messages can be the cause.
 	unconfirmed atomic.Int64
 	stalled     atomic.Bool // a message has waited longer than stallTimeout
 
-	mu            sync.Mutex      // guards the order of attempts
+	mu            sync.Mutex      // guards the three fields below, which keep the writes in order
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	waiting       list.List       // attempts without a slot, the oldest first
 	draining      bool            // no attempt gets a slot any more
 
 	opened   chan struct{}
-	channel  *amqp.Channel // set before opened is closed
+	channel  *amqp.Channel // set before pc.opened is closed
 	returns  returnTracker
 	closed   chan struct{}
 	closeErr error // read it only after <-closed
@@ -125,8 +126,8 @@ func (pc *publishChannel) openChannel() (refused <-chan *amqp.Error, err error) 
 	if pc.channel, refused, err = pc.session.OpenChannel(); err != nil {
 		return nil, err
 	}
-	// The buffer holds a return for every message in flight, so amqp091-go never blocks. It always
-	// delivers a return before it resolves the message's confirm.
+	// The buffer has room for one basic.return per message in flight, so amqp091-go never blocks.
+	// amqp091-go always delivers a basic.return before it resolves the message's confirm.
 	pc.returns.pending = pc.channel.NotifyReturn(make(chan amqp.Return, cap(pc.slots)))
 	if err := pc.channel.Confirm(false); err != nil {
 		return nil, fmt.Errorf("confirm mode: %w", err)
@@ -169,12 +170,12 @@ type attempt struct {
 	message       *Message
 	body          []byte // a copy, because the write can outlast Send
 	channel       *publishChannel
-	slotGranted   chan struct{}   // closed when it gets a slot; nil if it got one at once
+	slotGranted   chan struct{}   // closed when the attempt gets a slot; nil if it did not have to wait
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
 
-	// claimed decides the race between the attempt, which sets it right before the write, and a
-	// caller that gives up. If the caller sets it first, the message is not written.
+	// claimed settles a race. The attempt sets it right before the write, and the caller sets it
+	// when giving up. If the caller is first, the message is not written.
 	claimed    atomic.Bool
 	done       chan struct{} // closed when the fields below are set
 	routingKey string
@@ -182,7 +183,7 @@ type attempt struct {
 	outcome
 }
 
-// drain stops new attempts, and waits until no message is in flight or timeout is closed.
+// drain stops new attempts, and waits for the messages in flight or for the timeout.
 func (pc *publishChannel) drain(timeout <-chan struct{}) {
 	pc.mu.Lock()
 	pc.draining = true
@@ -334,8 +335,8 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	return confirm
 }
 
-// awaitResponse waits until answered is closed, and drops the session if the broker takes too long.
-// m is the message that waits for its confirm, or nil while the channel opens.
+// awaitResponse waits for the broker's answer, and drops the session if that takes too long. m is
+// the message that waits for its confirm, or nil while the channel opens.
 //
 // If m has a fallback route (its exchange is optional), the session is dropped after the first
 // stallTimeout. Such a message must not reach its queue much later, and only closing the connection
@@ -373,8 +374,8 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 }
 
 // A returnTracker stores the messages that the broker has returned until their attempts ask for
-// them. The attempts drain pending themselves, because a separate goroutine would race with the
-// confirms: in a test of that design, 1,785 of 25,600 outcomes were wrong.
+// them. The attempts read the NotifyReturn channel themselves, because a separate goroutine would
+// race with the confirms: in a test of that design, 1,785 of 25,600 outcomes were wrong.
 type returnTracker struct {
 	pending <-chan amqp.Return
 	mu      sync.Mutex
@@ -388,7 +389,7 @@ type returnKey struct{ id, exchange, key string }
 // take reports whether the broker has returned a message. Call it after the message's confirm is
 // resolved, because a return comes before the confirm.
 func (r *returnTracker) take(a *attempt) bool {
-	r.mu.Lock() // another attempt may be moving this return from pending to counts
+	r.mu.Lock() // another attempt may be moving this message's return from r.pending to r.counts
 	defer r.mu.Unlock()
 	r.drainPending()
 	key := returnKey{a.message.Publishing.MessageId, a.message.Exchange, a.routingKey}
@@ -428,7 +429,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// awaitClosed waits until c or end is closed, and reports whether c is closed.
+// awaitClosed waits until either channel is closed, and reports whether c is closed.
 func awaitClosed(c, end <-chan struct{}) bool {
 	select {
 	case <-c:

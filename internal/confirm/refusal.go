@@ -86,7 +86,6 @@ func (l *knownLimits) recordRefused(destination string) {
 	l.refusedDestinations.Add(10*time.Second, destination)
 }
 
-// wasRefused reports whether the broker recently refused a message to a destination.
 func (l *knownLimits) wasRefused(destination string) bool {
 	return l.refusedDestinations.Has(destination)
 }

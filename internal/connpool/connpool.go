@@ -8,12 +8,12 @@ import (
 
 // Shared is a reference-counted value, such as a connection.
 type Shared[T interface{ Close(context.Context) error }] struct {
-	mu    sync.Mutex // guards users and value
+	mu    sync.Mutex
 	users int
 	value T
 }
 
-// Join returns the value, and opens it for the first user.
+// Join adds a user and returns the value. For the first user, it calls open() to create the value.
 func (s *Shared[T]) Join(open func() T) T {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -24,7 +24,7 @@ func (s *Shared[T]) Join(open func() T) T {
 	return s.value
 }
 
-// Leave closes the value after the last user.
+// Leave removes a user, and closes the value if that user was the last.
 func (s *Shared[T]) Leave(ctx context.Context) error {
 	s.mu.Lock()
 	s.users--

@@ -24,8 +24,8 @@ const (
 )
 
 // A Consumer chooses the connection for one consumer. All consumers normally share a connection.
-// After a fault that this consumer may have caused, it uses its own for a while. The methods must
-// not be called concurrently.
+// After a fault that this consumer may have caused, it uses its own connection for a while. The
+// methods must not be called concurrently.
 type Consumer struct {
 	open           func() *session.Reconnector
 	minRejoinDelay time.Duration
@@ -37,11 +37,11 @@ type Consumer struct {
 	rejoinDelay time.Duration
 
 	closing sync.WaitGroup  // own connections that CompleteRejoin has yet to close
-	ctx     context.Context // ends with Leave
+	ctx     context.Context // cancelled by Leave
 	cancel  context.CancelFunc
 }
 
-// Join returns a Consumer on the shared connection. open is called for each new connection.
+// Join returns a Consumer on the shared connection. It calls open() for each new connection.
 func Join(pool *Shared[*session.Reconnector], open func() *session.Reconnector, minRejoinDelay time.Duration) *Consumer {
 	c := &Consumer{pool: pool, open: open, shared: pool.Join(open), minRejoinDelay: minRejoinDelay}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -59,8 +59,8 @@ func (c *Consumer) Reconnector() *session.Reconnector {
 // MoveToOwnConnection leaves the shared connection if err is a fault that would break it again. It
 // reports whether the consumer has moved.
 //
-// If the broker closes a connection, all its consumers get the same error. They stay the first
-// time, because a single transient fault would otherwise open a connection for each consumer.
+// If the broker closes a connection, all its consumers get the same error. They therefore move only
+// at the second such fault. Otherwise one transient fault would open a connection per consumer.
 func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
 	if !session.BreaksSession(err) {
 		return false

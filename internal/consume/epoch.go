@@ -21,7 +21,7 @@ type epoch struct {
 	session   *session.Session
 	queueInfo declare.QueueInfo
 	paused    bool
-	initial   *subscription // nil if the queue is paused, or no handler may start soon
+	initial   *subscription // nil if the queue is paused, or the rate limit or the breaker delays subscribing
 }
 
 func (ep *epoch) close() {
@@ -30,8 +30,8 @@ func (ep *epoch) close() {
 	}
 }
 
-// callOrDiscard returns the result of call, or an error if ctx ends first. If call succeeds after
-// ctx has ended, its result is passed to discard.
+// callOrDiscard returns the result of call(), or an error if ctx ends first. If call() succeeds
+// after ctx has ended, its result is passed to discard().
 func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", session.ErrNotConnected, ctx.Err())
@@ -58,7 +58,6 @@ func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard 
 	}
 }
 
-// startEpoch waits while too many other consumers are starting, and then calls declareAndSubscribe.
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
 	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
 		done, err := on.AcquireStartSlot(ctx)
@@ -103,7 +102,7 @@ func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, e
 	return s, c.replaceTransientRefusal(err)
 }
 
-// openSubscription subscribes to the queue. ctx lasts until the consumer shuts down, and setup
+// openSubscription subscribes to the queue. ctx lasts until the consumer shuts down, and setupCtx
 // limits the calls to the broker.
 func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*subscription, error) {
 	s := newSubscription(ep.queueInfo, ep.session.Version())
@@ -120,15 +119,15 @@ func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*s
 }
 
 // mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A
-// passive consumer does not know the queue's properties, so it assumes this of every classic queue.
-// Other queue types cannot be auto-delete.
+// passive consumer declares nothing, and so does not know whether its queue is auto-delete. It
+// assumes that every classic queue is. Other queue types cannot be auto-delete.
 func (c *Subscriber) mayAutoDelete(ep *epoch) bool {
 	return ep.queueInfo.Temporary || c.config.Passive && ep.queueInfo.Classic
 }
 
-// runEpoch waits until start is closed, and then handles messages or waits out a pause. It returns
-// the last subscription, if there is one. untilRejoin ends when the consumer should move back to
-// the shared connection, and the error is then errRejoinDue.
+// runEpoch waits until the start channel is closed, and then handles messages or waits out a pause.
+// It returns the last subscription, if there is one. The error is errRejoinDue if untilRejoin ends,
+// which means that the consumer should move back to the connection that consumers share.
 func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	epochCtx, end := context.WithCancel(ctx)
 	defer end()
@@ -155,8 +154,8 @@ func (c *Subscriber) replaceTransientRefusal(err error) error {
 	switch {
 	case !ok:
 		return err
-	// Match the start of the text, because the broker may truncate the final "in exclusive use". A
-	// missing permission has the same code, but its text has "access to" before "queue".
+	// Detect an exclusive consumer by the start of the text, because the broker may cut off the
+	// final "in exclusive use". The error for a missing permission has "access to" before "queue".
 	case refused.Code == amqp.AccessRefused && strings.HasPrefix(refused.Reason, "ACCESS_REFUSED - queue '"):
 		c.closeBound()
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)

@@ -9,8 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/gate"
 )
 
-// A Handler handles one message, and acks or nacks it. It calls free when the next handler may
-// start. If permit is the zero Permit, it only republishes the message to the end of its queue.
+// A Handler handles one message, and acks or nacks it. It calls free() when the next handler may
+// start. Given the zero Permit, a Handler only republishes the message to the end of its queue.
 type Handler func(contexts Lifetimes, raw amqp.Delivery, permit gate.Permit, free func())
 
 // Lifetimes are the contexts that limit the work on a message.
@@ -20,13 +20,13 @@ type Lifetimes struct {
 	// Channel ends with the message's channel. The broker then delivers the message again.
 	Channel context.Context
 	// Handling limits the user's handler, and Sending limits republishing the message afterwards.
-	// Both end with Channel, or shortly before the shutdown timeout. Handling then ends first,
-	// which leaves time to republish.
+	// Both end when Channel ends, or shortly before the shutdown timeout. In a shutdown, Handling
+	// ends first, which leaves time to republish.
 	Sending, Handling context.Context
 }
 
-// Interrupted reports whether a handler that returned err was cut short: either Handling has ended,
-// or a shutdown has begun and err is the error of Running.
+// Interrupted reports whether a handler that returned err was cut short: either the Handling
+// context has ended, or a shutdown has begun and err wraps Running.Err().
 func (contexts Lifetimes) Interrupted(err error) (yes bool) {
 	defer func() { _ = recover() }() // an error's methods can panic
 	return contexts.Handling.Err() != nil || contexts.Running.Err() != nil && errors.Is(err, contexts.Running.Err())

@@ -15,14 +15,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
+// Two exchanges exist while a queue is paused: the mark and the hint. The mark is authoritative,
+// but the broker logs an error for each check that does not find it. An unpaused consumer therefore
+// polls the hint. Checking the hint logs no error, but needs configure permission.
+
 const (
 	pausePollInterval = 5 * time.Second
 	// With many consumers, the poll interval grows, so that all unpaused consumers of a Connection
-	// together make pausePollsPerSecond polls. It never exceeds maxPausePollInterval, so that each
-	// notices a pause within 20 seconds.
+	// together make pausePollsPerSecond polls. The interval never exceeds maxPausePollInterval, so
+	// that each consumer notices a pause within 20 seconds.
 	pausePollsPerSecond, maxPausePollInterval = 31.25, 16 * time.Second
-	// markPollIntervals is the number of poll intervals between two checks of a missing mark, each
-	// of which puts an error into the broker's log.
+	// markPollIntervals is the number of poll intervals between two checks for the mark exchange.
+	// These checks are rare because the broker logs an error each time the mark is missing.
 	markPollIntervals = 3
 	// refusedPollIntervals is the number of poll intervals to wait after ACCESS_REFUSED.
 	refusedPollIntervals = 120
@@ -33,10 +37,6 @@ const (
 )
 
 // A pauseWatcher polls the broker to find out whether a queue is paused.
-//
-// Two exchanges exist during a pause: the mark and the hint. The mark is authoritative, but the
-// broker logs an error for each check that does not find it. An unpaused consumer therefore polls
-// the hint, which logs nothing but needs configure permission.
 type pauseWatcher struct {
 	queue                 string
 	names                 entry.Names
@@ -71,9 +71,9 @@ func (w *pauseWatcher) setPaused(paused bool) {
 	}
 }
 
-// refresh asks the broker whether the queue is paused, and stores the answer. ACCESS_REFUSED counts
-// as "not paused", unless the queue was paused before. Then it is an error, so that losing a
-// permission cannot end a pause.
+// refresh asks the broker whether the queue is paused, and stores the answer. If access is refused,
+// a running consumer assumes that there is no pause. A paused consumer gets the error instead, so
+// that losing a permission cannot end a pause.
 func (w *pauseWatcher) refresh(ctx context.Context, on *session.Session) (paused bool, err error) {
 	if !w.names.CanPause(on.VHost()) {
 		return false, nil
@@ -116,10 +116,10 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 	if !w.names.CanPause(on.VHost()) {
 		return context.WithCancel(ctx)
 	}
-	// elapsed is the sum of the poll intervals so far. The hint and the mark are checked again when
-	// it reaches nextHint and nextMark.
+	// The elapsed variable sums the poll intervals so far. The hint is checked again when the sum
+	// reaches nextHint, and the mark when it reaches nextMark.
 	var elapsed, nextHint, nextMark time.Duration
-	var length time.Duration // of the current poll interval
+	var length time.Duration // the length of the current poll interval
 	wait := func(ctx context.Context) (ok bool) {
 		length, ok = w.pollSlot.Wait(ctx, stagger.Limit{Rate: pausePollsPerSecond, MinRound: w.interval, MaxRound: maxPausePollInterval})
 		return ok
@@ -172,9 +172,9 @@ var errHintUnavailable = errors.New("the publishing connection does not answer")
 // hintExists checks for the hint exchange. It fails while an alarm blocks publishers.
 //
 // The check is a write to the broker's metadata. If the cluster has no majority, RabbitMQ 4.3.6
-// closes the connection 59 s after such a write. hintExists therefore risks the publishing
-// connection, which cannot reach quorum queues then anyway. The consuming connection can still
-// serve a classic queue.
+// closes the connection 59 s after such a write. hintExists therefore uses the publishing
+// connection, which cannot reach quorum queues without a majority anyway. This spares the consuming
+// connection, which can still serve a classic queue.
 func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	defer cancel()
@@ -188,7 +188,7 @@ func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
 		}
 		on, err := w.publishSession(ctx)
 		if err != nil {
-			return errHintUnavailable // not err: a refused login would pass for refused access to the hint
+			return errHintUnavailable // hide err, or a refused login would look like refused access to the hint
 		}
 		if until, _ := on.Blocked(); until != nil {
 			return errHintUnavailable
@@ -209,7 +209,7 @@ func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, un
 	})
 }
 
-// pollUntil returns a context that ends when happened, called once per interval, returns true.
+// pollUntil returns a context that ends when isDone returns true. It polls once per w.interval.
 func (w *pauseWatcher) pollUntil(ctx context.Context, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	return cancelWhen(ctx, func(ctx context.Context) bool {
@@ -217,8 +217,8 @@ func (w *pauseWatcher) pollUntil(ctx context.Context, happened func(context.Cont
 	}, happened)
 }
 
-// cancelWhen calls wait and happened alternately in the background, as long as wait returns true.
-// The returned context ends when happened returns true.
+// cancelWhen returns a context that ends when isDone returns true. A goroutine calls wait() before
+// each call of isDone, and stops polling if wait() returns false.
 func cancelWhen(ctx context.Context, wait, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

@@ -15,11 +15,11 @@ import (
 
 const (
 	countInterval = time.Second
-	// countTTL is how long a count stays valid. A new consumer waits this long before it uses its
-	// share of the rate, because by then every count that does not include it has expired.
+	// countTTL is how long a count of the consumers stays valid. A new consumer waits this long
+	// before it uses its share of the rate limit, so that all counts from before it joined expire.
 	countTTL     = 3 * time.Second
 	countTimeout = 10 * time.Second
-	// A consumer leaves the roster queue when it has not used its share for rosterIdleTimeout.
+	// After rosterIdleTimeout without using its share, a consumer stops being counted.
 	rosterIdleTimeout = 30 * time.Second
 	rosterExpiry      = 10 * time.Minute
 )
@@ -54,8 +54,8 @@ func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) erro
 }
 
 func (p *peerCounter) subscribe(ch *amqp.Channel) (<-chan amqp.Delivery, error) {
-	// The roster queue is a quorum queue. With a classic queue, no consumer could count, or handle
-	// messages, while the queue's node is down.
+	// The roster queue is a quorum queue. A classic queue is unavailable while its node is down,
+	// and consumers that cannot count each other stop handling messages.
 	arguments := amqp.Table{"x-queue-type": "quorum", "x-expires": rosterExpiry.Milliseconds()}
 	if _, err := ch.QueueDeclare(p.rosterQueue(), true, false, false, false, arguments); err != nil {
 		return nil, err
@@ -142,8 +142,8 @@ func (p *peerCounter) join(on *session.Session) (*membership, error) {
 	return m, err
 }
 
-// callWithCountTimeout waits at most countTimeout for call, and passes a late result to discard.
-// Unlike Session.Call, it leaves the connection open after a timeout.
+// callWithCountTimeout is callOrDiscard with a time limit of countTimeout. Unlike Session.Call, it
+// leaves the connection open after a timeout.
 func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()

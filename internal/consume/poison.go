@@ -19,14 +19,14 @@ import (
 // The consumer therefore handles the candidates one at a time, lowest count first. The good
 // messages are then acked in time, and only the poison message reaches the limit.
 type poisonCandidates struct {
-	minDeliveryCount int64 // makes a message a candidate; half of the queue's delivery limit
+	minDeliveryCount int64 // a message is a candidate from this count on: half the queue's delivery limit
 	waiting          []amqp.Delivery
 	// ready is closed when the next candidate may start. It is nil while there is no candidate.
 	ready <-chan struct{}
 }
 
 const (
-	// ackGracePeriod is how long an ack gets to reach the queue before the next candidate starts.
+	// ackGracePeriod delays the next candidate, so that the previous ack can reach the queue.
 	ackGracePeriod = 50 * time.Millisecond
 	// After candidateTimeout, the next candidate starts even if the previous one is unfinished.
 	candidateTimeout = 10 * time.Second
@@ -37,8 +37,8 @@ func deliveryCount(raw amqp.Delivery) int64 {
 	return count
 }
 
-// add stores a message and returns true if it is a candidate. The first candidate waits a second,
-// so that the others can arrive.
+// add reports whether a message is a candidate, and stores it if so. The first candidate waits a
+// second, so that the others can arrive.
 func (s *poisonCandidates) add(raw amqp.Delivery) bool {
 	if deliveryCount(raw) < s.minDeliveryCount {
 		return false
@@ -52,7 +52,7 @@ func (s *poisonCandidates) add(raw amqp.Delivery) bool {
 	return true
 }
 
-// take removes and returns the next candidate, if there is one. Call settled after its ack or nack.
+// take removes and returns the next candidate, if any. Call settled() after acking or nacking it.
 func (s *poisonCandidates) take() (raw amqp.Delivery, settled func(), ok bool) {
 	if len(s.waiting) == 0 {
 		s.ready = nil

@@ -26,9 +26,9 @@ const (
 	maxPrefetchWindow = 3 * time.Second
 	// subscribeLeadTime is how long before its next permit the consumer subscribes.
 	subscribeLeadTime = 500 * time.Millisecond
-	// defaultMaxPermitWait limits the total wait for permits of each batch of prefetch-count
-	// messages. A message can wait through two batches, which must take less than a minute, the
-	// lowest consumer_timeout that RabbitMQ supports.
+	// defaultMaxPermitWait limits how long a batch of messages may wait for permits in total. A
+	// batch is as many messages as the prefetch count. A message can wait through two batches, and
+	// both must fit into a minute, the lowest consumer_timeout that RabbitMQ supports.
 	defaultMaxPermitWait   = 20 * time.Second
 	channelCloseTimeout    = 10 * time.Second
 	handlerPollInterval    = 10 * time.Millisecond
@@ -77,15 +77,17 @@ func (s *subscription) getsPermitsSoon(state gate.State) bool {
 }
 
 // mustStaySubscribed reports whether the subscription must be kept even if its messages get no
-// permits. After a cancel, the broker could delete a temporary queue, or activate the next single
-// active consumer, which would call the service whose outage tripped the breaker.
+// permits. A cancel could make the broker delete a temporary queue. It could also activate the next
+// single active consumer, whose handlers would then call the dependency that is down.
 func (s *subscription) mustStaySubscribed(state gate.State) bool {
 	return !s.draining && (s.mayAutoDelete || s.singleActive && state.Tripped && !s.oneShot)
 }
 
-// dispatchAndResubscribe handles messages until active ends or a subscription fails. It replaces
-// the subscription when the prefetch count no longer fits the gate. It takes and returns the
-// current subscription, which can be nil.
+// dispatchAndResubscribe handles messages until dispatchCtx ends or a subscription fails. It
+// replaces the subscription when the prefetch count no longer fits the supply of permits. It takes
+// and returns the current subscription, which can be nil.
+//
+// Throughout this file, dispatchCtx ends at a shutdown, a pause or a move to another connection.
 func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epoch, s *subscription) (_ *subscription, err error) {
 	for err == nil && active.Err() == nil {
 		if s == nil {
@@ -95,7 +97,7 @@ func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epo
 		switch err = c.dispatch(active, s); {
 		case !errors.Is(err, errResubscribe):
 		case s.mustStaySubscribed(c.config.Gate.State()):
-			c.putBack(s) // the subscription stays, so the broker refills its prefetch
+			c.putBack(s) // the subscription stays open, so the broker sends more messages
 			err = nil
 		default:
 			s, err = c.endForResubscribe(ctx, active, s)
@@ -104,7 +106,8 @@ func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epo
 	return s, err
 }
 
-// resubscribe subscribes when a handler can start soon. It returns nil if active ends first.
+// resubscribe subscribes when a handler can start soon. It returns no subscription and no error if
+// dispatchCtx ends first.
 //
 // If the connection has reached channel_max, resubscribe waits for earlier subscriptions to close
 // their channels. Returning the error would move the consumer to another connection, and cancel the
@@ -135,7 +138,8 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 		case wait > 0:
 		case len(c.handlerSlots) == cap(c.handlerSlots) || c.inProgress.Load() >= int64(c.config.Prefetch):
 			wait = quietPeriod
-		case c.pause.isPausedNow(ctx, ep.session): // `ladder pause` may already have reported that all consumers stopped
+		// Check for a pause now: `ladder pause` may already have reported all consumers as stopped.
+		case c.pause.isPausedNow(ctx, ep.session):
 			wait = c.pause.interval
 		default:
 			return nil
@@ -183,8 +187,8 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 
 // isStarved reports whether another handler could start, but the prefetch count keeps the broker
 // from sending a message. Slow handlers cause this, and the consumer then needs a second
-// subscription to reach its rate. That would not help a single active consumer, whose second
-// subscription gets nothing.
+// subscription to reach its rate. A single active consumer does not try that, because its second
+// subscription would get no messages.
 func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 	if s.oneShot {
 		return s.handlersStarted > 0
@@ -203,8 +207,9 @@ func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 
 func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >= int64(s.prefetch) }
 
-// endForResubscribe starts handlers for the prefetched messages that get a permit soon, ends s in
-// the background, and returns nil. After an error, or if active ends first, it returns s instead.
+// endForResubscribe starts handlers for the prefetched messages that get a permit soon. It then
+// ends s in the background, and returns a nil subscription. After an error, or if dispatchCtx ends
+// first, it returns s without ending it.
 func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscription) (*subscription, error) {
 	s.delayedAcks.enable()
 	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
@@ -223,9 +228,9 @@ func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscript
 	return nil, nil //nolint:nilnil // see above
 }
 
-// endInBackground stops and closes a subscription whose acks the caller has delayed. If inOrder is
-// true, unstarted messages are requeued and not republished, even if a requeue counts towards the
-// queue's delivery limit.
+// endInBackground stops and closes a subscription. The caller must already have delayed its acks.
+// If inOrder is true, unstarted messages are always requeued, which keeps their order but can count
+// towards the queue's delivery limit. Otherwise putBack may republish them.
 func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrder bool) {
 	started := c.handlersStarted.Load()
 	c.ending.Go(func() {
@@ -233,9 +238,9 @@ func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrd
 		c.waitToCancel(ctx, s, started)
 		// Errors are ignored, because the broker requeues the messages when the channel closes.
 		if inOrder || ctx.Err() != nil {
-			_ = s.stop(s.contexts.Sending) //nolint:contextcheck // it outlasts ctx, as the handlers do
+			_ = s.stop(s.contexts.Sending) //nolint:contextcheck // Sending outlasts ctx, as the handlers do
 		} else {
-			_ = c.cancelAndPutBack(s.contexts.Sending, s) //nolint:contextcheck // the same
+			_ = c.cancelAndPutBack(s.contexts.Sending, s) //nolint:contextcheck // Sending outlasts ctx
 		}
 		c.closeWhenSettled(ctx, s)
 	})
@@ -252,7 +257,7 @@ func (c *Subscriber) drain(ctx context.Context, s *subscription) error {
 // waitToCancel waits until a subscription with delayed acks can be cancelled. A single active
 // consumer must wait for its handlers, because the cancel activates the next consumer.
 //
-// The wait ends early if c.handlersStarted grows beyond started. Another subscription is then
+// The wait ends early if c.handlersStarted exceeds startedBefore. Another subscription is then
 // getting messages, which proves that the queue allows several active consumers.
 func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, started int64) {
 	if !s.oneShot && !s.prefetchUsedUp() {

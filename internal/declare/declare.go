@@ -19,7 +19,7 @@ type Step struct {
 	call func() error
 }
 
-// NewStep returns a step. name says what the call does, such as "declare queue mailer".
+// NewStep returns a step. The name says what the call does, such as "declare queue mailer".
 func NewStep(name string, call func() error) Step { return Step{name, call} }
 
 // Run makes the calls one after another, up to the first error or the end of ctx.
@@ -43,7 +43,7 @@ func RunToEnd(ctx context.Context, steps []Step) error {
 
 // Batch sends requests in one round trip. If the broker refuses one, Batch calls oneByOne, which
 // must repeat the requests separately, so that its error can name the object. Other errors are
-// prefixed with what.
+// prefixed with the operation, as in WrapError.
 func Batch(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {

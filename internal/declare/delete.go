@@ -50,7 +50,7 @@ func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, err
 
 var errPartlyRemoved = errors.New("parts of the ladder may be deleted, and `ladder declare` restores them")
 
-// WrapPartlyRemoved adds advice on restoring a partly deleted ladder to a non-nil err, once.
+// WrapPartlyRemoved appends advice on restoring a partly deleted ladder, if a non-nil err lacks it.
 func WrapPartlyRemoved(err error) error {
 	if err == nil || errors.Is(err, errPartlyRemoved) {
 		return err
@@ -58,7 +58,7 @@ func WrapPartlyRemoved(err error) error {
 	return fmt.Errorf("%w; %w", err, errPartlyRemoved)
 }
 
-// WrapJournalRemains adds to a non-nil err that the ladder was deleted except for its journal.
+// WrapJournalRemains extends a non-nil err to say that only the ladder's journal is left to delete.
 func WrapJournalRemains(err error) error {
 	if err == nil {
 		return nil

@@ -18,7 +18,7 @@ import (
 // QueueInfo is what AMQP reveals about a queue that another program may have declared.
 type QueueInfo struct {
 	Arguments amqp.Table // nil if unknown
-	// Temporary is true if the queue is known to be auto-delete, to expire, or not to be durable.
+	// Temporary is true if the queue is known to be auto-delete, expiring or non-durable.
 	Temporary bool
 	// Classic is true if the queue is known to be a classic one.
 	Classic bool
@@ -27,11 +27,11 @@ type QueueInfo struct {
 // SingleActive is the argument of a queue that has one active consumer at a time.
 const SingleActive = "x-single-active-consumer"
 
-// DiscoverQueue finds out a queue's properties. arguments is the first guess, and is modified.
-// undisclosed is true if the broker refuses a guess without naming a difference.
+// DiscoverQueue finds out a queue's properties. It uses the given arguments as its first guess, and
+// modifies that map. It returns true if the broker refuses a guess without naming a difference.
 //
-// AMQP has no call for this. But RabbitMQ refuses a declaration with other arguments, and its error
-// names the first one that differs, with its value.
+// AMQP cannot query a queue's arguments. But RabbitMQ refuses a declaration with other arguments,
+// and its error names the first one that differs, with its value.
 func DiscoverQueue(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info QueueInfo, undisclosed bool) {
 	if !isASCII(queue) {
 		return info, false
@@ -46,8 +46,8 @@ type guess struct {
 	transient, autoDelete bool
 }
 
-// discover corrects the guess until the broker accepts it. reply is the result of declaring the
-// queue with the current guess.
+// discover corrects the guess until the broker accepts it. The caller must already have declared
+// the queue with the current guess, and passes the broker's reply.
 func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ QueueInfo, undisclosed bool) {
 	// RabbitMQ 4.3.6 closes the connection if it truncates an error inside a UTF-8 character.
 	if !isASCII(queue) {
@@ -67,8 +67,8 @@ func (g *guess) discover(ctx context.Context, on *session.Session, queue string,
 	return QueueInfo{Temporary: g.transient || g.autoDelete}, undisclosed
 }
 
-// correct sets an argument or flag of the guess to got, the value on the broker. It returns false
-// if the value is missing or unsupported.
+// correct sets an argument or flag of the guess to the value that the broker has reported. It
+// returns false if the value is missing or unsupported.
 func (g *guess) correct(argument, got string, reported map[string]any) bool {
 	switch {
 	case argument == "durable":
@@ -79,7 +79,7 @@ func (g *guess) correct(argument, got string, reported map[string]any) bool {
 		return false
 	default:
 		if argument == "x-queue-type" {
-			g.arguments = maps.Clone(reported) // the other arguments may be invalid for this type
+			g.arguments = maps.Clone(reported) // keep only the reported arguments; guessed ones may be invalid for this type
 		}
 		if got == "none" {
 			delete(g.arguments, argument)
@@ -123,8 +123,8 @@ func isASCII(s string) bool {
 // for a new one. With an invalid value, it keeps a declaration from creating the queue.
 const noCreateArgument = "x-max-age"
 
-// parseArgumentValue converts a value from the broker's error text to the argument's type. In got,
-// an empty string is written as two quotation marks.
+// parseArgumentValue converts a value from the broker's error text to the argument's type. In the
+// input, two quotation marks stand for an empty string.
 func parseArgumentValue(argument, got string) any {
 	number, err := strconv.ParseInt(got, 10, 64)
 	switch {
@@ -146,12 +146,12 @@ type Examiner struct {
 	arguments map[string]any
 
 	mu           sync.Mutex
-	foreign      bool   // see IsForeign
-	lastAccepted *guess // can be nil
-	undisclosed  bool   // the broker's errors do not reveal the queue's arguments
+	foreign      bool
+	lastAccepted *guess
+	undisclosed  bool // the broker's errors do not reveal the queue's arguments
 }
 
-// NewExaminer returns the examiner of a queue that the consumer would declare with the arguments.
+// NewExaminer returns an Examiner that declares the queue with the given arguments.
 func NewExaminer(queue string, arguments map[string]any) *Examiner {
 	return &Examiner{queue: queue, arguments: arguments}
 }
@@ -164,9 +164,9 @@ func (e *Examiner) IsForeign() bool {
 	return e.foreign
 }
 
-// Examine returns the queue's properties, and declares the queue if it is missing. For a missing
-// foreign queue it returns QueueGoneError instead: a queue created here would lack the owner's
-// bindings, and the broker would refuse the owner's next declaration.
+// Examine returns the queue's properties, and declares the queue if it is missing. If another
+// program owns the missing queue, Examine returns QueueGoneError instead: a queue created here
+// would lack the owner's bindings, and the broker would refuse the owner's next declaration.
 func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo, error) {
 	e.mu.Lock()
 	foreign, undisclosed, g := e.foreign, e.undisclosed, guess{arguments: e.arguments}

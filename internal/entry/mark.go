@@ -12,12 +12,12 @@ import (
 )
 
 // A Mark is the name of a marker exchange, which stores one bit on the broker: the mark is set
-// while the exchange exists. The exchange is an internal fanout that is bound to itself. The marks
-// of a pause with an end time are bound to an expiring queue instead.
+// while the exchange exists. The exchange is an internal fanout that is bound to itself. If a queue
+// is paused for a limited time, the marks of that pause are bound to an expiring queue instead.
 type Mark string
 
-// Exists reports whether the mark is set. expected is the caller's guess, and the broker logs an
-// error if the guess is wrong.
+// Exists reports whether the mark is set. The caller must pass the answer that it expects, and the
+// broker logs an error if that guess is wrong.
 //
 // AMQP has no query for this, so Exists makes a call that fails only for a wrong guess. A passive
 // declaration fails for a missing exchange, and a deletion with if-unused fails for an exchange
@@ -30,13 +30,14 @@ func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (b
 	return exists, err
 }
 
-// Peek is like Exists, but never closes the connection because the broker is slow. If expected is
-// false, it needs configure permission.
+// Peek is like Exists, but leaves the connection open if the broker is slow to answer. It needs
+// configure permission if the caller expects the mark to be missing.
 func (m Mark) Peek(ctx context.Context, on *session.Session, expected bool) (bool, error) {
 	return m.check(ctx, on.PipelineBestEffort, expected)
 }
 
-// Is returns a request that fails unless the mark's state, true for set, equals expected.
+// Is returns a request that asserts the mark's state. Is(true) fails if the mark is missing, and
+// Is(false) fails if it is set.
 func (m Mark) Is(expected bool) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		if expected {

@@ -28,8 +28,9 @@ var (
 func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
 
 // PauseHint returns a second marker exchange, which is set before [Names.Paused] and cleared after
-// it. Polling a missing marker without an error in the broker's log needs configure permission.
-// Even users who declare nothing have that permission for the hint, because its name has "echo-".
+// it. The broker logs an error for each poll of a missing marker, and only a user with configure
+// permission can avoid that. Consumers therefore poll the hint: the documented permissions let even
+// restricted users configure names with "echo-".
 func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
 
 // PauseNote names the exchange whose arguments say who has paused the queue, and why.

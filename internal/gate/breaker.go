@@ -8,7 +8,8 @@ import (
 const (
 	// tripThreshold is the number of consecutive failures that trip the breaker.
 	tripThreshold = 5
-	// The interval between probes doubles after each failed probe, within these limits.
+	// A tripped breaker lets single messages through as probes. The interval between probes doubles
+	// after each failed probe, within these limits.
 	minProbeInterval, maxProbeInterval = time.Second, 30 * time.Second
 	// maxRetryAfter keeps a dependency's wrong Retry-After from stopping a queue for long.
 	maxRetryAfter = time.Hour
@@ -27,7 +28,7 @@ type breaker struct {
 	failedIDs   []string // the distinct IDs of the failed messages, up to tripThreshold
 	resetReason string
 
-	trippedAt      time.Time // zero unless tripped
+	trippedAt      time.Time // zero while the breaker is not tripped
 	cause          error     // the failure that tripped the breaker
 	probeInterval  time.Duration
 	nextProbeAt    time.Time
@@ -50,8 +51,8 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 }
 
 // recordFailure records the failure of the message with this id, and reports whether it counts
-// towards the message's attempt limit. A positive wait is the dependency's Retry-After, and trips
-// the breaker at once.
+// towards the message's attempt limit. The wait argument is the dependency's Retry-After. If it is
+// positive, the breaker trips at once.
 func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.Duration, cause error) (counts bool) {
 	b.failures = min(b.failures+1, tripThreshold)
 	known := slices.Contains(b.failedIDs, id)

@@ -14,8 +14,8 @@ import (
 type Config struct {
 	// Interval is the time between two messages across all consumers, or 0 for no rate limit.
 	Interval time.Duration
-	// Alone gives this consumer the whole rate, without calls of SetShare. It is for a virtual
-	// clock, where no other consumer exists and no timer is late.
+	// Alone gives this consumer the whole rate, so SetShare need not be called. It is for tests on
+	// a virtual clock, where no other consumer exists and no timer is late.
 	Alone bool
 	// OnTrip and OnReset are called when the breaker trips and resets. The calls are made in order,
 	// one at a time, and without a lock held.
@@ -32,7 +32,7 @@ type Gate struct {
 	limiter      rateLimiter
 	breaker      breaker
 	lastProbeID  uint64        // probes are numbered from 1
-	delayedUntil time.Time     // messages due by this time were delayed by the gate
+	delayedUntil time.Time     // messages that were due up to this time count as delayed by the gate
 	changed      chan struct{} // State.Changed, created on demand
 	idleTimer    *time.Timer   // calls resetIfIdle while the breaker is tripped
 	stopped      bool
@@ -44,13 +44,14 @@ func New(config Config) *Gate {
 	return &Gate{config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1)}
 }
 
-// UnknownWait is State.Wait while the gate waits for a probe's result or a call of SetShare.
+// UnknownWait is the value of State.Wait while the gate waits for a probe's result, or for SetShare
+// to give the consumer a share of the rate limit.
 const UnknownWait time.Duration = 1<<63 - 1
 
 // A State says when a gate grants its next permit.
 type State struct {
-	// Wait is the time until the next permit, or UnknownWait. A wait of days is capped, so check
-	// the state again after waiting.
+	// Wait is the time until the next permit, or UnknownWait. If the permit is days away, Wait can
+	// be too short, so check the state again after waiting.
 	Wait time.Duration
 	// PermitInterval is the time between two permits of this consumer, or 0 without a rate limit.
 	PermitInterval time.Duration
@@ -60,7 +61,7 @@ type State struct {
 	Changed <-chan struct{}
 }
 
-// State returns the state of the gate. As a side effect, it records any wait for CausedDelay.
+// State returns the state of the gate. If a wait is needed, it also records that for CausedDelay.
 func (g *Gate) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -135,7 +136,7 @@ func (g *Gate) Stop() {
 	})
 }
 
-// update calls change with the lock held, and then OnTrip or OnReset if the breaker has changed.
+// update runs change() with the lock held. It then calls OnTrip or OnReset if necessary.
 func (g *Gate) update(change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -155,8 +156,8 @@ func (g *Gate) update(change func(now time.Time)) {
 	}
 }
 
-// runCallback runs call with g.mu released. If another goroutine is already running a callback,
-// runCallback only queues call for that goroutine, which keeps the callbacks in order.
+// runCallback runs a callback with g.mu released. If another goroutine is already running one, the
+// new callback is only queued for that goroutine, which keeps the callbacks in order.
 func (g *Gate) runCallback(call func()) {
 	if g.callbacks = append(g.callbacks, call); len(g.callbacks) > 1 {
 		return

@@ -7,10 +7,10 @@ import "time"
 // dependency is back.
 type Permit struct {
 	gate    *Gate
-	probeID uint64 // 0 unless the permit is a probe
+	probeID uint64 // 0 if the permit is not a probe
 }
 
-// Granted reports whether p is not the zero Permit.
+// Granted reports whether p allows a handler to run. It is false for the zero Permit.
 func (p Permit) Granted() bool { return p.gate != nil }
 
 // isRunningProbe reports whether the breaker waits for p's result. gate.mu must be locked.
@@ -18,8 +18,8 @@ func (p Permit) isRunningProbe() bool {
 	return p.probeID != 0 && p.probeID == p.gate.breaker.runningProbeID
 }
 
-// ReportAvailable records that the handler did not find its dependency down. Only a probe resets a
-// tripped breaker, because all other handlers started before the breaker tripped.
+// ReportAvailable records that the handler has reported no outage. Only a probe resets a tripped
+// breaker, because all other handlers started before the breaker tripped.
 func (p Permit) ReportAvailable() {
 	g := p.gate
 	if p.probeID == 0 {
@@ -49,10 +49,10 @@ func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (c
 
 // WasProbe reports whether the permit was a probe. Call it after ReportUnavailable.
 //
-// If skip is positive, the caller must keep the message out of its queue for that long, so that the
-// next probe uses another message. This happens when one message has failed two probes in a row and
-// its attempts will never count. A message with a high priority could otherwise be the only probe
-// forever.
+// If the returned duration is positive, the caller must keep the message out of its queue for that
+// long, so that the next probe uses another message. This happens when one message has failed two
+// probes in a row, in an outage so widespread that failed probes never count towards the attempt
+// limit. A bad message with a high priority could otherwise be the only probe forever.
 func (p Permit) WasProbe() (skip time.Duration, ok bool) {
 	if p.probeID == 0 {
 		return 0, false

@@ -16,9 +16,9 @@ const maxWaitStep = 24 * time.Hour
 // A rateLimiter keeps one consumer within its share of the queue's rate limit.
 //
 // Each permit adds one interval to the consumer's debt, and the next permit is granted when the
-// debt is paid off. Each of n consumers pays off 1/n second per second, and only while it is sure
-// that the others include it in their n. Together they therefore keep to the rate, except that each
-// can be one permit ahead.
+// debt is paid off. With n consumers, each pays off its debt at 1/n of the speed of the clock. A
+// consumer pays only while it is sure that the others have counted it. Together they therefore keep
+// to the rate, except that each can be one permit ahead.
 type rateLimiter struct {
 	interval, slack time.Duration // an interval of 0 means no limit
 	alone           bool
@@ -27,7 +27,7 @@ type rateLimiter struct {
 	updatedAt  time.Time // when debt was last computed
 	lastInDebt time.Time // when debt was last seen above 0
 
-	consumers             time.Duration // a count; its type only saves conversions
+	consumers             time.Duration // the number of consumers, typed as a Duration to save conversions
 	shareFrom, shareUntil time.Time     // debt is paid off only in this period
 }
 
@@ -39,7 +39,7 @@ func newRateLimiter(interval time.Duration, alone bool) rateLimiter {
 	return r
 }
 
-// advance pays off debt for the time since updatedAt.
+// advance pays off the debt for the time that has passed since updatedAt.
 func (r *rateLimiter) advance(now time.Time) {
 	from, until := r.updatedAt, now
 	if !r.alone && r.shareFrom.After(from) {
@@ -89,8 +89,8 @@ func (r *rateLimiter) refund(now time.Time) {
 	r.debt -= min(r.interval, max(r.debt, 0))
 }
 
-// SetShare sets the number of consumers that share the queue's rate limit, and the period in which
-// the others are known to count this consumer. Outside that period, it earns no permits.
+// SetShare sets the number of consumers that share the queue's rate limit. This consumer earns
+// permits only between the two times, when the others are known to include it in their count.
 func (g *Gate) SetShare(consumers int, from, until time.Time) {
 	g.update(func(now time.Time) {
 		g.limiter.advance(now)
@@ -98,7 +98,7 @@ func (g *Gate) SetShare(consumers int, from, until time.Time) {
 	})
 }
 
-// EndShare ends the period of SetShare now, so that the consumer earns no more permits.
+// EndShare stops the consumer from earning permits until the next call of SetShare.
 func (g *Gate) EndShare() {
 	g.update(func(now time.Time) {
 		g.limiter.advance(now)
@@ -106,7 +106,7 @@ func (g *Gate) EndShare() {
 	})
 }
 
-// IdleTime returns how long the consumer has not used its share of the rate limit.
+// IdleTime returns the time since the consumer last used its share of the rate limit.
 func (g *Gate) IdleTime() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

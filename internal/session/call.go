@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 )
 
-// Call runs f, which waits for an answer from the broker. If ctx ends before f is done, it drops
-// the session: nothing else makes amqp091-go stop waiting.
+// Call runs f, which waits for an answer from the broker. If ctx ends before f is done, Call drops
+// the session (closes its socket), because nothing else makes amqp091-go stop waiting.
 func (s *Session) Call(ctx context.Context, f func() error) error {
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
@@ -76,7 +76,7 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 	select {
 	case s.slots.calls <- struct{}{}:
 		defer func() { <-s.slots.calls }()
-	case <-s.done: // getChannel returns the error below
+	case <-s.done: // the session has ended, so getChannel below will fail
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -146,7 +146,7 @@ func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(
 		return f(s)
 	}
 	separate, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
-	if err != nil { // for example at a connection limit
+	if err != nil { // for example, the broker's connection limit is reached
 		return f(s)
 	}
 	defer func() { _ = separate.Close(ctx) }()

@@ -35,8 +35,8 @@ func checkChannelMax(limit int) error {
 	return &amqp.Error{Code: amqp.NotAllowed, Reason: fmt.Sprintf("channel_max is %d: must be at least %d", limit, minChannels)}
 }
 
-// OpenChannel opens a channel. The second result delivers the reason when the channel ends. The
-// error wraps amqp.ErrChannelMax if too many are open.
+// OpenChannel opens a channel. The second result delivers the reason when the channel closes. The
+// error wraps amqp.ErrChannelMax if too many channels are open.
 func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 	select {
 	case s.slots.longLived <- struct{}{}:
@@ -50,7 +50,7 @@ func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 	}
 	ended := ch.NotifyClose(make(chan *amqp.Error, 1))
 	go func() {
-		for range ended { // amqp091-go closes ended when the channel's number is free again
+		for range ended { // amqp091-go closes this Go channel when the AMQP channel's number is free again
 		}
 		<-s.slots.longLived
 	}()
@@ -68,7 +68,7 @@ const (
 	startSlotTimeout = 5 * time.Second
 )
 
-// AcquireStartSlot waits until a starting consumer may declare its objects. Call done afterwards.
+// AcquireStartSlot waits until a starting consumer may declare its objects. Call done() afterwards.
 func (s *Session) AcquireStartSlot(ctx context.Context) (done func(), err error) {
 	select {
 	case s.slots.consumerStarts <- struct{}{}:
@@ -131,7 +131,6 @@ func (ic *idleChannels) pop() *pooledChannel {
 	return ch
 }
 
-// remove takes ch out of the pool, and reports whether it was there.
 func (ic *idleChannels) remove(ch *pooledChannel) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
@@ -169,14 +168,14 @@ func (s *Session) putIdleChannel(ch *pooledChannel) {
 type Quota struct {
 	mu      sync.Mutex
 	limit   int           // 0 means no limit
-	lowered chan struct{} // closed and replaced when limit is lowered
+	lowered chan struct{} // closed and replaced whenever the limit falls
 }
 
 // initialQuota is the quota after the broker has refused a channel. Each further refusal halves it.
 const initialQuota = 16
 
-// ChannelLimit returns how many long-lived channels this session may have open. lowered is closed
-// when the Quota lowers that limit.
+// ChannelLimit returns how many long-lived channels this session may have open. The returned Go
+// channel is closed when the Quota lowers that limit.
 func (s *Session) ChannelLimit() (limit int, lowered <-chan struct{}) {
 	q := s.config.Quota
 	limit = cap(s.slots.longLived)

@@ -168,7 +168,6 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 	return dialResult{}, &dialError{errs}
 }
 
-// A dialError holds one error for each URL that was tried.
 type dialError struct{ errs []error }
 
 func (e *dialError) Error() string   { return errors.Join(e.errs...).Error() }
@@ -380,7 +379,7 @@ func loginError(conn *amqp.Connection, err error) error {
 		}
 		return errors.New("connection lost during login")
 	case errors.Is(err, amqp.ErrVhost):
-		// A broker that refuses a virtual host sends its own error, so this is not a refusal.
+		// The connection was merely lost: a broker that refuses a virtual host sends its own error.
 		return errors.New("connection lost while opening the virtual host")
 	}
 	return err

@@ -41,7 +41,7 @@ func withSentinel(sentinel, err error) error {
 	return fmt.Errorf("%w: %w", sentinel, err)
 }
 
-// NotConnected returns an error that wraps ErrNotConnected and reason. reason can be nil.
+// NotConnected returns an error that wraps ErrNotConnected and the reason, which can be nil.
 func NotConnected(reason error) error {
 	if reason == nil {
 		return ErrNotConnected

@@ -103,8 +103,8 @@ func (hf *headerFilter) nextFrame() error {
 var droppedHeadersKey = "ladder-cut." + rand.Text()
 
 // DroppedHeaders reports whether headers were removed from a received message because amqp091-go
-// could not have read them. summary names these headers and their defects. The message still has
-// its body and its other properties, and can be acked or rejected as usual.
+// could not have read them. The summary lists these headers and their defects. The message still
+// has its body and its other properties, and can be acked or rejected as usual.
 func DroppedHeaders(headers amqp.Table) (summary string, dropped bool) {
 	summary, dropped = headers[droppedHeadersKey].(string)
 	return summary, dropped
@@ -161,7 +161,7 @@ func appendLongPrefixed(b, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
 }
 
-// readableEntries returns the table entries that amqp091-go can read, and adds the rest to dropped.
+// readableEntries returns the table entries that amqp091-go can read, and records the others.
 func readableEntries(b []byte, dropped *dropSummary) (entries [][]byte) {
 	for len(b) > 0 {
 		_, value, _ := splitValue(b, shortPrefixed)
@@ -314,7 +314,8 @@ func checkValues(b []byte, isTable bool, depth int) (found defect) {
 	return found
 }
 
-// skipValue checks the typed value at the start of b. rest is nil if the value's end is unknown.
+// skipValue checks the typed value at the start of b, and returns the bytes after it. That slice is
+// nil if the value's end is unknown.
 func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	if len(b) == 0 {
 		return nil, malformed

@@ -14,12 +14,12 @@ import (
 // Only a new login shows whether the permission is really missing.
 type reauth struct {
 	lock    chan struct{} // guards session and dialedAt; a send locks it
-	handoff chan struct{} // passes the lock to a waiting call, which may reuse session
+	handoff chan struct{} // passes the lock to a waiting call, which may reuse the temporary session
 
 	session  *Session // the temporary session, or nil
 	dialedAt time.Time
 
-	forbidden ExpiringSet // error texts and names of calls that a new login did not help
+	forbidden ExpiringSet // identifies the calls that were refused after a new login too; see WithReauth
 }
 
 const (
@@ -35,9 +35,9 @@ var errStaleLogin = errors.New("a new login has permissions that this connection
 // temporary connection and calls f again there. If the new login has the permission, WithReauth
 // drops s, and the Reconnector replaces it.
 //
-// If the new login is refused too, s stays open. For the next five seconds, a call is then not
-// retried if it fails with the same error text or has one of the same names. names identify what f
-// accesses, such as a message's destination.
+// If the new login is refused too, s stays open. For the next five seconds, WithReauth skips the
+// new login for similar calls: those that fail with the same error text, or access one of the same
+// resources. A resource is any name that the caller chooses, such as a message's destination.
 //
 // If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
 func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names ...string) error {
@@ -72,7 +72,7 @@ func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names 
 	case failed != nil:
 		return NotConnected(fmt.Errorf("a new login failed: %w", failed))
 	}
-	stop := context.AfterFunc(r.ctx, func() { login.Drop(errClosedLocally) }) //nolint:contextcheck // Close ends f
+	stop := context.AfterFunc(r.ctx, func() { login.Drop(errClosedLocally) }) //nolint:contextcheck // Reconnector.Close must interrupt f
 	defer stop()
 	err = f(login)
 	switch {
@@ -92,8 +92,8 @@ func asAccessRefused(err error) *amqp.Error {
 	return nil
 }
 
-// reauthSession returns a temporary session that was dialed after the given time. The session
-// inherits the setups that have succeeded in s, so they do not run again. The caller must hold
+// reauthSession returns a temporary session that was dialed after the given time. Declarations
+// (Setups) that have succeeded in s are not repeated on that session. The caller must hold
 // reauth.lock.
 func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session, error) {
 	r, ra := s.reconnector, &s.reconnector.reauth

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 )
 
-// Backoff spaces the attempts to connect, to log in and to subscribe.
+// Backoff is the delay between attempts to connect, to log in and to subscribe.
 var Backoff = await.Backoff{Initial: 200 * time.Millisecond, Max: 5 * time.Second}
 
 const (
@@ -49,14 +49,14 @@ type Reconnector struct {
 	events Events
 	reauth reauth
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
-	done   chan struct{} // closed when run has returned
+	done   chan struct{} // closed when r.run has returned
 
 	mu      sync.Mutex
-	closed  bool          // Close was called
+	closed  bool
 	session *Session      // nil while disconnected
-	lastErr error         // why session is nil
+	lastErr error         // why there is no session
 	refused bool          // the broker refused the last attempt; see Refused
 	changed chan struct{} // closed and replaced when one of the fields above changes
 }

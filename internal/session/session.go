@@ -22,7 +22,7 @@ import (
 type Session struct {
 	// Generation numbers the sessions of a Reconnector, from 1.
 	Generation uint64
-	// Channel is nil unless Open has created the session. Use Do for declarations and bindings.
+	// Channel is set only in sessions that [Open] returns. Use Do for declarations and bindings.
 	Channel *amqp.Channel
 	// User is the user that logged in, or "" if the login mechanism does not reveal it.
 	User string
@@ -43,7 +43,7 @@ type Session struct {
 	err  error // set before done is closed
 
 	blockedMu     sync.Mutex    // guards blocked and blockedReason
-	blocked       chan struct{} // nil unless blocked, closed when unblocked
+	blocked       chan struct{} // non-nil while the broker blocks the connection; closed when it unblocks
 	blockedReason string
 
 	dropOnce   sync.Once
@@ -116,9 +116,9 @@ func (s *Session) setBlocked(b amqp.Blocking) {
 	s.blockedReason = b.Reason
 }
 
-// Blocked returns nil while the broker accepts publishes. While an alarm blocks the connection, it
-// returns the broker's reason, and a channel that is closed when the broker unblocks the connection
-// or the session ends.
+// Blocked returns a nil channel while the broker accepts publishes. While an alarm blocks the
+// connection, it returns the broker's reason, and a channel that is closed when the broker unblocks
+// the connection or the session ends.
 func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 	s.blockedMu.Lock()
 	defer s.blockedMu.Unlock()
@@ -128,7 +128,7 @@ func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 // Done returns a channel that is closed when the session has ended.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
-// Closed reports whether the session has ended or is ending. A call can fail before Done is closed.
+// Closed reports whether the session has ended or is ending. It can be true before Done is closed.
 func (s *Session) Closed() bool { return s.conn.IsClosed() }
 
 // Err waits until the session has ended, and returns the reason: an *amqp.Error if the broker or
@@ -175,8 +175,8 @@ func (s *Session) Close(ctx context.Context) error {
 const lingerDelay = 250 * time.Millisecond
 
 // Linger waits a moment for the broker to process a channel's last acks. Call it before closing the
-// channel. While 32 acks are on their way to a quorum queue's log, RabbitMQ buffers further acks,
-// and discards them if the channel closes. Without Linger, up to 97 of 100 messages were
+// channel. Once 32 acks are on their way to a quorum queue's log, RabbitMQ buffers further acks,
+// and discards the buffer if the channel closes. Without Linger, up to 97 of 100 messages were
 // redelivered.
 func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	if ctx.Err() != nil {

@@ -41,15 +41,15 @@ type setupRun struct {
 // setupRetryInterval is the minimum time from the start of a failed run to the next run.
 const setupRetryInterval = time.Second
 
-// SetUp runs a setup, unless it has already succeeded in this session. After a failure, it runs
-// again if a second has passed.
+// SetUp runs a setup, unless it has already succeeded in this session. A failed setup is retried at
+// most once a second, and calls in between return its last error.
 func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 	return s.SetUpAgain(ctx, setup, time.Time{}, nil)
 }
 
-// SetUpAgain is like SetUp, but also repeats a successful setup whose last run started before
-// since. Call it if one of the setup's objects was missing at that time. missing is the error to
-// log as the reason.
+// SetUpAgain is like SetUp, for a caller that found one of the setup's objects missing at the time
+// missingAt. It repeats even a successful setup if its last run started before that time.
+// missingErr is logged as the reason.
 func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, missing error) error {
 	r := s.ensureSetupRun(setup, since, missing) //nolint:contextcheck // other callers share the run
 	select {
@@ -79,7 +79,7 @@ func (s *Session) ensureSetupRun(setup Setup, since time.Time, missing error) *s
 	return r
 }
 
-// needsRerun must be called with setupMu held, and after last has finished.
+// needsRerun must be called with setupMu held, and only for a run that has finished.
 func (s *Session) needsRerun(setup Setup, last *setupRun, since time.Time) bool {
 	if last.err != nil {
 		return time.Since(last.startedAt) > setupRetryInterval

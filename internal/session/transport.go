@@ -20,7 +20,7 @@ type transport struct {
 	mu       sync.Mutex // guards the fields below
 	hasRoom  *sync.Cond
 	pending  []byte
-	spare    []byte // the previous buffer of pending, for reuse
+	spare    []byte // the buffer that was last flushed, kept for reuse
 	flushing bool
 	err      error // why writing has failed
 }
@@ -89,7 +89,6 @@ func (t *transport) Close() error {
 	return nil
 }
 
-// A throttle slows down the reads of a transport.
 type throttle struct {
 	allowance int // bytes that are still read at full speed
 	lifted    chan struct{}
@@ -99,8 +98,8 @@ type throttle struct {
 // client and broker would both consider the connection dead.
 const throttledReadDelay = 50 * time.Millisecond
 
-// Throttle lets the session read allowance more bytes at full speed, and then delays each read
-// until lift is called. Nothing else limits deliveries by size: RabbitMQ's prefetch counts
+// Throttle lets the session read the given number of bytes at full speed, and then delays each read
+// until lift() is called. Nothing else limits deliveries by size: RabbitMQ's prefetch counts
 // messages, and amqp091-go buffers all messages that arrive. Answers to calls are slowed down, too.
 func (s *Session) Throttle(allowance int) (lift func()) {
 	t := &throttle{allowance, make(chan struct{})}

@@ -1,5 +1,5 @@
-// Package stagger spreads the periodic calls of many members over time, and makes them rarer when they
-// would exceed a rate.
+// Package stagger spreads the periodic calls of many callers, its members, evenly over time. It
+// lengthens the period if the calls would otherwise exceed a rate limit.
 package stagger
 
 import (
@@ -13,14 +13,14 @@ import (
 // no members.
 type Schedule struct {
 	mu            sync.Mutex
-	began         time.Time // when a member last joined the empty schedule
-	joins         int       // calls of Join since began
+	began         time.Time // when the first member joined; starts over after all have left
+	joins         int       // how many members have joined since s.began
 	callsPerRound int
 }
 
 // A Limit says how long a round takes.
 type Limit struct {
-	Rate     float64 // calls per second of all members together, within the two bounds below
+	Rate     float64 // calls per second of all members together; MinRound and MaxRound take precedence
 	MinRound time.Duration
 	MaxRound time.Duration // 0 means no limit
 }
@@ -32,7 +32,7 @@ type Slot struct {
 	phase    float64 // the position of the member's tick in each round, from 0 to 1
 }
 
-// Join adds a member that makes the given number of calls at each tick. calls must be at least 1.
+// Join adds a member that makes the given number of calls, at least 1, at each tick.
 func (s *Schedule) Join(calls int) *Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
