@@ -117,14 +117,14 @@ func (b *Binder) Unbind(ctx context.Context, on *session.Session, destinations [
 	if err != nil {
 		return err
 	}
-	entered := destinations
+	entryDestinations := destinations
 	if slices.Contains(destinations, b.ladder.RetryDestination(b.queue)) {
-		entered = append(slices.Clone(destinations), b.entryDestination)
+		entryDestinations = append(slices.Clone(destinations), b.entryDestination)
 	}
 	from := func(queue string, destinations []string) error {
 		return on.Do(ctx, func(ch *amqp.Channel) error { return b.ladder.Unbind(ctx, ch, queue, destinations...) })
 	}
-	if err = from(b.names.Queue(), entered); !isolated && errors.Is(err, session.ErrAccessRefused) {
+	if err = from(b.names.Queue(), entryDestinations); !isolated && errors.Is(err, session.ErrAccessRefused) {
 		err = nil
 	}
 	return cmp.Or(from(b.queue, destinations), err)
@@ -233,11 +233,11 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 
 // renewalCalls returns how many calls a renewal makes if nothing is missing.
 func (b *Binder) renewalCalls(destinations []string) int {
-	const ofEntry, marks = 2, 2
+	const entryBindings, marks = 2, 2
 	direct, movable := b.splitDestinations(destinations)
 	calls := len(direct) + len(movable)
 	if b.ladderHasEntries() {
-		calls += ofEntry
+		calls += entryBindings
 	}
 	if len(movable) > 0 {
 		calls += marks

@@ -71,40 +71,40 @@ func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoc
 }
 
 func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session) (ep *epoch, err error) {
-	setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
+	setupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 	defer cancel()
-	info, err := c.config.Declare(setup, on)
+	info, err := c.config.Declare(setupCtx, on)
 	if err != nil {
 		return nil, err
 	}
 	ep = &epoch{session: on, queueInfo: info}
 	state := c.config.Gate.State()
 	if state.PermitInterval > 0 && !c.WasReady() {
-		if err := c.peers.checkAccess(setup, on); err != nil {
+		if err := c.peers.checkAccess(setupCtx, on); err != nil {
 			return nil, err
 		}
 	}
 	if !ep.queueInfo.Temporary {
-		if ep.paused, err = c.startsPaused(setup, on); ep.paused || err != nil || state.Wait > subscribeLeadTime && !c.mayAutoDelete(ep) {
+		if ep.paused, err = c.startsPaused(setupCtx, on); ep.paused || err != nil || state.Wait > subscribeLeadTime && !c.mayAutoDelete(ep) {
 			return ep, err
 		}
 	}
-	ep.initial, err = c.openSubscription(ctx, setup, ep)
+	ep.initial, err = c.openSubscription(ctx, setupCtx, ep)
 	return ep, err
 }
 
 func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
 	s, err := callOrDiscard(ctx, func() (*subscription, error) {
-		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
+		setupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
 		defer cancel()
-		return c.openSubscription(ctx, setup, ep)
+		return c.openSubscription(ctx, setupCtx, ep)
 	}, (*subscription).close)
 	return s, c.replaceTransientRefusal(err)
 }
 
 // openSubscription subscribes to the queue. ctx lasts until the consumer shuts down, and setupCtx
 // limits the calls to the broker.
-func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*subscription, error) {
+func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) (*subscription, error) {
 	s := newSubscription(ep.queueInfo, ep.session.Version())
 	s.mayAutoDelete = c.mayAutoDelete(ep)
 	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
@@ -112,7 +112,7 @@ func (c *Subscriber) openSubscription(ctx, setup context.Context, ep *epoch) (*s
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
-	if err := ep.session.Call(setup, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {
+	if err := ep.session.Call(setupCtx, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {
 		return nil, session.Explain(err)
 	}
 	return s, nil

@@ -210,20 +210,20 @@ func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, un
 }
 
 // pollUntil returns a context that ends when isDone returns true. It polls once per w.interval.
-func (w *pauseWatcher) pollUntil(ctx context.Context, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
+func (w *pauseWatcher) pollUntil(ctx context.Context, isDone func(context.Context) bool) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	return cancelWhen(ctx, func(ctx context.Context) bool {
 		return await.Sleep(ctx, w.interval-time.Since(began)%w.interval) == nil
-	}, happened)
+	}, isDone)
 }
 
 // cancelWhen returns a context that ends when isDone returns true. A goroutine calls wait() before
 // each call of isDone, and stops polling if wait() returns false.
-func cancelWhen(ctx context.Context, wait, happened func(context.Context) bool) (context.Context, context.CancelFunc) {
+func cancelWhen(ctx context.Context, wait, isDone func(context.Context) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		for ctx.Err() == nil && wait(ctx) {
-			if happened(ctx) {
+			if isDone(ctx) {
 				cancel()
 			}
 		}

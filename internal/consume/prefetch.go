@@ -88,19 +88,19 @@ func (s *subscription) mustStaySubscribed(state gate.State) bool {
 // and returns the current subscription, which can be nil.
 //
 // Throughout this file, dispatchCtx ends at a shutdown, a pause or a move to another connection.
-func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epoch, s *subscription) (_ *subscription, err error) {
-	for err == nil && active.Err() == nil {
+func (c *Subscriber) dispatchAndResubscribe(ctx, dispatchCtx context.Context, ep *epoch, s *subscription) (_ *subscription, err error) {
+	for err == nil && dispatchCtx.Err() == nil {
 		if s == nil {
-			s, err = c.resubscribe(ctx, active, ep)
+			s, err = c.resubscribe(ctx, dispatchCtx, ep)
 			continue
 		}
-		switch err = c.dispatch(active, s); {
+		switch err = c.dispatch(dispatchCtx, s); {
 		case !errors.Is(err, errResubscribe):
 		case s.mustStaySubscribed(c.config.Gate.State()):
 			c.putBack(s) // the subscription stays open, so the broker sends more messages
 			err = nil
 		default:
-			s, err = c.endForResubscribe(ctx, active, s)
+			s, err = c.endForResubscribe(ctx, dispatchCtx, s)
 		}
 	}
 	return s, err
@@ -112,9 +112,9 @@ func (c *Subscriber) dispatchAndResubscribe(ctx, active context.Context, ep *epo
 // If the connection has reached channel_max, resubscribe waits for earlier subscriptions to close
 // their channels. Returning the error would move the consumer to another connection, and cancel the
 // handlers that are still running.
-func (c *Subscriber) resubscribe(ctx, active context.Context, ep *epoch) (*subscription, error) {
-	for busy := time.Now(); ; _ = await.Sleep(active, quietPeriod) {
-		if err := c.waitToSubscribe(active, ep); err != nil || active.Err() != nil {
+func (c *Subscriber) resubscribe(ctx, dispatchCtx context.Context, ep *epoch) (*subscription, error) {
+	for busy := time.Now(); ; _ = await.Sleep(dispatchCtx, quietPeriod) {
+		if err := c.waitToSubscribe(dispatchCtx, ep); err != nil || dispatchCtx.Err() != nil {
 			return nil, err
 		}
 		s, err := c.subscribe(ctx, ep)
@@ -210,16 +210,16 @@ func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >
 // endForResubscribe starts handlers for the prefetched messages that get a permit soon. It then
 // ends s in the background, and returns a nil subscription. After an error, or if dispatchCtx ends
 // first, it returns s without ending it.
-func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscription) (*subscription, error) {
+func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subscription) (*subscription, error) {
 	s.delayedAcks.enable()
 	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
-		limited, cancel := context.WithTimeout(active, s.maxPermitWait)
+		limited, cancel := context.WithTimeout(dispatchCtx, s.maxPermitWait)
 		defer cancel()
 		err := c.drain(limited, s)
 		if errors.Is(err, errResubscribe) {
 			err = nil
 		}
-		if err != nil || active.Err() != nil {
+		if err != nil || dispatchCtx.Err() != nil {
 			s.resumeAcks()
 			return s, err
 		}
@@ -232,10 +232,10 @@ func (c *Subscriber) endForResubscribe(ctx, active context.Context, s *subscript
 // If inOrder is true, unstarted messages are always requeued, which keeps their order but can count
 // towards the queue's delivery limit. Otherwise putBack may republish them.
 func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrder bool) {
-	started := c.handlersStarted.Load()
-	c.ending.Go(func() {
+	startedBefore := c.handlersStarted.Load()
+	c.closingSubscriptions.Go(func() {
 		defer s.startShutdownTimersAfter(ctx, c.config.ShutdownTimeout)()
-		c.waitToCancel(ctx, s, started)
+		c.waitToCancel(ctx, s, startedBefore)
 		// Errors are ignored, because the broker requeues the messages when the channel closes.
 		if inOrder || ctx.Err() != nil {
 			_ = s.stop(s.contexts.Sending) //nolint:contextcheck // Sending outlasts ctx, as the handlers do
@@ -259,12 +259,12 @@ func (c *Subscriber) drain(ctx context.Context, s *subscription) error {
 //
 // The wait ends early if c.handlersStarted exceeds startedBefore. Another subscription is then
 // getting messages, which proves that the queue allows several active consumers.
-func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, started int64) {
+func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, startedBefore int64) {
 	if !s.oneShot && !s.prefetchUsedUp() {
 		_ = await.Sleep(ctx, quietPeriod) // let deliveries in flight arrive, or the cancel would requeue them
 	}
 	flushed := time.Now()
-	for s.maybeSingleActive && s.runningHandlers.Load() > 0 && c.handlersStarted.Load() == started && s.contexts.Sending.Err() == nil {
+	for s.maybeSingleActive && s.runningHandlers.Load() > 0 && c.handlersStarted.Load() == startedBefore && s.contexts.Sending.Err() == nil {
 		time.Sleep(handlerPollInterval)
 		if time.Since(flushed) > c.pause.maxAckDelay || ctx.Err() != nil {
 			flushed = time.Now()

@@ -44,20 +44,20 @@ func RunToEnd(ctx context.Context, steps []Step) error {
 // Batch sends requests in one round trip. If the broker refuses one, Batch calls oneByOne, which
 // must repeat the requests separately, so that its error can name the object. Other errors are
 // prefixed with the operation, as in WrapError.
-func Batch(ctx context.Context, on *session.Session, what string, requests []session.Request, oneByOne func() error) error {
+func Batch(ctx context.Context, on *session.Session, operation string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
 		return oneByOne()
 	}
-	return WrapError(what, err)
+	return WrapError(operation, err)
 }
 
 // WrapError prefixes a non-nil err with the operation that failed, such as "bind queue mailer".
-func WrapError(what string, err error) error {
+func WrapError(operation string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("ladder: %s: %w", what, session.Explain(err))
+	return fmt.Errorf("ladder: %s: %w", operation, session.Explain(err))
 }
 
 // ForEach calls f for each destination. Each call gets its own channel, because the broker closes

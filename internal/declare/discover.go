@@ -203,11 +203,11 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo,
 }
 
 var (
-	// inequivalent matches RabbitMQ's reason for refusing a declaration that differs from the
+	// inequivalentPattern matches RabbitMQ's error for a declaration that differs from the
 	// existing object. RabbitMQ cuts it at 255 bytes, so with long names its end is missing.
-	inequivalent = regexp.MustCompile(`inequivalent arg '([^']+)'(?:.*: received (.+) but current is (.+))?`)
-	// typedValue matches a value in RabbitMQ's reason, such as "the value '5' of type 'long'".
-	typedValue = regexp.MustCompile(`^(?:the value )?'(.*?)'(?: of type '\w+')?$`)
+	inequivalentPattern = regexp.MustCompile(`inequivalent arg '([^']+)'(?:.*: received (.+) but current is (.+))?`)
+	// typedValuePattern matches a value in an error text, such as "the value '5' of type 'long'".
+	typedValuePattern = regexp.MustCompile(`^(?:the value )?'(.*?)'(?: of type '\w+')?$`)
 )
 
 // ParseDifference parses RabbitMQ's "inequivalent arg" error. It returns the first argument that
@@ -217,7 +217,7 @@ func ParseDifference(err error) (argument, want, got string, ok bool) {
 	if !ok || refused.Code != amqp.PreconditionFailed {
 		return "", "", "", false
 	}
-	found := inequivalent.FindStringSubmatch(refused.Reason)
+	found := inequivalentPattern.FindStringSubmatch(refused.Reason)
 	if found == nil {
 		return "", "", "", false
 	}
@@ -225,7 +225,7 @@ func ParseDifference(err error) (argument, want, got string, ok bool) {
 }
 
 func plainValue(s string) string {
-	found := typedValue.FindStringSubmatch(s)
+	found := typedValuePattern.FindStringSubmatch(s)
 	switch {
 	case strings.HasSuffix(s, "..."): // the broker has truncated the value
 		return ""

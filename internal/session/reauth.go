@@ -40,15 +40,15 @@ var errStaleLogin = errors.New("a new login has permissions that this connection
 // resources. A resource is any name that the caller chooses, such as a message's destination.
 //
 // If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
-func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names ...string) error {
+func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, resources ...string) error {
 	err := f(s)
-	refused, since := asAccessRefused(err), time.Now()
+	refused, refusedAt := asAccessRefused(err), time.Now()
 	if refused == nil || s.reconnector == nil {
 		return err
 	}
 	r, ra := s.reconnector, &s.reconnector.reauth
-	names = append(names, refused.Reason)
-	if ra.forbidden.Has(names...) {
+	resources = append(resources, refused.Reason)
+	if ra.forbidden.Has(resources...) {
 		return err
 	}
 	select {
@@ -61,13 +61,13 @@ func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names 
 	switch { // another call may have tried a new login while this call waited for the lock
 	case isClosed(s.done):
 		return NotConnected(amqp.ErrClosed)
-	case ra.forbidden.Has(names...):
+	case ra.forbidden.Has(resources...):
 		return err
 	}
-	login, failed := s.reauthSession(ctx, since)
+	login, failed := s.reauthSession(ctx, refusedAt)
 	switch {
 	case errors.Is(failed, ErrAccessRefused):
-		ra.forbidden.Add(forbiddenTTL, names...)
+		ra.forbidden.Add(forbiddenTTL, resources...)
 		return err
 	case failed != nil:
 		return NotConnected(fmt.Errorf("a new login failed: %w", failed))
@@ -77,7 +77,7 @@ func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, names 
 	err = f(login)
 	switch {
 	case asAccessRefused(err) != nil:
-		ra.forbidden.Add(forbiddenTTL, names...)
+		ra.forbidden.Add(forbiddenTTL, resources...)
 	case err == nil || Refused(err): // the new login has passed the permission check
 		s.Drop(errStaleLogin)
 		<-s.done // so that waiting calls see that s has ended, and do not log in

@@ -50,8 +50,8 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 // SetUpAgain is like SetUp, for a caller that found one of the setup's objects missing at the time
 // missingAt. It repeats even a successful setup if its last run started before that time.
 // missingErr is logged as the reason.
-func (s *Session) SetUpAgain(ctx context.Context, setup Setup, since time.Time, missing error) error {
-	r := s.ensureSetupRun(setup, since, missing) //nolint:contextcheck // other callers share the run
+func (s *Session) SetUpAgain(ctx context.Context, setup Setup, missingAt time.Time, missingErr error) error {
+	r := s.ensureSetupRun(setup, missingAt, missingErr) //nolint:contextcheck // other callers share the run
 	select {
 	case <-r.done:
 		return r.err
@@ -67,34 +67,34 @@ func (s *Session) StartSetUp(setup Setup) bool {
 }
 
 // ensureSetupRun returns the latest run of a setup. It first starts a new run if one is needed.
-func (s *Session) ensureSetupRun(setup Setup, since time.Time, missing error) *setupRun {
+func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()
 	r := s.setups[setup]
-	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, since) {
+	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, missingAt) {
 		r = &setupRun{startedAt: time.Now(), done: make(chan struct{})}
 		s.setups[setup] = r
-		go s.runSetup(setup, r, since, missing)
+		go s.runSetup(setup, r, missingAt, missingErr)
 	}
 	return r
 }
 
 // needsRerun must be called with setupMu held, and only for a run that has finished.
-func (s *Session) needsRerun(setup Setup, last *setupRun, since time.Time) bool {
+func (s *Session) needsRerun(setup Setup, last *setupRun, missingAt time.Time) bool {
 	if last.err != nil {
 		return time.Since(last.startedAt) > setupRetryInterval
 	}
 	prerequisite := s.setups[setup.Needs()]
-	return last.startedAt.Before(since) || prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
+	return last.startedAt.Before(missingAt) || prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
 }
 
-func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing error) {
+func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missingErr error) {
 	defer close(r.done)
 	for until, _ := s.Blocked(); until != nil; until, _ = s.Blocked() {
 		<-until // the broker does not read from a blocked connection
 	}
 	if prerequisite := setup.Needs(); prerequisite != nil {
-		if r.err = s.SetUpAgain(context.Background(), prerequisite, since, missing); r.err != nil {
+		if r.err = s.SetUpAgain(context.Background(), prerequisite, missingAt, missingErr); r.err != nil {
 			return
 		}
 	}
@@ -105,8 +105,8 @@ func (s *Session) runSetup(setup Setup, r *setupRun, since time.Time, missing er
 	case errors.Is(r.err, amqp.ErrClosed): // the Reconnector logs why the session has ended
 	case r.err != nil:
 		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
-	case missing != nil && setup.Needs() == nil:
-		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missing)...)
+	case missingErr != nil && setup.Needs() == nil:
+		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missingErr)...)
 	}
 }
 
