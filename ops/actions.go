@@ -99,8 +99,8 @@ func (o *Operator) NoteAction(ctx context.Context, kind ActionKind, count int) {
 }
 
 const (
-	// maxMessageNotes is how many messages of one action get their own journal note. More could
-	// push all other notes out of the journal's stream.
+	// maxMessageNotes is how many messages of one action get their own note (a journal record).
+	// Without a limit, a large action could push all other notes out of the journal's stream.
 	maxMessageNotes = 10_000
 	// journalTimeout limits the check whether a journal exists, and the flush after an action.
 	journalTimeout = 5 * time.Second
@@ -142,7 +142,6 @@ func (o *Operator) beginAction(ctx context.Context, kind ActionKind, queue strin
 	}
 }
 
-// runQueueAction calls change for a queue, and records the action if change succeeds.
 func (o *Operator) runQueueAction(ctx context.Context, kind ActionKind, queue string, change func(context.Context, string) error) error {
 	if o.dryRun {
 		return errDryRunUnsupported
@@ -159,7 +158,7 @@ func (o *Operator) beginDrop(ctx context.Context, queue, note string) (_ *Operat
 	return o.With(Intent{Note: note}).beginAction(ctx, ActionDrop, queue)
 }
 
-// openJournalWriter returns nil if the broker has no journal.
+// openJournalWriter returns a new writer, or nil if the journal is missing or cannot be reached.
 func (o *Operator) openJournalWriter(ctx context.Context) *journal.Writer {
 	reportFailure := func(err error) {
 		err = fmt.Errorf("ladder: the action was not noted in %s: %w", o.client.Ladder.JournalStream(), err)
@@ -222,7 +221,8 @@ func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) jo
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
 		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
-			n.Again, n.Due = true, journal.ValidTimeOrZero(due) // so that readers stop listing this retry as waiting
+			// With these fields, journal readers stop listing the dropped retry as waiting.
+			n.Again, n.Due = true, journal.ValidTimeOrZero(due)
 		}
 	}
 	return n

@@ -14,15 +14,15 @@ import (
 
 // A Backlog is the recent history of a queue's length, from the broker's statistics.
 type Backlog struct {
-	// Lengths has the numbers of ready and unacknowledged messages, oldest first. The first is from
-	// From, and the others follow at intervals of Step. The last one is some seconds old.
+	// Lengths are samples of the queue's ready plus unacknowledged messages. The first was taken at
+	// the time From, and the others follow at intervals of Step. The last is some seconds old.
 	Lengths []int64       `json:"lengths"`
 	From    time.Time     `json:"from"`
 	Step    time.Duration `json:"step_ns"`
-	// In and Out are messages a second over the last half minute, or since the queue began to
-	// shrink. Out counts those that consumers have acknowledged, which includes failed attempts. It
-	// is 0 if the broker's rates_mode is none. RabbitMQ does not count the messages that arrive
-	// from a ladder, so In is Out plus the growth of the queue.
+	// In and Out are rates, in messages a second, over the last half minute or since the queue
+	// began to shrink. Out counts acknowledged messages, including failed attempts. It is 0 if the
+	// broker's rates_mode is none. In is computed as Out plus Growth, because RabbitMQ does not
+	// count the messages that arrive from a ladder.
 	In  float64 `json:"in"`
 	Out float64 `json:"out"`
 	// Growth is how many messages a second the queue has gained, over the same period as In and
@@ -78,7 +78,7 @@ func newBacklog(long, short management.Course, step time.Duration) Backlog {
 	for _, p := range long.Messages {
 		b.Lengths = append(b.Lengths, p.N)
 	}
-	if n := len(short.Messages); n > 0 { // the last sample of long can be a minute old
+	if n := len(short.Messages); n > 0 { // the long history's last sample can be a minute old
 		b.Lengths[len(b.Lengths)-1] = short.Messages[n-1].N
 	}
 	from := shrinkStartTime(short.Messages)
@@ -102,8 +102,8 @@ func shrinkStartTime(lengths []management.Point) int64 {
 	return lengths[peak].At
 }
 
-// changePerSecond returns the slope of the samples since from, a Unix time in milliseconds. It
-// ignores the newest sample, whose interval is incomplete.
+// changePerSecond returns the slope of the samples since startMillis, a Unix time. It ignores the
+// newest sample, whose interval is incomplete.
 func changePerSecond(points []management.Point, from int64) float64 {
 	for len(points) > 3 && points[0].At < from {
 		points = points[1:]

@@ -64,8 +64,9 @@ func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 	return outcomeOfStep("declare an entry queue", err)
 }
 
-// declareExchange declares an auto-delete exchange and binds the canary's queue to it. Both
-// requests are sent together, because an exchange that was never bound is never auto-deleted.
+// declareExchange declares an auto-delete exchange and binds the canary's queue to it. It sends
+// both requests together, because an interruption between them would leave the exchange behind:
+// RabbitMQ auto-deletes only exchanges that have had a binding.
 func (c *canary) declareExchange(ctx context.Context, s *session.Session, name, kind, key string, arguments amqp.Table) error {
 	exchange := func(ch *amqp.Channel, noWait bool) error {
 		return ch.ExchangeDeclare(name, kind, true, true, true, noWait, arguments)
@@ -92,7 +93,7 @@ func (c *canary) deleteEntry(ctx context.Context, s *session.Session) error {
 		return err
 	})
 	if errors.Is(session.Explain(err), session.ErrAccessRefused) {
-		return nil // this user cannot have declared them, so there is nothing to delete
+		return nil // declaring needs the same permission, so there is nothing to delete
 	}
 	return err
 }
@@ -113,10 +114,10 @@ func outcomeOfStep(step string, err error) pathOutcome {
 	return pathOutcome{PathFailed, "cannot " + step + ": " + err.Error()}
 }
 
-// testParking tests that an unroutable message reaches the parking queue. A confirm without a
-// return proves that, so the queue is not read. The message expires on arrival and needs no
-// cleanup. The test uses a separate connection, because an alarm or a leaderless queue can block
-// it.
+// testParking tests that an unroutable message reaches the parking queue, without reading that
+// queue. The message is mandatory, so it has arrived if the broker confirms it and does not return
+// it. It expires on arrival and needs no cleanup. The test uses its own connection, because an
+// alarm or a leaderless queue can block the publish.
 func (c *canary) testParking(ctx context.Context) pathOutcome {
 	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
 	defer cancel()
@@ -170,7 +171,7 @@ func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathO
 		return pathOutcome{}, amqp.ErrClosed
 	case !taken:
 		return pathOutcome{PathFailed, queue + " refused a message"}, nil
-	case len(returned) == 0: // a return comes before the confirm
+	case len(returned) == 0: // the message was routed: a basic.return would precede the confirm
 		return pathOutcome{PathPassed, "a message into the parking queue"}, nil
 	case !c.client.Format.Parks:
 		return withoutPolicy, nil
@@ -204,8 +205,8 @@ func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publ
 	}
 }
 
-// holdingDestinations returns one destination for each holding queue. The destination determines
-// which holding queue a message uses, so it tries prefix-0, prefix-1 and so on.
+// holdingDestinations returns one destination for each holding queue. The destination determines a
+// message's holding queue, so the function tries prefix-0, prefix-1, ... until all are covered.
 func holdingDestinations(l *ladder.Ladder, prefix string) []string {
 	var all []string
 	for i, queues := 0, l.HoldingQueues(); len(all) < len(queues); i++ {

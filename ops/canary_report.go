@@ -20,7 +20,7 @@ type CanaryReport struct {
 	Early   int `json:"early"`
 	Late    int `json:"late"`
 	Doubled int `json:"doubled"`
-	// Holding are the messages for the holding queues. The counts include them.
+	// Holding lists the test messages for the holding queues. The counts above include them.
 	Holding []Probe `json:"holding,omitempty"`
 	// HoldingUntested says why holding queues were not tested, although the broker offers them.
 	HoldingUntested string `json:"holding_untested,omitempty"`
@@ -76,7 +76,6 @@ type pathOutcome struct {
 	detail string
 }
 
-// completeReport counts the lost, early, late and duplicated messages, and evaluates each path.
 func (c *canary) completeReport() {
 	r := c.report
 	var few, many []Probe
@@ -109,7 +108,6 @@ func (c *canary) completeReport() {
 	add(PathParking, c.evaluateParking(entry))
 }
 
-// describeProblem says what went wrong with a message, or returns "".
 func (c *canary) describeProblem(p Probe) string {
 	switch {
 	case p.Arrived == 0:
@@ -124,8 +122,7 @@ func (c *canary) describeProblem(p Probe) string {
 	return ""
 }
 
-// evaluateProbes fails with the first probe that has a problem, or passes with tested as the
-// detail.
+// evaluateProbes fails the path at the first probe that has a problem, and otherwise passes it.
 func (c *canary) evaluateProbes(probes []Probe, tested string) pathOutcome {
 	for _, p := range probes {
 		route := fmt.Sprintf("%d levels", p.Hops)
@@ -177,9 +174,9 @@ func (c *canary) evaluateEntry() pathOutcome {
 	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
 }
 
-// evaluateParking combines two tests: a direct publish into the parking queue, and strayProbe, a
-// dead letter that must pass an alternate exchange. strayProbe goes through the entry queue, so it
-// is ignored unless that path has passed.
+// evaluateParking combines two tests. One publishes straight into the parking queue. The other,
+// strayProbe, is dead-lettered through an alternate exchange. strayProbe travels along [PathEntry]
+// first, so its result counts only if that path works.
 func (c *canary) evaluateParking(entry pathOutcome) pathOutcome {
 	switch fault := c.describeProblem(c.strayProbe); {
 	case c.parkingOutcome.result == PathFailed:
@@ -209,7 +206,7 @@ type Probe struct {
 	Queue string `json:"queue,omitempty"`
 }
 
-// setLevelAndHops derives both fields from a delay. Each set bit of units is one level to wait in.
+// setLevelAndHops takes a delay in ladder units. The message waits in one level for each set bit.
 func (p *Probe) setLevelAndHops(units uint64) {
 	p.Hops, p.Level = bits.OnesCount64(units), -1
 	if p.Hops == 1 {

@@ -113,8 +113,8 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 	}
 }
 
-// checkUnresponsiveQueues reports the queues that did not answer in time. They may just be slow, so
-// this is only a warning unless the inspection gave up.
+// checkUnresponsiveQueues reports the queues that did not answer in time. That is a warning, as
+// they may just be slow. It is an error if the timeouts made the inspection skip other queues.
 func (d *diagnosis) checkUnresponsiveQueues() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
 	s, object := d.snapshot, "ladder "+d.ladder.String()

@@ -45,8 +45,8 @@ func (d *diagnosis) checkDeadLetterKeys() {
 }
 
 // routesRetries reports whether a dead-letter exchange can route the routing keys of a queue's
-// retries and replays. It also returns true for an exchange without bindings, because that drops
-// all messages, not just retries.
+// retries and replays. An exchange without bindings also passes: it drops all messages, so the
+// retries' keys are not the problem.
 func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
 	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", ReportedPolicy: e.Policy}); p != nil && alternate == nil {
@@ -74,7 +74,7 @@ func (d *diagnosis) keyLossReason(queue string, q snapshot.DeadLetteringQueue) s
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
 	}
-	ladders := map[string]bool{} // true for exchanges of a ladder; a migration involves two ladders
+	ladders := map[string]bool{} // the exchanges that belong to any ladder, not only to this one
 	for _, b := range q.Bindings {
 		ladders[b.Source] = ladders[b.Source] || entry.BindsRetries(b.Key)
 	}

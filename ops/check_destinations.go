@@ -52,7 +52,6 @@ func (d *diagnosis) checkDestinations() {
 
 const matchesRetriesText = "It can match the first routing key of another queue's retry, which then goes to both queues."
 
-// checkBoundExchange checks an exchange that is bound to the delivery exchange.
 func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	e := d.boundExchanges[b.Destination]
 	if e == nil {
@@ -68,7 +67,7 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	}
 	words, ok := topic.DestinationIn(d.ladder, topic.WordsOf(b.Key))
 	if len(e.Bindings) > 0 && (!ok || topic.IsPattern(words)) {
-		return // the binding serves many destinations
+		return // the key names no single destination whose route could be checked
 	}
 	if !d.leadsToQueue(b, strings.Join(words, ".")) {
 		d.add(Error, DestinationThroughExchange, object, "That exchange leads to no queue, but RabbitMQ counts this binding as a route, so its messages are not parked. They "+d.describeUnparked()+".",
@@ -78,7 +77,6 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 
 var blocksLevelText = fmt.Sprintf(" While it is down, a level stands still for all destinations once %d messages for it are due.", snapshot.WorkerPrefetch)
 
-// checkDestinationQueue checks a queue that the ladder delivers to.
 func (d *diagnosis) checkDestinationQueue(name string) {
 	q, ok := d.snapshot.Queue[name]
 	if !ok || d.checkedQueues[name] {
@@ -192,13 +190,13 @@ func (d *diagnosis) leadsToQueue(b management.Binding, destination string) bool 
 	}
 	e := d.boundExchanges[b.Destination]
 	if e == nil {
-		return false // checkDestinations did not follow this exchange, and has warned about it
+		return false // checkDestinations has warned about this exchange instead of reading it
 	}
 	queues, sure := e.Queues(destination)
 	return len(queues) > 0 || !sure
 }
 
-// checkStreams reports the streams among the destinations, and nodes whose workers have crashed.
+// checkStreams reports bound streams, and nodes whose dead-letter workers have crashed.
 func (d *diagnosis) checkStreams() {
 	s := d.snapshot
 	streams := slices.DeleteFunc(slices.Collect(maps.Keys(d.checkedQueues)), func(name string) bool {

@@ -27,7 +27,7 @@ func (d *diagnosis) checkEntries() {
 		switch queue := s.BoundTarget(names); {
 		case queue == "":
 			d.checkEntryWithoutTarget(names)
-		case !s.Entries.Switching[names]: // while Isolate runs, the bindings are changing
+		case !s.Entries.Switching[names]: // skip queues whose bindings Isolate is changing right now
 			d.checkDuplicateRoutes(names, queue, bindings[queue])
 		}
 	}
@@ -41,8 +41,8 @@ func (d *diagnosis) checkEntries() {
 	d.checkStuckEntries()
 }
 
-// checkEntryWithoutTarget checks an entry queue that forwards to no queue. There is no finding if
-// the consumer's queue is gone and no destination is bound to the entry queue.
+// checkEntryWithoutTarget checks an entry queue that forwards to no queue. That is a problem if the
+// consumer's queue still exists, or if destinations are still bound to the entry queue.
 func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
@@ -69,7 +69,8 @@ func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindin
 	var doubled []string
 	for _, w := range bindings {
 		words := topic.WordsOf(w.Key)
-		// A direct binding must not match retries that pass the entry queue, and vice versa.
+		// Retries have two addresses: one leads through the entry queue, the other directly to the
+		// queue. A binding on one route must not match the other route's address.
 		retries := names.Address()
 		if w.Isolated {
 			retries = d.ladder.RetryDestination(queue)
@@ -91,8 +92,8 @@ func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindin
 	}
 }
 
-// checkLeftovers reports the objects that deleted queues have left behind. There can be some for
-// each past pod of a service, so they share one finding.
+// checkLeftovers reports the objects that deleted queues have left behind. They share one finding,
+// because a service with a queue for each pod can leave very many.
 func (d *diagnosis) checkLeftovers() {
 	var names []string
 	for _, e := range d.snapshot.Leftovers.Entries {

@@ -35,9 +35,9 @@ func (d *diagnosis) checkFailedMessages() {
 	}
 }
 
-// checkDeadLetterTargets finds queues that dead-letter into a missing queue. For example, a policy
-// can dead-letter into the failed queue of a temporary queue. Consumers cannot see policies, and
-// declare such a failed queue only when the first message fails.
+// checkDeadLetterTargets finds queues that dead-letter into a missing queue. For example, consumers
+// of a temporary queue declare its failed queue only at the first failure. They cannot see that a
+// policy already dead-letters into the failed queue.
 func (d *diagnosis) checkDeadLetterTargets() {
 	for queue, target := range d.snapshot.DeadLetterTargets.Missing {
 		remedy := fmt.Sprintf("Declare a durable queue %q, or correct the dead-letter routing key.", target)

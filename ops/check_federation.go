@@ -11,7 +11,6 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/policy"
 )
 
-// federationKeys are the keys with which a policy federates an object.
 var federationKeys = []string{"federation-upstream", "federation-upstream-set"}
 
 // federatedObjects names the objects that one policy federates.

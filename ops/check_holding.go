@@ -9,7 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// checkHolding finds holding queues whose messages do not reach their destinations on time.
+// checkHolding finds holding queues whose messages do not reach their destinations on time. On
+// RabbitMQ 4.4, a message can wait in one holding queue instead of passing through the levels.
 func (d *diagnosis) checkHolding() {
 	for _, name := range d.snapshot.Holding.Queues {
 		object := "queue " + name
@@ -25,7 +26,7 @@ func (d *diagnosis) checkHolding() {
 	}
 }
 
-// holdingNotes returns a note if only some of the holding queues can be used.
+// holdingNotes returns a line for Report.Notes if publishers cannot reach some holding queues.
 func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 	missing := len(l.HoldingQueues()) - len(s.ExistingHoldingTopology(l).Bindings)
 	if !s.UsedAPI || len(s.Holding.Queues) == 0 || missing == 0 {
@@ -35,8 +36,8 @@ func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 		"New messages wait in the levels until it is declared again.", missing)}
 }
 
-// hasOrphanedHolding reports whether the ladder was deleted except for holding queues that may
-// still have messages.
+// hasOrphanedHolding reports whether only the ladder's holding queues are left, and at least one of
+// them has messages or an unknown length.
 func (d *diagnosis) hasOrphanedHolding() bool {
 	return d.isLadderMissing() && slices.ContainsFunc(d.snapshot.Holding.Queues, func(name string) bool {
 		n := d.snapshot.Queue[name].Messages
@@ -44,8 +45,8 @@ func (d *diagnosis) hasOrphanedHolding() bool {
 	})
 }
 
-// checkOrphanedHolding reports each ladder of this name of which only holding queues are left. The
-// ladder to repair can differ from d.ladder, so this check adds the flags to its commands itself.
+// checkOrphanedHolding reports ladders that were removed except for their holding queues. It also
+// covers other ladders with the same name, so each remedy gets its own ladder's command-line flags.
 func (d *diagnosis) checkOrphanedHolding() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"

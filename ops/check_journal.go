@@ -13,7 +13,6 @@ import (
 // findings about the journal are warnings.
 const notesLostText = " Notes are lost, but messages are not affected."
 
-// checkJournal checks a journal that exists or is configured.
 func (d *diagnosis) checkJournal() {
 	j, name := d.snapshot.Journal, d.ladder.JournalStream()
 	if !j.Known || !j.Exists() && !d.ladder.Config().Journal {
@@ -29,7 +28,7 @@ func (d *diagnosis) checkJournal() {
 	case !j.Exists():
 		d.add(Warning, JournalDifferent, "queue "+name, "It is a "+j.Queue.Type+" queue, not a stream. The journal cannot be read, but messages are not affected.",
 			"Delete the queue if no other program uses it, then run "+declare+".")
-	case !d.checkJournalRuns(): // stop here: RabbitMQ 3 can hide the binding of a stream that is down
+	case !d.checkJournalRuns(): // skip the other cases: RabbitMQ 3 can hide a stopped stream's binding
 	case j.Exchange.Name == "":
 		d.add(Warning, JournalMissing, "exchange "+name, "It does not exist."+notesLostText, "Run "+declare+".")
 	case j.Exchange.Internal || j.Exchange.Type != "" && j.Exchange.Type != "fanout":

@@ -111,9 +111,9 @@ func (d *diagnosis) checkBindings() {
 		for _, b := range d.snapshot.Bindings[e.Name] {
 			got[snapshot.BindingOf(b)] = true
 		}
-		// Early versions bound each level's exchange to the next, in a chain. A complete chain
-		// routes messages to the same queues as the current bindings, so either set is accepted, or
-		// both.
+		// Early versions bound each level's exchange to the next, in a chain. That routes messages
+		// to the same queues as the current bindings. So an exchange may have the complete chain
+		// bindings, the current bindings, or both.
 		chained := !slices.ContainsFunc(chain[e.Name], func(b ladder.Binding) bool { return !got[b] })
 		for _, want := range wanted[e.Name] {
 			if !got[want] && !chained && d.isTargetAvailable(want) {
@@ -141,9 +141,9 @@ func groupBySource(bindings []ladder.Binding) map[string][]ladder.Binding {
 	return from
 }
 
-// isTargetAvailable reports whether the queue or exchange that b leads to exists and is up. If not,
-// the missing binding is not reported: the target has its own finding, and RabbitMQ 3 hides a
-// queue's bindings while its node is down.
+// isTargetAvailable reports whether the queue or exchange that b leads to exists and is up. Only
+// then is a missing binding worth reporting: an unavailable target gets its own finding, and
+// RabbitMQ 3 hides a queue's bindings while its node is down.
 func (d *diagnosis) isTargetAvailable(b ladder.Binding) bool {
 	if b.Target == ladder.ToExchange {
 		_, ok := d.snapshot.Exchange[b.Destination]

@@ -35,7 +35,7 @@ func (d *diagnosis) checkPolicies() {
 	for _, name := range s.MissingFailedQueues(d.ladder) {
 		found.addQueue(s, management.Queue{Name: name, Type: string(ladder.Quorum)}, roleMissingFailed)
 	}
-	if d.format.Parks { // ladders of other formats need an alternate exchange to park messages
+	if d.format.Parks { // in other libraries' formats, such a policy is the intended way to park
 		for _, e := range d.ladder.Topology().Exchanges {
 			found.addExchange(s, e.Name, ladderAlternateExchangeRule)
 		}
@@ -59,7 +59,7 @@ type objectsByViolation map[violation][]string
 
 func (o objectsByViolation) add(v violation, name string) { o[v] = append(o[v], name) }
 
-// addQueue adds the violations that affect q. A missing queue has no policy, so it adds none.
+// addQueue adds the violations that affect q. It adds none for the zero Queue.
 func (o objectsByViolation) addQueue(s *snapshot.Snapshot, q management.Queue, role queueRole) {
 	for key, possible := range rulesByPolicyKey {
 		for _, p := range s.PolicyValues(q, key) {
@@ -165,12 +165,12 @@ const fullQueueText = "A full queue rejects messages: publishing can fail, and m
 
 // A lengthLimit compares a queue's size, in messages or bytes, with the limit from a policy.
 type lengthLimit struct {
-	largeThreshold int64 // ordinary traffic does not reach such a limit between two inspections
+	largeThreshold int64 // a limit this high is too large for normal traffic to fill between inspections
 	usage          func(*snapshot.Snapshot, management.Queue) int64
 }
 
 // isLarge reports whether the limit is at least largeThreshold and the queue has reject-publish.
-// Any other overflow mode discards messages, so its limit never counts as harmless.
+// Other overflow modes discard messages, so with them even a large limit counts as harmful.
 func (l lengthLimit) isLarge(s *snapshot.Snapshot, q management.Queue, value any) bool {
 	limit, _ := snapshot.Integer(value)
 	return limit >= l.largeThreshold && s.Setting(q, "overflow") == "reject-publish"

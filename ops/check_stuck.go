@@ -177,7 +177,7 @@ func (d *diagnosis) restartWorkersRemedy(queues ...string) string {
 
 var shellSafePattern = regexp.MustCompile(`^[\w./:@-]+$`)
 
-// erlangBinary returns a literal that needs no escapes between a shell's single quotes.
+// erlangBinary returns text as an Erlang binary literal that is safe in a shell's single quotes.
 func erlangBinary(text string) string {
 	if shellSafePattern.MatchString(text) {
 		return `<<"` + text + `">>`

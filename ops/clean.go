@@ -12,17 +12,18 @@ type Cleaned struct {
 	Exchanges []string `json:"exchanges"`
 }
 
-// Clean deletes the [Leftovers] of deleted queues: their entry queues, bindings, marker exchanges
-// and failed queues. It keeps any queue that holds messages. It also keeps a failed queue that has
-// a consumer or a binding, is a dead-letter target, or is named in Config.FailedQueues. Retries
-// that still wait for a deleted queue are parked when they fall due.
+// Clean deletes the [Leftovers] of deleted queues: their failed queues and bindings, the entry
+// queues in front of them, and the exchanges that record their state. It keeps any queue that holds
+// messages. It also keeps a failed queue that has a consumer or a binding, is a dead-letter target,
+// or is named in Config.FailedQueues. Retries that still wait for a deleted queue are parked when
+// they fall due.
 //
 // It also deletes the exchanges that interrupted replays have left. A replay that runs meanwhile
 // then reports errors, and its remaining messages stay in the failed queue.
 //
-// Clean takes 15 seconds if there are leftovers, and spares those whose queue comes back meanwhile.
-// It needs the management API, [OperatorPermissions], and configure and read permission for the
-// failed queues. With an error, it also returns the objects that it has deleted before.
+// Clean takes 15 seconds if there are leftovers. If a queue is declared again during that time, its
+// objects stay. Clean needs the management API, [OperatorPermissions], and configure and read
+// permission for the failed queues. After an error, the result lists the objects deleted so far.
 func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
 	if o.dryRun {
 		return Cleaned{}, errDryRunUnsupported

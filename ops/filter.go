@@ -26,16 +26,17 @@ import (
 // A Filter selects failed or parked messages. Its zero value selects all. Its methods can be passed
 // as choose to [Operator.ReplayFailed], [Operator.DropFailed] and [Operator.DropParked].
 type Filter struct {
-	// Text must occur in a message, and Except must not. The filter searches the body, message ID,
-	// correlation ID, destination and failure reason. It also searches each header as "name: value",
-	// except the ladder's own. A match never spans two of these fields.
+	// Text is a string that a message must contain. Except is one that it must not contain. The
+	// filter searches the body, message ID, correlation ID, destination and failure reason. It also
+	// searches each header as "name: value", except the ladder's own. A match never spans two of
+	// these fields.
 	//
 	// Both are literal text in any letter case. All runs of white space are equal, and white space
 	// next to one of :,{}[] is optional. JSON escapes such as \u00fc also match the character that
 	// they stand for. If Text or Except has only white space, the filter selects no message.
 	//
-	// Compressed bodies and UTF-16 are searched after decoding. Except never selects a message that
-	// cannot be searched; see [ErrUnsearchable].
+	// Compressed bodies and UTF-16 are searched after decoding. If Except is set, the filter skips
+	// messages that cannot be searched; see [ErrUnsearchable].
 	Text, Except string
 	// Since and Until select the times t with Since <= t < Until. A zero time sets no limit. If
 	// either is set, a message without a time is not selected.
@@ -48,8 +49,8 @@ type Filter struct {
 // headers were removed from the message.
 var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
 
-// Failed reports whether the filter selects a failed message. The time of the message is that of
-// its last failure, or else its Timestamp.
+// Failed reports whether the filter selects a failed message. Since and Until apply to the time of
+// its last failure, or to its Timestamp if that time is unknown.
 func (f Filter) Failed(d *ladder.Delivery) bool {
 	selected, _ := f.CheckFailed(d)
 	return selected
@@ -71,7 +72,7 @@ func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 	return f.matchesText(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination)
 }
 
-// Parked reports whether the filter selects a parked message. The time of the message is NotBefore.
+// Parked reports whether the filter selects a parked message. Since and Until apply to p.NotBefore.
 func (f Filter) Parked(p Parked) bool {
 	selected, _ := f.CheckParked(p)
 	return selected
@@ -175,7 +176,6 @@ func (s *searcher) matchHeader(name string, value any) bool {
 	return s.matchField(s.fieldBuf)
 }
 
-// appendValue appends the value of a header as text, unless it is a table or a list.
 func appendValue(to []byte, value any) []byte {
 	switch value := value.(type) {
 	case nil, amqp.Table, []any:
@@ -208,8 +208,8 @@ func (s *searcher) matchField(field []byte) bool {
 }
 
 // appendNormalized appends a text in the form that a [Filter] compares. Letters are in lower case,
-// and a run of white space is one space. JSON's punctuation gets a space on each side. Dropping
-// those spaces instead would keep a search for " 17" from finding "a: 17".
+// and a run of white space is one space. JSON's punctuation gets a space on each side, so "a:17"
+// equals "a: 17". Spaces are added rather than removed so that a search for " 17" still matches.
 func appendNormalized(to, text []byte) []byte {
 	for i := 0; i < len(text); {
 		r, size := rune(text[i]), 1
@@ -226,7 +226,7 @@ func appendNormalized(to, text []byte) []byte {
 		case size == 1: // ASCII, or a byte that is not UTF-8
 			to = append(to, text[i])
 		default:
-			to = utf8.AppendRune(to, unicode.ToLower(unicode.ToUpper(r))) // Σ has two lower cases
+			to = utf8.AppendRune(to, unicode.ToLower(unicode.ToUpper(r))) // upper case first, so that σ matches ς
 		}
 		i += size
 	}
@@ -271,7 +271,6 @@ func unescape(text []byte) (r rune, size int) {
 
 const unicodeEscapeLen = len(`\u00fc`)
 
-// parseUnicodeEscape decodes an escape such as \u00fc at the start of a text.
 func parseUnicodeEscape(text []byte) (rune, bool) {
 	if len(text) < unicodeEscapeLen || text[0] != '\\' || text[1] != 'u' {
 		return 0, false

@@ -42,14 +42,14 @@ const (
 	// QueueDifferent is a queue of the ladder with another type, other arguments or other
 	// properties.
 	QueueDifferent Code = "queue-different"
-	// BindingMissing is a binding within the ladder that does not exist, or an entry queue that
+	// BindingMissing is a missing binding within the ladder, or a [ladder.Ladder.EntryQueue] that
 	// leads to no queue.
 	BindingMissing Code = "binding-missing"
-	// BindingSurplus is a binding of a level, holding or unroutable exchange that the ladder
-	// did not declare.
+	// BindingSurplus is a binding that the ladder did not declare, on one of its level exchanges,
+	// holding exchanges or its exchange for unroutable messages.
 	BindingSurplus Code = "binding-surplus"
-	// ParkingUnreachable is an unroutable exchange that is missing or leads to no queue. Messages
-	// that no binding matches are then lost, or block a level.
+	// ParkingUnreachable means that the exchange for unroutable messages is missing or leads to no
+	// queue. Messages that no binding matches are then lost, or block a level.
 	ParkingUnreachable Code = "parking-unreachable"
 	// AlternateExchangeMissing is a ladder in another library's format that has no parking queue
 	// for unroutable messages. Those libraries declare none.
@@ -57,15 +57,15 @@ const (
 	// PolicyTTL is a policy that shortens the wait of a level or makes parked or failed messages
 	// expire. On a holding queue, it makes messages early if their publisher's clock is behind.
 	PolicyTTL Code = "policy-ttl"
-	// PolicyExpires is a policy that deletes unused failed queues or queues of the ladder. It is
-	// also reported if the failed queue is gone.
+	// PolicyExpires is a policy that sets expires on failed queues or on the ladder's queues. It is
+	// also reported for a failed queue that the policy may already have deleted.
 	PolicyExpires Code = "policy-expires"
 	// PolicyMaxLength is a policy that limits the length of failed queues or queues of the ladder.
 	// With reject-publish, a limit of at least 100,000 messages or 100 MB is a warning until a queue
 	// reaches 80 % of it.
 	PolicyMaxLength Code = "policy-max-length"
-	// PolicyOverflow is a policy that makes a level queue drop messages, and with it turns
-	// at-least-once dead-lettering off.
+	// PolicyOverflow is a policy that overrides reject-publish on a queue of the ladder. That turns
+	// at-least-once dead-lettering off, so messages can be lost.
 	PolicyOverflow Code = "policy-overflow"
 	// PolicyDeadLetter is a policy that sets how queues of the ladder dead-letter.
 	PolicyDeadLetter Code = "policy-dead-letter"
@@ -115,8 +115,8 @@ const (
 	HoldingBlocked Code = "holding-blocked"
 	// HoldingConsumed is a holding queue with a consumer, on RabbitMQ 4.4 or later.
 	HoldingConsumed Code = "holding-consumed"
-	// HoldingOrphaned is a ladder or a [Sibling] of which only holding queues with messages are
-	// left. It replaces [LadderMissing] and [OtherGeometry].
+	// HoldingOrphaned is a ladder or a [Sibling] that was removed except for holding queues that
+	// still have messages. It is reported instead of [LadderMissing] or [OtherGeometry].
 	HoldingOrphaned Code = "holding-orphaned"
 	// ParkingNotEmpty is a parking queue with messages.
 	ParkingNotEmpty Code = "parking-not-empty"
@@ -127,8 +127,8 @@ const (
 	// BrokerRestarted is a broker that was restarted while messages waited. Some of them can be
 	// late.
 	BrokerRestarted Code = "broker-restarted"
-	// ClassicInCluster is a classic queue in a cluster that the ladder delivers to. It is down when
-	// its node is. Isolated queues are not reported.
+	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node
+	// is. A queue behind an entry queue is not reported; see [Operator.Isolate].
 	ClassicInCluster Code = "classic-in-cluster"
 	// ClassicWithQuorum is a classic ladder with a quorum queue as a destination.
 	ClassicWithQuorum Code = "classic-with-quorum"
@@ -142,7 +142,7 @@ const (
 	// no queue.
 	DestinationThroughExchange Code = "destination-through-exchange"
 	// DestinationRejects is a bound queue that rejects messages when it is full, and is not
-	// isolated.
+	// isolated; see [Operator.Isolate].
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination, or retries of another queue.

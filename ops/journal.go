@@ -18,13 +18,13 @@ import (
 // [JournalReader]. It never changes, and is safe for concurrent use.
 //
 // Notes can be missing. A killed program loses the notes of its last five seconds, and consumers
-// without [ladder.Config].Journal write none. From, Dropped, Skipped and Note.Overdue show the gaps
-// that a reader can detect.
+// without [ladder.Config].Journal write none. The fields From, Dropped, Skipped and Note.Overdue
+// show the gaps that a reader can detect.
 type Journal struct {
 	// At is when the journal was read.
 	At time.Time `json:"at"`
-	// From is the time of the oldest note if the stream has deleted notes that the reader asked for,
-	// and otherwise zero. Retries that began to wait before it are not listed.
+	// From is normally zero. If the stream has deleted some of the requested notes, it is the time
+	// of the oldest remaining note. Retries that began to wait earlier are not listed.
 	From time.Time `json:"from,omitzero"`
 	// Dropped is the number of notes that programs discarded because the stream did not accept
 	// them.
@@ -62,8 +62,8 @@ type NoteKind string
 const (
 	// NoteRetried means that an attempt has failed, and the message waits for the next.
 	NoteRetried NoteKind = "retried"
-	// NotePostponed means that the message waits although no attempt was counted: after
-	// [ladder.RetryAfter], or after [ladder.Unavailable] while its consumer holds back.
+	// NotePostponed means that the message waits, and the attempt was not counted. The handler
+	// returned [ladder.RetryAfter], or [ladder.Unavailable] during a [Hold].
 	NotePostponed NoteKind = "postponed"
 	// NoteFailed means that the message is in the failed queue, or waits for that queue to accept
 	// it.
@@ -98,8 +98,9 @@ type Note struct {
 	// Due is when the attempt was due, and Next when the next one is. Both can be zero.
 	Due  time.Time `json:"due,omitzero"`
 	Next time.Time `json:"next,omitzero"`
-	// Overdue is set by [Journal.Retries] if the next attempt was due over Config.Allowance ago but
-	// has no note. The message waits in its queue or is stuck, or the note was lost.
+	// Overdue means that the next attempt has no note, although it was due over Config.Allowance
+	// ago. The message waits in its queue or is stuck, or the note was lost. Only [Journal.Retries]
+	// sets this field.
 	Overdue bool `json:"overdue,omitempty"`
 	// By is the operator, if it is known.
 	By string `json:"by,omitempty"`
@@ -179,8 +180,8 @@ func (j *Journal) Holds(q Query) []Hold {
 	})
 }
 
-// Actions returns what operators have done, the oldest first. With MessageIDs, a query selects only
-// actions whose Filter mentions one of the IDs. [Journal.History] shows other actions on a message.
+// Actions returns what operators have done, the oldest first. q.MessageIDs selects only actions
+// whose Filter mentions one of the IDs. For other actions on a message, use [Journal.History].
 func (j *Journal) Actions(q Query) []Action {
 	var all []Action
 	for _, e := range j.events(journal.Acted) {
@@ -212,8 +213,7 @@ type Query struct {
 	// MessageIDs selects the messages with one of these identifiers.
 	MessageIDs []string
 	// Filters must all match a note. They check its Time, and search its Queue, Destination,
-	// MessageID, Reason and By. Notes have no bodies or headers. In an [Action] they search all
-	// texts.
+	// MessageID, Reason and By, or all text fields of an [Action]. Notes have no bodies or headers.
 	Filters []Filter
 }
 
@@ -265,7 +265,7 @@ func (q Query) matchesFilters(t time.Time, reason string, fields ...string) bool
 	return true
 }
 
-// Failures counts the attempts of one queue that did not succeed for one cause, in one period.
+// Failures counts the unsuccessful attempts that share a queue, a cause and a period.
 type Failures struct {
 	// From is when the period begins. It is zero if the counts are not split into periods.
 	From  time.Time `json:"from,omitzero"`
@@ -284,8 +284,8 @@ type Failures struct {
 // Attempts returns the sum of the three counts.
 func (f Failures) Attempts() int { return f.Retried + f.Postponed + f.Failed }
 
-// Failures counts attempts by period, queue and cause. Periods are aligned to local time in zone,
-// so 24 hours are a calendar day; nil means UTC. If period is not positive, all attempts fall in
+// Failures counts attempts by period, queue and cause. Periods follow the given time zone (UTC if
+// nil), so a period of 24 hours is a calendar day. If period is not positive, all attempts fall in
 // one period. Rows are sorted by period, oldest first, and then by attempts, most first. Rows
 // without attempts are omitted.
 func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) []Failures {

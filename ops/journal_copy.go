@@ -10,13 +10,13 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/change"
 )
 
-// CopyJournal copies this ladder's notes into the journal of another ladder, which can be on another
+// CopyJournal copies this ladder's journal into that of another ladder, which can be on another
 // broker. Call it after [Operator.Move] and before [Operator.Remove], so that the history and the
 // list of retries continue there. This journal stays as it is.
 //
-// It returns how many batches of notes it has copied. It skips batches that the target already has,
-// so after an error or an interruption, call it again. The target stream's retention treats the
-// copies as new notes. If both journals together exceed its size, its own notes are deleted first.
+// It returns how many batches of records it has copied. It skips batches that the target already
+// has, so after an error or an interruption, call it again. The target stream treats the copies as
+// its newest records. If it exceeds its size limit, it therefore deletes its own records first.
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {

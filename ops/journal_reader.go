@@ -18,12 +18,12 @@ import (
 var ErrNoJournal = errors.New("ladder: there is no journal")
 
 // HasJournal reports whether the broker has the ladder's journal, whatever [ladder.Config].Journal
-// says. Without that setting and the management API, it needs configure permission for the journal,
-// or it reports false.
+// says. If that setting is off and there is no management API, the check needs configure permission
+// for the journal. A user who lacks it gets false.
 func (o *Operator) HasJournal(ctx context.Context) (bool, error) { return o.client.HasJournal(ctx) }
 
-// A JournalReader reads the journal, and keeps its notes in memory: about 70 bytes for each. It is
-// safe for concurrent use. It has no connection between two calls, and need not be closed.
+// A JournalReader reads the journal, and keeps each record ([Note]) in about 70 bytes of memory. It
+// is safe for concurrent use. It has no connection between two calls, and need not be closed.
 type JournalReader struct {
 	client       *broker.Client
 	since        time.Time
@@ -42,16 +42,17 @@ type readPosition struct {
 	bodyPrefix []byte // includes the writer's ID and the batch number, so it is unique
 }
 
-// JournalReader returns a reader for the notes from a time on, or for all if since is zero. A later
-// time makes the first Read faster.
+// JournalReader returns a reader that starts at the given time, or at the oldest note if the time
+// is zero. A later start makes the first Read faster.
 func (o *Operator) JournalReader(since time.Time) *JournalReader {
 	return &JournalReader{client: &o.client, since: since, overdueAfter: o.config.Allowance, lock: make(chan struct{}, 1)}
 }
 
-// clockSkewMargin makes a read start earlier, because a stream seeks by the broker's clock.
+// clockSkewMargin makes a read start earlier, because notes are dated by their writers' clocks, but
+// a stream seeks by the broker's.
 const clockSkewMargin = 10 * time.Minute
 
-// Read returns the journal as it is now. It fetches only the notes that earlier calls have not, and
+// Read returns the journal as it is now. It fetches only the notes added since the last call, and
 // forgets those that the stream has deleted. Consumers send their notes within five seconds.
 //
 // The user needs read permission for [ladder.Ladder.JournalStream], and nothing else. In a cluster,

@@ -128,8 +128,8 @@ func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
 	})
 }
 
-// competingPolicy returns our parking policy, and in other any different policy that applies to the
-// delivery exchange. exists reports whether that exchange exists.
+// competingPolicy returns our parking policy, the foreign policy that applies to the delivery
+// exchange (or nil), and whether that exchange exists.
 func (o *Operator) competingPolicy(ctx context.Context) (parking ParkingPolicy, other *policy.Policy, exists bool, err error) {
 	parking, err = o.ParkingPolicy()
 	if err != nil {

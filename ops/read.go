@@ -29,8 +29,8 @@ type Result struct {
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
 	// Shared is true if the operation may have missed messages because another client was reading
-	// the failed or parking queue. Repeat the operation then. Without [Operator.First], an
-	// operation waits five seconds for the other client to requeue its messages.
+	// the failed or parking queue. Repeat the operation then. An operation waits five seconds for
+	// the other client to requeue its messages, unless it is limited by [Operator.First].
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
@@ -69,8 +69,8 @@ func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, q
 	return broker.WrapError(ctx, "read "+queue, err)
 }
 
-// drop deletes the messages of a queue that decide chooses. decide also returns the destination for
-// the log, or an error if the message must stay.
+// drop deletes the messages of a queue that the callback chooses. The callback also returns the
+// destination for the log, or an error if the message must stay.
 func (o *Operator) drop(
 	ctx context.Context, queue, note string, decide func(amqp.Delivery) (destination string, chosen bool, err error),
 ) (Result, error) {
@@ -111,9 +111,9 @@ func (o *Operator) drop(
 	return result, err
 }
 
-// ErrDelayedRetry means that a queue was not read, because it has a delayed retry (RabbitMQ 4.3).
-// It would hide each message that is put back. All operations that list, replay, drop or move
-// messages check this, but only if they can reach the management API.
+// ErrDelayedRetry means that a queue was not read, because it uses RabbitMQ 4.3's delayed retry.
+// That feature hides each requeued message for a while. All operations that list, replay, drop or
+// move messages check for it, but only if they can reach the management API.
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
 // requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
@@ -184,7 +184,7 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 	return result, err
 }
 
-// listMessages reads a queue, up to most messages, and leaves them there.
+// listMessages reads at most limit messages of a queue, and leaves them there.
 func listMessages[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
 	var all []T
 	size := 0
@@ -202,7 +202,7 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, most in
 const maxListBytes = 64 << 20
 
 // readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
-// shared if the reader may have missed messages.
+// *shared if another client was reading too, so that messages may have been missed.
 func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
 	return o.client.WithSession(ctx, func(s *session.Session) error {
 		settled := false

@@ -29,9 +29,9 @@ import (
 // uses the other half only if the queue has no consumer and all remaining messages fit.
 //
 // If the queue has a message TTL, a replay lets only a few messages wait in it, and gives up if
-// consumers take none within half of the TTL. Those few can expire. It sends nothing to such a
-// queue without a consumer or a dead-letter exchange. A consumer that holds back or has a slow
-// RateLimit counts only while it is subscribed.
+// consumers take none within half of the TTL. Those few can expire. If such a queue has neither a
+// consumer nor a dead-letter exchange, the replay sends nothing. A consumer does not count while it
+// is unsubscribed because of [ladder.Unavailable] or a slow RateLimit.
 //
 // Only the management API shows a limit that a policy sets. Without the API, a replay needs
 // configure permission to find the queue's arguments, and sends small batches as fast as consumers
@@ -58,7 +58,7 @@ type replayMessage struct {
 	queues []string
 }
 
-// withReplayer calls f with a replayer that publishes to the ladder of to, and then closes it.
+// withReplayer calls f with a replayer for the target operator's ladder, then closes the replayer.
 func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
 	if o.replayRate != 0 && (o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
 		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.MinRate)
@@ -164,7 +164,6 @@ func (p *replayer) handleRefusal(r *reader.Reader, m *replayMessage, err error) 
 	return nil
 }
 
-// send publishes messages and settles them.
 func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
 	messages := make([]wire.Republished, len(outgoing))
 	for i, m := range outgoing {
@@ -178,8 +177,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return nil
 	}
 	for i, m := range messages {
-		// A temporary exchange preserves the routing key. Consumers of earlier versions treat that
-		// key as the destination, so use the exchange only if the two are equal.
+		// A temporary exchange preserves the routing key. Consumers of earlier versions take that
+		// key for the destination, so use the exchange only if the key is the destination.
 		if key := m.Delivery.RoutingKey; m.Target == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
@@ -196,7 +195,9 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
-			p.nacked++ // counts as sent, so the limiter notices that the queue has stopped growing
+			// The limiter is told that nacked messages were sent. It then notices that the queue
+			// did not grow by as many.
+			p.nacked++
 		}
 	}
 	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Target == wire.ToQueue }) {
@@ -210,7 +211,6 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	return nil
 }
 
-// recordSent writes a journal note for each message that was published without an error.
 func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent time.Time) {
 	for i, m := range messages {
 		if errs[i] == nil {
@@ -227,7 +227,6 @@ func needsReplayExchange(m *wire.Republished) bool {
 	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }
 
-// explainUnroutable adds advice to the error of a message whose queue is missing.
 func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 	switch {
 	case !errors.Is(err, ladder.ErrUnroutable):
@@ -258,7 +257,7 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	return p, nil
 }
 
-// settle acknowledges a message that was republished, or keeps it if that failed.
+// settle acknowledges a message that was republished, or leaves it in its queue if that failed.
 func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
 	if failure != nil {
 		r.Keep(raw)
