@@ -104,8 +104,8 @@ func shrinkStartTime(lengths []management.Point) int64 {
 
 // changePerSecond returns the slope of the samples since startMillis, a Unix time. It ignores the
 // newest sample, whose interval is incomplete.
-func changePerSecond(points []management.Point, from int64) float64 {
-	for len(points) > 3 && points[0].At < from {
+func changePerSecond(points []management.Point, startMillis int64) float64 {
+	for len(points) > 3 && points[0].At < startMillis {
 		points = points[1:]
 	}
 	if len(points) < 3 {

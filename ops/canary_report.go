@@ -123,7 +123,7 @@ func (c *canary) describeProblem(p Probe) string {
 }
 
 // evaluateProbes fails the path at the first probe that has a problem, and otherwise passes it.
-func (c *canary) evaluateProbes(probes []Probe, tested string) pathOutcome {
+func (c *canary) evaluateProbes(probes []Probe, passedDetail string) pathOutcome {
 	for _, p := range probes {
 		route := fmt.Sprintf("%d levels", p.Hops)
 		if p.Level >= 0 {
@@ -133,7 +133,7 @@ func (c *canary) evaluateProbes(probes []Probe, tested string) pathOutcome {
 			return pathOutcome{PathFailed, fmt.Sprintf("a message of %s through %s %s", p.Delay, cmp.Or(p.Queue, route), fault)}
 		}
 	}
-	return pathOutcome{PathPassed, tested}
+	return pathOutcome{PathPassed, passedDetail}
 }
 
 func (c *canary) evaluateChain(probes []Probe) pathOutcome {

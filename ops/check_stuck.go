@@ -29,9 +29,9 @@ func (d *diagnosis) checkOverdueMessages() {
 			continue
 		}
 		// The message may have waited in all higher levels before this one.
-		most := time.Duration(1<<config.Levels-1<<k) * config.Unit
-		if age := d.snapshot.At.Sub(oldest); age > most+d.overdueAfter {
-			d.add(Warning, MessageOverdue, object, fmt.Sprintf("By its timestamp, the next message was published %s ago. Unless it was published again, it should be %s old at most.", age.Round(time.Second), most),
+		limit := time.Duration(1<<config.Levels-1<<k) * config.Unit
+		if age := d.snapshot.At.Sub(oldest); age > limit+d.overdueAfter {
+			d.add(Warning, MessageOverdue, object, fmt.Sprintf("By its timestamp, the next message was published %s ago. Unless it was published again, it should be %s old at most.", age.Round(time.Second), limit),
 				"Ignore this if the message is a retry, was replayed or moved, or if its publisher set the timestamp. Otherwise the queue does not expire messages: check its arguments, its policies and the broker's log.")
 		}
 	}

@@ -185,10 +185,10 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 }
 
 // listMessages reads at most limit messages of a queue, and leaves them there.
-func listMessages[T any](ctx context.Context, o *Operator, queue string, most int, parse func(amqp.Delivery) T) ([]T, error) {
+func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, parse func(amqp.Delivery) T) ([]T, error) {
 	var all []T
 	size := 0
-	seen, err := o.First(max(most, 1)).Until(func() bool { return len(all) >= most || size >= maxListBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
+	seen, err := o.First(max(limit, 1)).Until(func() bool { return len(all) >= limit || size >= maxListBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
 		all, size = append(all, parse(raw)), size+len(raw.Body)
 		return true
 	})

@@ -298,8 +298,8 @@ func isMessageError(err error) bool {
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
 // resolveDestination returns the destination to publish a message to, or [ErrUnbound].
-func resolveDestination(bound *snapshot.Resolver, destination string, d *ladder.Delivery) (string, error) {
-	destination, ok := bound.Resolve(destination, d)
+func resolveDestination(resolver *snapshot.Resolver, destination string, d *ladder.Delivery) (string, error) {
+	destination, ok := resolver.Resolve(destination, d)
 	if !ok {
 		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)
 	}
