@@ -11,8 +11,8 @@ import (
 // This file limits the backlog (the number of ready messages) that a replay builds up in a queue
 // with a message TTL or with unknown policies.
 //
-// The backlog is kept small instead of following the rate at which the queue drains. That rate is
-// misleading: even slow consumers fill their prefetch at once, and expired messages leave too.
+// The replay keeps the backlog small. It cannot just send as fast as the queue drains, because that
+// rate is misleading: even slow consumers fill their prefetch at once, and messages expire.
 
 const (
 	// minTTL is the shortest TTL at which polling the queue's length can distinguish consumed
@@ -24,12 +24,12 @@ const (
 	// defaultBacklog. At one message per timeout, the replay still acknowledges its 200 prefetched
 	// messages within RabbitMQ's default consumer_timeout.
 	slowConsumerTimeout = 5 * time.Second
-	// growthDivisor limits a batch to 1/16 of the messages that a growing queue has accepted so
-	// far. Batches must be small because an unknown max-length can drop one batch before we notice.
+	// growthDivisor limits a batch to 1/16 of the messages that the queue has accepted so far. If
+	// the queue has an unknown max-length, a whole batch can be dropped before we notice.
 	growthDivisor = 16
-	// The backlog allowed under a TTL grows by one for every sentPerExtraBacklog messages sent, by
-	// at most maxExtraBacklog. 500 exceeds a usual prefetch, so it shows that consumers make
-	// progress.
+	// A queue with a TTL is allowed one more ready message for every sentPerExtraBacklog messages
+	// sent, up to maxExtraBacklog more. Consumers that have taken 500 messages must be making
+	// progress, because a usual prefetch count is lower.
 	sentPerExtraBacklog, maxExtraBacklog = 500, 100
 )
 
@@ -73,11 +73,11 @@ func (q *queue) maxBacklog() int64 {
 // because the policies are unknown.
 func (q *queue) infersLimits() bool { return q.policiesUnknown && !q.uncountable && !q.limiter.DryRun }
 
-// mayBeAtLimit reports whether the queue has not become longer since it last failed to grow.
+// mayBeAtLimit reports whether the queue once failed to reach a length, and has stayed below it.
 func (q *queue) mayBeAtLimit() bool { return q.maxReady < q.unreachedLength }
 
 // checkBacklogTimeout returns a [FullError] if the replay should stop waiting for the backlog to
-// shrink. If the backlog is limited only because policies are unknown, a timeout lets it grow.
+// shrink. If no message is at risk of expiring, a timeout only sets slowConsumers.
 func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 	const rest = "replay the rest"
 	switch {
@@ -127,8 +127,9 @@ func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	return q.fullErr
 }
 
-// handleMissingGrowth returns an error for a queue that grew by fewer messages than were sent. A
-// consumer may have taken the rest, so a queue with consumers must first stop at one length twice.
+// handleMissingGrowth handles a queue that grew by fewer messages than were sent. That is an error
+// if the queue has had no consumer. Otherwise a consumer may have taken the missing messages, so it
+// is an error only when the queue fails to reach the same length a second time.
 func (q *queue) handleMissingGrowth(grown, sent int) error {
 	growth := fmt.Sprintf("grew by %d when it was sent %d", max(grown, 0), sent)
 	if !q.hadConsumer || q.mayBeAtLimit() {

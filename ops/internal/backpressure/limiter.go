@@ -26,7 +26,7 @@ type Limiter struct {
 	// does not wait for them.
 	DryRun bool
 	// Indirect means that messages are routed through the ladder, not published straight to a
-	// queue. A confirmed message can then still be in the entry queue in front of its target.
+	// queue. A confirmed message can then still be in the target's buffer, its entry queue.
 	Indirect    bool
 	Unchecked   []string     // what could not be checked
 	OnUnchecked func(string) // is called with each new line of Unchecked; can be nil
@@ -61,8 +61,8 @@ func (e FullError) Error() string {
 	return fmt.Sprintf("%s has %s, and %s", e.queue, e.limits, e.reason)
 }
 
-// Admit waits until loads[0] may be sent, and returns how many of loads may be sent now. more is
-// the number of messages that can follow after loads. Call Sent after sending.
+// Admit waits until loads[0] may be sent, and returns how many of the loads may be sent now.
+// numLater is how many messages can still follow the given ones. Call Sent after sending.
 //
 // After a [FullError] or ladder.ErrUnroutable, the caller must skip loads[0] but can continue.
 func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
@@ -90,7 +90,6 @@ func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err
 	return n, nil
 }
 
-// pollInterval returns how long to wait before a queue is counted again.
 func pollInterval(began time.Time) time.Duration {
 	return min(2*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)
 }
@@ -122,9 +121,8 @@ func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (i
 	return limit, nil
 }
 
-// Sent records that the admitted messages were published, and how many of them failed. It returns
-// an error for each queue that may lose or has lost messages. Admit refuses these queues
-// afterwards.
+// Sent records that the admitted messages were published, and how many of them failed. atRisk has
+// an error for each queue that may lose or has lost messages. Admit then refuses these queues.
 func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err error) {
 	for _, q := range l.queues {
 		err := q.verifyAfterSend(ctx, q.commitReserved()-failed)
@@ -152,7 +150,7 @@ func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 		}
 		l.queues[name] = q
 	}
-	// The queue may have been declared since, but we would not know its limits.
+	// A missing queue is refused even if it was declared later, because its limits are unknown.
 	if q.missing {
 		return nil, ladder.ErrUnroutable
 	}

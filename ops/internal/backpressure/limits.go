@@ -32,7 +32,7 @@ type limits struct {
 	hasDeadLetterExchange bool
 }
 
-// limitsOf returns the limits of a type of queue. setting returns the value of a policy's key.
+// limitsOf returns a queue's limits. The callback looks up a key such as "max-length".
 func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)) limits {
 	limit := func(key string) int64 {
 		// A stream's limit is its retention: it always takes new messages.
@@ -64,7 +64,7 @@ func (l limits) String() string {
 	return cmp.Or(strings.Join(parts, " and "), "unknown policies")
 }
 
-// size returns what a message counts towards the limits.
+// size returns how much of the limits a message uses up.
 func (l limits) size(load Load) amount {
 	if l.countsHeaders {
 		return amount{1, load.body + load.headers}

@@ -16,14 +16,13 @@ const (
 	// noConsumerTimeout is how long a replay waits for a full queue without consumers. A program
 	// may be polling the queue, or reconnecting.
 	noConsumerTimeout = 2 * time.Second
-	// entryTransitTime is how long a confirmed message is assumed to take through the entry queue
-	// in front of its target.
+	// entryTransitTime is how long a confirmed message is assumed to stay in the entry queue, which
+	// buffers messages in front of the target queue.
 	entryTransitTime = time.Second
 	// refreshInterval is how often the limits and the statistics of a queue are read.
 	refreshInterval = 2 * time.Second
 )
 
-// noConsumerHint is appended to errors about a queue without consumers.
 const noConsumerHint = " (a consumer that holds back or has a slow RateLimit does not count)"
 
 // An amount is a number of messages with their size.
@@ -49,8 +48,7 @@ type queue struct {
 	refreshedAt     time.Time // when the management API last answered; can be zero
 	reported        *amount   // the ready messages according to the management API; can be nil
 
-	// AMQP reports a queue's length but not its bytes, so the replay tracks the bytes that it
-	// sends.
+	// AMQP reports a queue's length but not its size in bytes, so the replay adds up what it sends.
 	reserved    amount      // admitted, and not sent yet
 	recent      []sentBatch // sent, and maybe not in the statistics yet
 	sinceEmpty  amount      // sent since the queue was last seen empty
@@ -58,7 +56,7 @@ type queue struct {
 	hadConsumer bool        // the queue has had a consumer since emptyAt
 	totalSent   int64       // in messages
 
-	used, allowed    amount // at the last measurement
+	used, allowed    amount // how full the queue is, and how far the replay may fill it
 	ready, consumers int
 	maxReady         int       // the highest value of ready so far
 	slowConsumers    bool      // the replay no longer waits for consumers, and checks that the queue grows
@@ -69,7 +67,7 @@ type queue struct {
 	fullErr          error     // why the replay sends no more to the queue
 }
 
-// measure updates used and allowed. The replay still has to send loads, and more further messages.
+// measure updates q.used and q.allowed. numLater is how many messages can follow the given loads.
 func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 	if q.fullErr != nil {
 		return nil //nolint:nilerr // hasRoomFor returns fullErr
@@ -117,11 +115,11 @@ func (q *queue) count(ctx context.Context) error {
 	return nil
 }
 
-// estimateUsed sets used and bytesKnown. The bytes are known if the queue is empty, if it has only
-// replayed messages, or if the statistics and the recently sent messages account for its length.
+// estimateUsed sets q.used and q.bytesKnown. The size in bytes is known if the queue is empty, if
+// it has only replayed messages, or if the statistics plus the recent batches cover its length.
 //
-// A length that equals the number of sent messages is no proof by itself: consumers may have taken
-// the replayed messages while another publisher added larger ones.
+// A queue can have other messages even if its length equals the number that the replay has sent:
+// consumers may have taken the replayed messages while another publisher added larger ones.
 func (q *queue) estimateUsed() {
 	var inTransit amount
 	switch {
@@ -161,8 +159,8 @@ func (q *queue) sentWithin(age time.Duration) (sum amount) {
 	return sum
 }
 
-// hasRoomFor reports whether a message fits now. It returns an error if waiting would not help.
-// first is true for the first message of a batch, which is the only one that the replay waits for.
+// hasRoomFor reports whether a message fits now. It returns an error if waiting would not help. The
+// replay waits for room only for the first message of a batch.
 func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 	size, taken := q.limits.size(load), q.used.plus(q.reserved)
 	backlog := q.maxBacklog()

@@ -65,16 +65,16 @@ func WithContextCause(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 }
 
-// AsRefusal returns the broker's reason if it refused a call, and false for any other error, such
-// as a lost connection.
+// AsRefusal reports whether the broker refused a call by closing the channel, and returns the
+// broker's error. A lost connection is not a refusal.
 func AsRefusal(err error) (*amqp.Error, bool) {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	// amqp091-go sets Recover for errors that close only the channel.
 	return refused, ok && refused.Server && refused.Recover
 }
 
-// WrapError prefixes err with the action that failed. If ctx has ended, its cause replaces err. Any
-// other error that is not a refusal by the broker also wraps [ladder.ErrNotConnected].
+// WrapError prefixes err with the action that failed. If ctx has ended, its cause replaces err.
+// Otherwise WrapError adds [ladder.ErrNotConnected], except when the broker has refused the call.
 func WrapError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ladder: %s: %w", what, context.Cause(ctx))

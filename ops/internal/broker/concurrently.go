@@ -5,8 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// Concurrently runs calls, up to MaxConcurrency at a time. It stops at the first error and returns
-// it.
+// Concurrently runs up to MaxConcurrency calls at once. It stops at the first error and returns it.
 func Concurrently(calls []func() error) error {
 	var wg sync.WaitGroup
 	var next atomic.Int64

@@ -19,8 +19,8 @@ const (
 	MaxTimedOutQueues = 3 // after this many queues have timed out, an inspection skips the rest
 )
 
-// DeclarePassively returns a queue's message and consumer counts. late is true if the reply took so
-// long that the broker may have timed out waiting for the queue, in which case it reports zeros.
+// DeclarePassively returns a queue's message and consumer counts. The broker reports zeros if it
+// times out waiting for the queue. The result late is true if the reply took long enough for that.
 func DeclarePassively(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
 	start := time.Now()
 	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {
@@ -32,8 +32,8 @@ func DeclarePassively(ctx context.Context, sess *session.Session, queue string) 
 	return state, late, err
 }
 
-// Count returns a queue's message and consumer counts. It retries while the reply is late and all
-// zeros, as happens with a busy quorum queue, and finally returns ErrUncounted.
+// Count returns a queue's message and consumer counts. It retries a late reply of zeros, which a
+// busy quorum queue can cause. If all attempts end that way, it returns ErrUncounted.
 func Count(ctx context.Context, sess *session.Session, queue string) (amqp.Queue, error) {
 	for range MaxCountAttempts {
 		if state, late, err := DeclarePassively(ctx, sess, queue); err != nil || !late || state.Messages+state.Consumers > 0 {

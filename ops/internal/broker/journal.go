@@ -28,7 +28,7 @@ func JournalFlags(l *ladder.Ladder) string {
 	return Internals.CommandFlags(l) + "--journal "
 }
 
-// Journal returns the ladder's journal.
+// Journal returns the ladder's journal, the stream that logs retries and failures.
 func (c *Client) Journal() journal.Stream {
 	return journal.Stream{Name: c.Ladder.JournalStream(), Session: c.Session, Logger: c.Logger}
 }
@@ -48,8 +48,8 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	}
 	err = c.WithSession(ctx, func(s *session.Session) error {
 		if !c.Ladder.Config().Journal {
-			// Peek tests whether the journal's exchange has a binding, and causes no log line if
-			// the exchange is missing.
+			// A journal is likely if its exchange has a binding. Peek tests that without causing an
+			// error in the broker's log if the exchange is missing.
 			var bound bool
 			err := s.Call(ctx, func() (err error) {
 				bound, err = entry.Mark(name).Peek(ctx, s, false)
@@ -71,12 +71,11 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	return exists, err
 }
 
-// ReadJournal calls f with a reader. Only a node with a replica can deliver a stream's messages, so
-// it tries one URL after the other.
+// ReadJournal calls f with a reader of the journal. ReadJournal tries one URL after the other,
+// because only a node with a replica can deliver a stream's messages.
 func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
 	name := c.Ladder.JournalStream()
-	// Ask the API first, because subscribing to a missing stream causes an error in the broker's
-	// log.
+	// Ask the API first, because the broker logs an error if we subscribe to a missing stream.
 	if c.Management != nil {
 		if exists, err := c.HasJournal(ctx); err == nil && !exists {
 			return ErrNoStream

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// MissingFrom returns the elements of all that are not in exclude.
+// MissingFrom returns the elements of the second list that are missing from the first.
 func MissingFrom(exclude, all []string) []string {
 	sorted := slices.Sorted(slices.Values(exclude))
 	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {

@@ -7,8 +7,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// TopologyWithParking returns l.Topology plus the parking queue and its exchange for unroutable
-// messages, which the topologies of other formats lack.
+// TopologyWithParking returns l.Topology, including the queue and the exchange that park unroutable
+// messages. The topologies of NServiceBus and Celery ladders lack these two.
 func TopologyWithParking(l *ladder.Ladder) ladder.Topology {
 	t := l.Topology()
 	if hasParking(l, t) {
@@ -28,7 +28,7 @@ func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 	}
 }
 
-// HasEntries reports whether the consumers of a ladder have entry queues.
+// HasEntries reports whether a ladder puts buffers, called entry queues, before consumers' queues.
 func HasEntries(l *ladder.Ladder) bool { return l.EntryQueue("any") != "" }
 
 // QueueNames returns the names of all queues of a topology.

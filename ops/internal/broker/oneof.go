@@ -27,7 +27,7 @@ type sequence []string
 
 func (s sequence) String() string { return strings.Join(s, "") }
 
-// factor returns one sequence that matches what any of the given ones does.
+// factor merges alternative sequences into one that matches the same strings.
 func factor(all []sequence) sequence {
 	if len(all) == 1 {
 		return all[0]
@@ -49,7 +49,7 @@ func factor(all []sequence) sequence {
 }
 
 var (
-	// RabbitMQ matches bytes, so "?" and classes are only for characters of one byte.
+	// RabbitMQ matches byte by byte, so a multi-byte character cannot take a "?" or be in a class.
 	singleAtom   = regexp.MustCompile(`^(\w|\[[\w-]+\])$`)
 	alphanumeric = regexp.MustCompile(`^[[:alnum:]]$`)
 )
@@ -89,7 +89,7 @@ func factorSuffixes(all []sequence) (shared []sequence) {
 	return shared
 }
 
-// groupBy returns the sequences that have the same key, in the order of their first appearance.
+// groupBy groups sequences by key. The groups are in the order in which their keys first appear.
 func groupBy(all []sequence, key func(sequence) string) (groups [][]sequence) {
 	index := map[string]int{}
 	for _, s := range all {
@@ -101,7 +101,7 @@ func groupBy(all []sequence, key func(sequence) string) (groups [][]sequence) {
 	return groups
 }
 
-// withClass replaces the choices of a single letter or digit by a class, such as [0-9a].
+// withClass merges the alternatives that are a single letter or digit into a class, such as [0-9a].
 func withClass(all []sequence) (choices []sequence) {
 	var singles []byte
 	for _, s := range all {

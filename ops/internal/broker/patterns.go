@@ -36,8 +36,7 @@ func RosterPattern(l *ladder.Ladder) string {
 // SizePattern matches the number of levels and the unit in an object's name, such as ".25x1s.".
 const SizePattern = `\.\d+x\d+(ms|s|m|h)\.`
 
-// AnyPrefix matches names that begin with one of the patterns. Without patterns, it matches no
-// name.
+// AnyPrefix matches names that begin with one of the patterns. An empty list matches no name.
 func AnyPrefix(patterns ...string) string {
 	switch len(patterns) {
 	case 0:

@@ -34,7 +34,7 @@ func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue 
 	name := e.Client.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
 	err := session.Explain(sess.Do(ctx, func(ch *amqp.Channel) error {
-		// The exchange is auto-delete, so if this process is killed, it is deleted with the queue.
+		// If this process is killed, auto-delete removes the exchange when the queue is deleted.
 		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
 			return err
 		}

@@ -20,8 +20,8 @@ import (
 // propagationDelay is how long a new connection or queue may take to appear in the management API.
 const propagationDelay = 2 * time.Second
 
-// RequireSameCluster returns an error if there is proof that the management API belongs to another
-// cluster than the AMQP URLs. It declares a queue only if the API does not show our connections.
+// RequireSameCluster returns an error if the management API and the AMQP URLs provably belong to
+// different clusters. If the API does not show our connection, it tests with a temporary queue.
 func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
 	overview, err := api.Overview(ctx)
 	if err != nil {
@@ -58,7 +58,7 @@ func showsAddress(ctx context.Context, api *management.Client, s *session.Sessio
 }
 
 // isOtherBroker reports whether the API fails to show a queue that we declare by AMQP. If the user
-// may not declare queues, it tests with new connections instead.
+// lacks permission to declare queues, the test uses new connections instead.
 func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user string) bool {
 	nodes, _ := api.Nodes(ctx)
 	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
@@ -92,7 +92,8 @@ func (c *Client) tracksOurConnections(ctx context.Context, api *management.Clien
 	return tracks, err
 }
 
-// tracksOneConnection reports whether the API lists some connection only while ours is open.
+// tracksOneConnection opens and closes a connection. It reports whether some connection appeared in
+// the API's list and disappeared again at the same times.
 func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client, user string, lag time.Duration) (bool, error) {
 	listAfter := func(lag time.Duration) ([]string, error) {
 		if err := await.Sleep(ctx, lag); err != nil {
@@ -116,8 +117,7 @@ func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client
 	return err == nil && len(MissingFrom(after, opened)) > 0, err
 }
 
-// RequireSameBroker returns an error unless there is proof that the management API belongs to the
-// broker of the AMQP URL.
+// RequireSameBroker succeeds only if the management API provably belongs to the AMQP URL's broker.
 func (c *Client) RequireSameBroker(ctx context.Context) error {
 	if shown, err := c.showsProbeQueue(ctx, c.Management, 5*propagationDelay); shown || err != nil {
 		return err
@@ -143,7 +143,7 @@ func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, wi
 }
 
 // SharesVHost reports whether two clients use the same virtual host of the same broker. URLs can
-// differ for the same broker, so c declares a queue and other checks whether it exists.
+// differ for the same broker, so c declares a queue and the other client looks for it.
 func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
 		return other.WithSession(ctx, func(s *session.Session) error {
@@ -156,7 +156,7 @@ func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err
 			case !ok:
 				return WrapError(ctx, "look for queue "+probe, err)
 			case refused.Code == amqp.AccessRefused:
-				// The other user may only have permissions for its own names.
+				// The other user lacks permission for our queue, so just compare the vhost names.
 				same = other.VHost == c.VHost
 			default:
 				same = refused.Code == amqp.ResourceLocked

@@ -22,12 +22,12 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// A Cleanup deletes the objects that the library declared for consumers' queues that no longer
-// exist: the entry queue ("entry") in front of such a target queue, its exchanges, and the failed
-// queue.
+// A Cleanup deletes the objects that remain after a consumer's queue (the "target") was deleted:
+// the entry queue ("entry") that buffered its messages, the entry's exchanges, and the queue for
+// its failed messages.
 //
 // RabbitMQ cannot delete a quorum queue "if empty", and its statistics lag. So a Cleanup unbinds
-// the entries, waits for fresh statistics, and deletes only objects that were unused both times.
+// the unused entries, waits for fresh statistics, and deletes only objects that are still unused.
 type Cleanup struct {
 	*broker.Client
 	Queues, Exchanges []string // the objects that Run has deleted
@@ -62,8 +62,8 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
 }
 
-// deleteReplayExchanges deletes the temporary exchanges of replays. It cannot tell whether a replay
-// is still running, but a replay leaves messages in their queue if it cannot publish them.
+// deleteReplayExchanges deletes the temporary exchanges of replays. That is safe even while a
+// replay runs, because a replay leaves messages in their queue if it cannot publish them.
 func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	names, err := c.Management.Names(ctx, "exchanges", c.VHost, regexp.MustCompile("^"+regexp.QuoteMeta(c.Ladder.String()+wire.ReplayInfix)))
 	if err != nil || len(names) == 0 {
@@ -80,8 +80,8 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 	return s, s.APIError
 }
 
-// entryBindings returns the bindings of the delivery exchange by entry queue. They include bindings
-// to an entry's bypass exchange, which an interrupted [switchover] leaves behind.
+// entryBindings returns the bindings of the delivery exchange by entry queue. An interrupted
+// [switchover] leaves bindings to a temporary "bypass" exchange, which count as the entry's too.
 func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
 	inlets := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
@@ -94,7 +94,8 @@ func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Bi
 	return inlets
 }
 
-// unbindEntries unbinds the leftover entries. Their retries go to the parking queue either way.
+// unbindEntries unbinds the leftover entries. That loses no retries: without a target, they go to
+// the parking queue whether or not the entry is bound.
 func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
 	inlets := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
@@ -208,9 +209,9 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 	return nil
 }
 
-// deleteEntry deletes an entry, and the failed queue unless failed is "". The entry's exchange goes
-// first, because the broker refuses that step if the entry is in use. The entry queue goes last, so
-// that the next run finds the entry again after a failure.
+// deleteEntry deletes an entry, and the failed queue if one is given. It deletes the entry's
+// exchange first, because the broker refuses that step if the entry is in use. It deletes the entry
+// queue last, so that the next cleanup finds the entry again after a failure.
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
@@ -249,7 +250,7 @@ func (c *Cleanup) deleteExchanges(ctx context.Context, s *session.Session, names
 	return nil
 }
 
-// deleteIfEmpty deletes a queue whose statistics show no messages, unless AMQP shows some.
+// deleteIfEmpty deletes a queue if AMQP shows it as empty. The caller has checked the statistics.
 func (c *Cleanup) deleteIfEmpty(ctx context.Context, s *session.Session, queue string) error {
 	if ready, err := countReady(ctx, s, queue); err != nil || ready > 0 {
 		return err

@@ -18,15 +18,15 @@ import (
 
 const maxUnconfirmedBatches = 500
 
-// A JournalCopy copies batches of notes from one journal stream to another. It skips batches that
-// the target already has: readers ignore duplicates, but they would use up the stream's retention.
+// A JournalCopy copies batches of records from one journal stream to another. It skips batches that
+// the target already has: readers ignore duplicates, but duplicates use up the stream's retention.
 type JournalCopy struct {
-	// Copied is the number of batches that the journal has confirmed.
+	// Copied is the number of batches that the target stream has confirmed.
 	Copied int
 
 	to    *broker.Client
 	seed  maphash.Seed
-	known map[uint64]struct{} // the hashes of the journal's batches
+	known map[uint64]struct{} // the hashes of the target's batches
 
 	sess         *session.Session
 	writeTimeout time.Duration
@@ -53,7 +53,6 @@ func eachBatch(ctx context.Context, client *broker.Client, f func(body []byte) e
 	})
 }
 
-// addIfNew adds a batch to c.known, and reports whether it was new.
 func (c *JournalCopy) addIfNew(body []byte) bool {
 	before := len(c.known)
 	c.known[maphash.Bytes(c.seed, body)] = struct{}{}
@@ -62,8 +61,7 @@ func (c *JournalCopy) addIfNew(body []byte) bool {
 
 var errNotWritten = errors.New("the batch was not written")
 
-// From copies the batches of another journal, in their order. The error can be
-// [broker.ErrNoStream].
+// From copies the batches of another journal in order. The error can be [broker.ErrNoStream].
 func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	return c.to.WithSession(ctx, func(sess *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { sess.Drop(ctx.Err()) }) // ends a write that is stuck
@@ -72,7 +70,7 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 		if err := c.withWriteTimeout(func() error { return sess.Channel.Confirm(false) }); err != nil {
 			return err
 		}
-		// The callback hides writeErr, because ReadJournal would blame it on the source stream.
+		// Keep write errors from eachBatch, which would report them as errors of the source stream.
 		var writeErr error
 		err := eachBatch(ctx, from, func(body []byte) error {
 			if !c.addIfNew(body) {

@@ -19,8 +19,8 @@ import (
 // for. The markers of a timed pause are auto-delete. They are first bound to themselves, and then
 // only to a timer queue, so the broker deletes them when that queue expires.
 //
-// Each step can be repeated, and an interruption leaves the queue paused indefinitely. Only an
-// interruption while setMarker replaces a marker can leave the queue unpaused.
+// Each step is safe to repeat. If Set is interrupted, the queue stays paused indefinitely. The
+// exception is an interruption while setMarker replaces a marker, which can end the pause.
 type Pause struct {
 	*broker.Client
 	Names    entry.Names
@@ -95,9 +95,9 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	if argument, _, _, _ := declare.ParseDifference(err); argument != "auto_delete" {
 		return err
 	}
-	// The pause changes between timed and indefinite. The self-binding makes an auto-delete marker
-	// permanent, but a permanent marker must be replaced to become auto-delete. The replacement
-	// uses no-wait, so that the marker is missing as briefly as possible.
+	// The marker exists, and the pause changes from timed to indefinite or back. To keep an
+	// auto-delete marker indefinitely, it is enough to bind it to itself. In the other direction
+	// the marker must be replaced. That uses no-wait, so that the marker is missing only briefly.
 	return runStep(ctx, s, "change the pause, which may have ended: declare exchange "+marker, func(ch *amqp.Channel) error {
 		if p.For > 0 {
 			if err := errors.Join(ch.ExchangeDelete(marker, false, true), ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)); err != nil {
@@ -108,9 +108,8 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	})
 }
 
-// storeNote stores By and Note in the arguments of an auto-delete exchange. Its only binding leads
-// to the marker, so it is deleted with the marker. If Note is "", an existing exchange is
-// unchanged.
+// storeNote stores By and Note in the arguments of an auto-delete exchange. That exchange is bound
+// only to the marker, so it is deleted with it. An empty Note keeps any earlier By and Note.
 func (p Pause) storeNote(ch *amqp.Channel) error {
 	name := p.Names.PauseNote()
 	if p.Note != "" {

@@ -19,9 +19,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// ListEntries returns the ladder's entry queues, which stand in front of consumers' queues, and all
-// exchanges that the library declares for single queues: for entries, isolation, pauses and
-// replays.
+// ListEntries returns the ladder's entry queues, which buffer messages in front of consumers'
+// queues. It also returns all exchanges that the library declares for individual queues.
 func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges []string, err error) {
 	if !client.Format.Prefixed && client.Management == nil {
 		return nil, nil, nil
@@ -49,8 +48,7 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 }
 
 // RemoveEntries deletes the entry queues of a ladder that was just removed, if all are empty. The
-// delivery exchange must be gone, because lagging statistics prove nothing while messages can
-// arrive.
+// delivery exchange must be gone, or messages could arrive that the statistics do not show yet.
 func RemoveEntries(ctx context.Context, client *broker.Client) error {
 	queues, exchanges, err := ListEntries(ctx, client)
 	if err == nil && len(queues) > 0 {
@@ -65,8 +63,8 @@ func RemoveEntries(ctx context.Context, client *broker.Client) error {
 	return nil
 }
 
-// RemoveExpiring deletes the queues in which consumers have shared a RateLimit, and the timers of
-// pauses. It ignores errors, because these queues also expire.
+// RemoveExpiring deletes the queues through which consumers share a RateLimit, and the queues that
+// time pauses. It ignores errors, because these queues expire by themselves.
 func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	if client.Management != nil {
 		timers := "^" + regexp.QuoteMeta(entry.Names{Ladder: client.Ladder.String()}.PauseTimer()) + "[.-]"
@@ -117,9 +115,8 @@ func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges
 	})
 }
 
-// RemoveJournal deletes the journal of a ladder that was just removed, if it has one. It deletes
-// the exchange last, because a retry without the management API needs the exchange to find the
-// stream.
+// RemoveJournal deletes the journal stream of a removed ladder, if there is one. The exchange goes
+// last, because a second attempt needs it to find the stream without the management API.
 func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	name, configured := []string{client.Ladder.JournalStream()}, client.Ladder.Config().Journal
 	switch exists, err := client.HasJournal(ctx); {
@@ -135,7 +132,7 @@ func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	return nil
 }
 
-// hasUnboundExchange reports whether the management API shows the exchange of a deleted stream.
+// hasUnboundExchange reports whether the management API shows the journal's exchange as unbound.
 func hasUnboundExchange(ctx context.Context, client *broker.Client) bool {
 	if client.Management == nil {
 		return false

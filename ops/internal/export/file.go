@@ -61,9 +61,10 @@ func Parse(file []byte) (*File, error) {
 	)
 }
 
-// objectVisitor returns a function that records an object as defined, and records the exchange that
-// the given argument names. Bindings alone would miss some exchanges: an entry queue's dead-letter
-// exchange has none once the consumer's queue is deleted, but is still needed to park messages.
+// objectVisitor returns a function that records an object as defined. If the object's argument
+// names an undefined exchange, the function records that too. Such an exchange can be needed even
+// though no binding mentions it: after a consumer's queue is deleted, the dead-letter exchange that
+// led to it still parks messages.
 func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(object, span) {
 	return func(o object, _ span) {
 		f.defined[Reference{kind, o.VHost, o.Name}] = true
@@ -95,9 +96,9 @@ func (f *File) bindingVisitor() func(binding, span) {
 	}
 }
 
-// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange. Exports can
-// contain it because consumers poll for a pause with exchange.delete. A broker that imports the
-// parameter ignores declarations of that exchange.
+// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange, because a
+// broker that imports the parameter ignores declarations of that exchange. Exports can contain it
+// because our consumers regularly call exchange.delete to test whether they are paused.
 func (f *File) dropTransient(p parameter, at span) {
 	if p.Component == "exchange-delete-in-progress" {
 		f.cuts = append(f.cuts, at)

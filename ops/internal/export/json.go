@@ -104,7 +104,7 @@ func format(pieces [][]byte, write func([]byte)) {
 	write(line)
 }
 
-// tokenSize returns the length of the string at the start of a text, or 1 for anything else.
+// tokenSize returns the length of the quoted string that text starts with, or 1 for any other byte.
 func tokenSize(text []byte) int {
 	if text[0] != '"' {
 		return 1

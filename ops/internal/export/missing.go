@@ -19,8 +19,8 @@ type Exchange struct {
 	AutoDelete bool
 }
 
-// Missing returns the objects that the file refers to but does not define. internal has the
-// internal exchanges of ladders, and others has all other undefined objects that occur in bindings.
+// Missing returns the objects that the file refers to but does not define. The first result has the
+// internal exchanges of ladders. The second has all other undefined objects in bindings.
 func (f *File) Missing() (internal []Exchange, others []Reference) {
 	seen := map[Reference]bool{}
 	for i, r := range slices.Concat(f.missingInBindings, f.missingInArguments) {
@@ -29,8 +29,7 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 		}
 		seen[r] = true
 		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
-			// An exchange that marks a queue as paused is auto-delete if the pause has a timer
-			// queue.
+			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
 			timer, isMark := entry.TimerOfMark(r.Name)
 			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
 		} else if i < len(f.missingInBindings) {
@@ -43,15 +42,14 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 var (
 	// ownObject matches the part such as ".25x1s." in the object names of this library's ladders.
 	ownObject = regexp.MustCompile(broker.SizePattern)
-	// foreignUnroutable matches the alternate exchange that we add to NServiceBus and Celery
-	// ladders.
+	// foreignUnroutable matches the alternate exchange we add to NServiceBus and Celery ladders.
 	foreignUnroutable = regexp.MustCompile(`^` + ladder.DefaultName + `\.(nsb\.v2|(.+_)?celery_delayed)\.unroutable$`)
-	// foreignPause matches the exchanges that mark a queue as paused in those ladders.
+	// foreignPause matches the exchanges that mark a queue of NServiceBus or Celery as paused.
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
-// internalArguments returns the arguments of a ladder's internal exchange, or false if no ladder
-// has one with that name. All of them are fanout exchanges.
+// internalArguments reports whether a name is that of a ladder's internal fanout exchange, and
+// returns the arguments of that exchange.
 func internalArguments(name string) (arguments map[string]any, ours bool) {
 	for _, at := range ownObject.FindAllStringIndex(name, -1) {
 		l := name[:at[1]-1]
@@ -82,7 +80,7 @@ var (
 	anyDelivery = regexp.MustCompile(`(` + broker.SizePattern + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
 )
 
-// isTransient reports whether end, the source or destination of b, is useless on a restored broker.
+// isTransient reports whether an object at one end of binding b is useless on a restored broker.
 // That includes a server-named queue, because no program can declare it again.
 func isTransient(end Reference, b binding) bool {
 	if end.kind == ladder.ToExchange {

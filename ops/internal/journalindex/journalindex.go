@@ -23,7 +23,7 @@ type lastBatch struct{ number, offset int64 }
 
 // A View is a snapshot of an Index. Later batches do not change it.
 type View struct {
-	// Events has the latest note of each event, by its Ref.
+	// Events has the latest note of each event. The key is Ref, the ID that an event's notes share.
 	Events map[string]Event
 	Gaps   []Gap
 
@@ -31,7 +31,7 @@ type View struct {
 	pages     []page
 }
 
-// An Event is a note about an operator's action, or about a consumer that holds back.
+// An Event is a note about an operator's action, or about a consumer's circuit breaker.
 type Event struct {
 	journal.Note
 	Program string
@@ -136,8 +136,8 @@ func (v *View) All() iter.Seq[*Entry] {
 	}
 }
 
-// Sorted yields entries in the order of the given time, and in stream order for equal times. It
-// reuses the Entry.
+// Sorted yields entries ordered by the time that the callback returns, and in stream order for
+// equal times. It reuses the Entry.
 func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Seq[*Entry] {
 	type found struct {
 		time int64

@@ -11,12 +11,12 @@ import (
 
 const notesPerPage = 1 << 13
 
-// A page stores journal notes about messages, encoded in about 60 bytes each. Strings that many
+// A page stores notes (journal records) about messages, in about 60 bytes each. Strings that many
 // notes share are stored once, in sources and groups. A page is append-only, so copies stay valid.
 type page struct {
 	firstOffset, lastOffset int64 // in the stream
 	baseTime                int64 // the times of the notes are stored relative to this
-	notes, waitEnds         int   // how many notes there are, and how many of them end the wait for a retry
+	notes, waitEnds         int   // number of all notes, and of the notes about a delivered retry
 	data                    []byte
 	sources                 []Source
 	groups                  []reasonGroup
@@ -30,8 +30,8 @@ type Source struct {
 	Slack                           float64
 }
 
-// A reasonGroup stands for error texts that differ only in details such as IDs. cause is the text
-// without these details. A note stores only how its text differs from example.
+// A reasonGroup stands for error texts that differ only in details such as IDs. Its cause is the
+// text without these details. Its example is the first full text; notes store how they differ.
 type reasonGroup struct{ cause, example string }
 
 // An encoder appends notes to the last page. Its maps have indexes into that page's slices.
@@ -107,7 +107,7 @@ type Entry struct {
 	position position
 	offset   int64
 	group    *reasonGroup
-	// The reason consists of a prefix of group.example, middle, and a suffix of group.example.
+	// The reason is group.example with everything between a prefix and a suffix replaced by middle.
 	prefixLen, suffixLen int
 	middle               []byte
 }

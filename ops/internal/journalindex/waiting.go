@@ -7,14 +7,14 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 )
 
-// Waiting yields the journal notes of the retries that are still waiting, in stream order.
+// Waiting yields the notes (journal records) of retries that are still waiting, in stream order.
 //
 // A wait begins with a note that schedules a retry for the time Next. It ends with the note of that
 // retry, whose Due is the same time. Waiting pairs notes by this time, because consumers send their
 // notes in any order and their clocks differ. That also works for messages with the same ID.
 //
-// If a note is lost, one wait has no end and the next has no beginning. So an unpaired end also
-// ends the earlier waits of its message, if they were due before now.
+// If a note is lost, one wait has no end and the next has no beginning. So an end without a
+// beginning also ends the same message's earlier waits, provided that they are overdue.
 func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		h := hasher{maphash.MakeSeed()}
@@ -57,7 +57,7 @@ func (v *View) countWaitEnds(h hasher) map[uint64]int32 {
 	return ends
 }
 
-// latestEndByMessage returns, by messageKey, the time of the latest note that ends a wait in ends.
+// latestEndByMessage returns, by messageKey, when the last of the given waits ended.
 func (v *View) latestEndByMessage(ends map[uint64]int32, h hasher) map[uint64]int64 {
 	latest := map[uint64]int64{}
 	if len(ends) == 0 {

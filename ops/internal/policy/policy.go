@@ -41,7 +41,7 @@ type List struct {
 	chosen map[Target]*Policy
 }
 
-// NewList sorts policies by priority. title says of which kind they are, such as "operator policy".
+// NewList sorts policies by priority. The title is "policy" or "operator policy".
 func NewList(title string, policies []management.Policy, brokerVersion string) *List {
 	l := &List{chosen: map[Target]*Policy{}}
 	unsupported := unsupportedKeys(brokerVersion)
@@ -71,7 +71,7 @@ func (l *List) Of(target Target) *Policy {
 }
 
 // choose follows RabbitMQ: of the policies that match an object's kind and name, the one with the
-// highest priority applies. ReportedPolicy decides ties, and patterns that Go cannot compile.
+// highest priority applies. For a tie or an unsupported pattern, it trusts target.ReportedPolicy.
 func (l *List) choose(target Target) (chosen *Policy) {
 	for _, i := range l.index.candidates(target.Name) {
 		p := l.All[i]

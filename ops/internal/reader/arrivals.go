@@ -20,12 +20,11 @@ import (
 // The reader skips a message if its headers show a later arrival, or if it looks like a message
 // that was just republished. Both tests can be wrong, because clocks differ and messages can be
 // identical, so the initial length serves as a check. If the queue runs out too early, the reader
-// requeues skipped messages and reads them after all. If it may have counted a new arrival, it
-// reads beyond the length.
+// requeues skipped messages and reads them after all. If the reader may have mistaken a new arrival
+// for an old message, it reads beyond the initial length.
 
-// An arrivalFilter is the state with which a Reader recognizes new arrivals.
 type arrivalFilter struct {
-	OnlyDueMessages bool // messages enter the queue only once they are due, which is not true of a level
+	OnlyDueMessages bool // messages enter the queue only once they are due; false for a delay level
 
 	began         time.Time
 	republished   map[uint64]bool // by fingerprint
@@ -60,7 +59,7 @@ func (r *Reader) MarkRepublished(raw amqp.Delivery) {
 	r.republished[fingerprint(raw)] = true
 }
 
-// admit counts a message and returns true, or skips it as a new arrival.
+// admit reports whether a message is an old one, and counts it if so. It skips a new arrival.
 func (r *Reader) admit(raw amqp.Delivery) bool {
 	s := skippedMessage{tag: raw.DeliveryTag, arrived: r.earliestArrival(raw)}
 	late := s.arrived.After(r.began) && time.Until(s.arrived) < clockTolerance
@@ -69,10 +68,9 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	if late || surplus || r.republished != nil || r.requeued != nil {
 		s.fingerprint = fingerprint(raw)
 	}
-	// A message that looks like a republished one has either come back or is an old duplicate. A
-	// message that came back is at the end of the queue, unless a priority has moved it ahead. So
-	// before RabbitMQ 4.3, one without a priority counts as a duplicate, unless the count is in
-	// doubt.
+	// A message that looks like a republished one has either come back or is an old duplicate.
+	// Before RabbitMQ 4.3, a message without a priority comes back behind all old messages. So if
+	// the reader is sure that it is still among the old messages, such a message is a duplicate.
 	back := r.republished[s.fingerprint] && (raw.Priority > 0 || r.countInDoubt() || !version.Before(r.Session.Version(), 4, 3, 0))
 	switch {
 	case r.requeued[s.fingerprint] > 0 && raw.Redelivered:

@@ -15,7 +15,7 @@ import (
 // invisible to other readers, so each reader waits for the others, and sets Contended if that times
 // out. A lock would need more permissions, and earlier versions of this library would ignore it.
 
-// contention is a Reader's state for waiting for other readers. Its zero value ignores them.
+// contention is a Reader's state for waiting for other readers. The zero value never waits.
 type contention struct {
 	expectedLength int           // the queue's length before reading began
 	MaxWait        time.Duration // how long to wait for other readers
@@ -72,7 +72,7 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 }
 
 // RequeueAndWait is like Requeue, but waits until the messages are ready again, because the next
-// reader would otherwise miss some. back is true if all of them are.
+// reader would otherwise miss some. It reports whether all of them became ready.
 func (r *Reader) RequeueAndWait(ctx context.Context) (back bool, err error) {
 	if err := r.stopPrefetcher(ctx); err != nil || len(r.unacked) == 0 {
 		return err == nil, err

@@ -54,8 +54,8 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 	return nil
 }
 
-// boundQueueNames returns the users' queues that the delivery exchange routes to. A name is "" if
-// the binding leads to an entry queue whose name contains only a hash of the user's queue name.
+// boundQueueNames returns the users' queues that the delivery exchange routes to, directly or
+// through a buffer (an entry queue). A name is "" if the entry queue reveals only a hash of it.
 func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
 	for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {

@@ -71,8 +71,8 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 	return err
 }
 
-// DeadLetterTargets describes the queues that consumers' queues dead-letter into by name, through
-// the default exchange.
+// DeadLetterTargets describes the dead-letter queues ("targets") that consumers' queues address by
+// name, through the default exchange.
 type DeadLetterTargets struct {
 	Missing map[string]string // maps a consumer's queue to its target, if the target does not exist
 }

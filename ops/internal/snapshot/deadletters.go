@@ -30,11 +30,11 @@ type DeadLetters struct {
 	workerStayedFull map[string]bool  // at least WorkerPrefetch dead letters in the first sample, and no fewer in the last
 }
 
-// WorkerPrefetch is how many unconfirmed messages stop a dead-letter worker: RabbitMQ's
-// dead_letter_worker_consumer_prefetch.
+// WorkerPrefetch is RabbitMQ's dead_letter_worker_consumer_prefetch. A dead-letter worker stops
+// delivering when it has this many unconfirmed messages.
 const WorkerPrefetch = 32
 
-// queuesWithDeadLetters returns the available level, holding and entry queues with dead letters.
+// queuesWithDeadLetters returns the ladder's own queues that are available and have dead letters.
 func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	names := slices.Concat(broker.LevelsOf(l), s.Holding.Queues)
 	for _, e := range s.NonEmptyEntries() {
@@ -73,8 +73,7 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	s.applyLeaders()
 	nodes := map[string]bool{}
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
-		// Asking a node for its workers is expensive, so skip levels whose dead letters are
-		// draining.
+		// Asking a node for its workers is expensive, so skip levels whose dead letters drain.
 		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.NodesDown, node) && s.DeadLetters.History[name].Last(2*HistoryInterval).peaks == 0 {
 			nodes[node] = true
 		}
@@ -89,9 +88,9 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	return context.Cause(ctx)
 }
 
-// needsSamples reports whether q has no usable history and looks suspicious enough to spend seconds
-// on sampling it. A few dead letters are normal in a busy queue. targetRefuses is true if a queue
-// that the levels deliver to is full or down.
+// needsSamples reports whether q is worth sampling, which takes seconds. It must lack a usable
+// history, and look suspicious: a few dead letters are normal in a busy queue. targetRefuses is
+// true if a queue that the levels deliver to is full or down.
 func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	names, isEntry := entry.Parse(q.Name)
 	switch many := q.Held() >= WorkerPrefetch; {
@@ -104,15 +103,15 @@ func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	case s.Broker.statisticsOff:
 		return many || targetRefuses
 	default:
-		// The history of a holding queue does not tell dead letters from delayed messages.
+		// Holding queues (RabbitMQ 4.4) need samples, because their history mixes dead letters with
+		// delayed messages.
 		busy := OrZero(q.Ready) > 0 || q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
 		return slices.Contains(s.Holding.Queues, q.Name) && (many || targetRefuses || !busy)
 	}
 }
 
 const (
-	// RabbitMQ refreshes the statistics of quorum queues every five seconds, and caches them for
-	// five.
+	// RabbitMQ refreshes a quorum queue's statistics every 5 s, and caches them for 5 s.
 	sampleInterval = 6 * time.Second
 	sampleCount    = 3
 )
@@ -163,9 +162,9 @@ func sampleOf(q management.Queue) deadLetterSample {
 	return deadLetterSample{OrZero(q.DeadLettering), OrZero(q.DeadLetteringBytes), OrZero(q.Messages), OrZero(q.NextDelayed)}
 }
 
-// classifySamples records a queue as Stuck or MaybeStuck if its dead letters did not drain. A
-// holding queue whose next due time advances is at most MaybeStuck: it can show the same count by
-// chance, and messages with long delays keep it from becoming shorter.
+// classifySamples records a queue as Stuck or MaybeStuck if its dead letters did not drain. A queue
+// whose next due time advances is at most MaybeStuck, because it may be working: its count of dead
+// letters can repeat by chance, and messages with long delays keep the queue long.
 func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
 	first, last, busy := counts[0], counts[len(counts)-1], true
 	s.DeadLetters.workerStayedFull[queue] = WorkerPrefetch <= first.count && first.count <= last.count
@@ -182,7 +181,7 @@ func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
 	}
 }
 
-// A Cause says how much is known about a reason for dead letters to be stuck.
+// A Cause says how certain it is that something blocks dead letters.
 type Cause int
 
 // The causes, from the least certain.
@@ -192,9 +191,9 @@ const (
 	CertainCause        // such as a queue that is full
 )
 
-// StuckDeadLetters returns the number of stuck dead letters by queue. It decides from the queue's
-// samples or history, and needs less evidence the more certain c is. unchecked describes the queues
-// for which it is too early to tell.
+// StuckDeadLetters returns the number of stuck dead letters by queue, judging by samples or
+// history. The more certain the cause c is, the less evidence is needed. The second result
+// describes the queues for which it is too early to tell.
 func (s *Snapshot) StuckDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string]int64, unchecked []string) {
 	stuck = map[string]int64{}
 	maps.Copy(stuck, s.DeadLetters.Stuck)
@@ -223,7 +222,7 @@ const (
 	QueueDown = "down"
 )
 
-// RefusalReason returns the visible reason why a queue takes no messages, or "".
+// RefusalReason returns QueueFull or QueueDown, or "" if the queue seems to accept messages.
 func (s *Snapshot) RefusalReason(q management.Queue) string {
 	if s.IsDown(q) || s.IsLeaderless(q) || LacksMajority(q) {
 		return QueueDown
@@ -246,8 +245,8 @@ func DescribeUndecided(queue string, n int64) string {
 	return fmt.Sprintf("whether the due messages in %s (%d) are stuck: the broker may only be busy, so look again in a minute", queue, n)
 }
 
-// RefusingQueues returns the queues that can block the levels because they are full or down. all
-// has texts such as "orders (full)", and full has the names of the users' queues that are full.
+// RefusingQueues returns the queues that can block the levels because they are full or down. The
+// first result has texts such as "orders (full)". The second names the users' queues that are full.
 func (s *Snapshot) RefusingQueues(l *ladder.Ladder) (all, full []string) {
 	for _, name := range UnisolatedQueues(l, s) {
 		why := s.RefusalReason(s.Queue[name])

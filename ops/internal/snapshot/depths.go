@@ -101,9 +101,8 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 	if q := s.Quorum[queue]; s.Depths.Aborted || len(q.Members) > 0 && q.Leader == "" {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
-	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Allow
-	// only half a DialTimeout, because that node may already have delayed the management API by a
-	// whole one.
+	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Wait
+	// only half a DialTimeout, because the management API may already have cost a full DialTimeout.
 	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
 	defer cancel()
 	for range broker.MaxCountAttempts {
@@ -121,15 +120,14 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 }
 
 // mayHideMessages reports whether a queue that AMQP shows as empty may have messages. If a member
-// is offline, our node may be cut off from the leader, so the statistics must show 0 too.
+// is offline, our node may be cut off from the leader, so we trust 0 only if the statistics agree.
 func (s *Snapshot) mayHideMessages(queue string) bool {
 	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
 	q := s.Quorum[queue]
 	return s.IsUnavailable(queue) || len(q.Online) < len(q.Members) && (hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages))
 }
 
-// Depth returns the number of ready messages of a queue, if it is known, and whether the queue
-// exists.
+// Depth returns a queue's number of ready messages (nil if unknown), and whether the queue exists.
 func (s *Snapshot) Depth(queue string) (*int64, bool) {
 	if n, ok := s.Depths.Ready[queue]; ok {
 		return &n, true

@@ -92,7 +92,8 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 }
 
 // UnisolatedQueues returns the queues that get messages without an entry queue in between, sorted.
-// It ignores the direct retry binding, which earlier versions use, of a queue with an entry queue.
+// A queue with an entry queue also has a direct binding for retries. That binding does not count,
+// because it is there for earlier versions of this library.
 func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
 	for _, w := range s.DeliveryBindings(l) {

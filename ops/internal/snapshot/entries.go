@@ -21,7 +21,7 @@ import (
 // front of one consumer's queue, its target, so that a full target does not block the levels.
 type Entries struct {
 	Queues     map[entry.Names]management.Queue
-	BacklogAge map[entry.Names]time.Duration // how long their messages have waited
+	BacklogAge map[entry.Names]time.Duration // how long each entry's messages have waited
 	// Switching has the entries whose bindings an operator is moving to or from the target. The
 	// value is true while that switchover runs, and false if it was interrupted.
 	Switching   map[entry.Names]bool
@@ -83,8 +83,8 @@ func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot)
 
 var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
 
-// readMarkers fills IsolatesNew and Switching from marker exchanges, whose existence is a flag. A
-// running switchover also holds a lock queue with the same name as its marker.
+// readMarkers fills IsolatesNew and Switching. Each flag is stored as a "marker" exchange that
+// exists while the flag is set. A running switchover also has a lock queue named like its marker.
 func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	marks, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
 	if err != nil {
@@ -125,7 +125,7 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
-// BoundTarget returns the queue that an entry is bound to deliver to, or "" if there is none.
+// BoundTarget returns the target queue that an entry's exchange has a binding to, or "".
 func (s *Snapshot) BoundTarget(names entry.Names) string {
 	return findTarget(s.Bindings[names.Queue()], names)
 }
@@ -209,7 +209,7 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 const workerRetryInterval = 3 * time.Minute
 
 // IsEntryStuck reports whether the messages of a non-empty entry are stuck. A busy entry always has
-// a few messages, so the age of the backlog decides unless a cause is visible.
+// a few messages, so there must be a visible cause, such as a full target, or an old backlog.
 func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.BoundTarget(names)]
 	return s.RefusalReason(target) != "" || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
@@ -217,7 +217,7 @@ func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 }
 
 // EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
-// transit. The number matters because a partly successful retry of the worker resets the age.
+// transit. Age alone is not enough: it restarts if the dead-letter worker delivers some of them.
 func (s *Snapshot) EntryMayBeStuck(names entry.Names) bool {
 	const tolerated = 8
 	return s.Entries.BacklogAge[names] >= ShortWindow || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.BoundTarget(names)])

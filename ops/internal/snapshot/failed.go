@@ -25,7 +25,7 @@ type Failed struct {
 	listed []management.Queue // all queues named "*.failed" that are not in Config.FailedQueues
 }
 
-// A FailedQueue has the numbers of a failed queue. Package ops converts it to its own type.
+// A FailedQueue has the message counts of a failed queue. Package ops converts it to its own type.
 type FailedQueue struct {
 	Queue                 string
 	Ready, Unacknowledged int64
@@ -61,8 +61,8 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
-// MissingFailedQueues returns the failed queues that should exist but do not. Each queue that is
-// bound for retries, directly or through an entry queue, should have a failed queue.
+// MissingFailedQueues returns the failed queues that should exist but do not. Each queue that gets
+// retries from the ladder should have a failed queue.
 func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 	named := map[entry.Names]string{}
 	for _, q := range s.Consumers.Queues {
@@ -106,8 +106,8 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
 }
 
-// SourceQueueFunc returns a function that maps a failed queue to its source queue. If the failed
-// queue's name was shortened with a hash, that works only for a source that is bound to the ladder.
+// SourceQueueFunc returns a function that maps a failed queue to its source queue. A name that was
+// shortened with a hash can be mapped only if the source queue is bound to the ladder.
 func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string {
 	bound := map[string]string{}
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
@@ -121,7 +121,7 @@ func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string 
 }
 
 // findAbandoned returns the failed queues that may have messages and whose source queue does not
-// exist. It lists all queues only if the bindings do not already prove that each source exists.
+// exist. A bound source queue must exist, so it lists all queues only if some source is unbound.
 func findAbandoned(
 	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {

@@ -73,8 +73,8 @@ func (s windowStats) neverDrained() bool { return s.Min.deadLetters > 0 && s.pea
 // isStuck reports whether the level's dead letters are stuck. c says whether a cause is known.
 func (h history) isStuck(c Cause) bool {
 	short, long := h.Last(ShortWindow), h.Last(longWindow)
-	// Certain and possible causes use the same window. The result therefore stays the same when a
-	// consumer makes room in a full queue, which turns a certain cause into a possible one.
+	// Certain and possible causes use the same window on purpose. When a consumer makes room in a
+	// full queue, a certain cause becomes a possible one, and that should not change the result.
 	blocked := short.Min.deadLetters >= WorkerPrefetch || short.neverDrained() && (!short.changed || h[0].deadLetters >= WorkerPrefetch)
 	if c == CertainCause && short.Min.deadLetters > 0 || c == PossibleCause && blocked {
 		return true

@@ -58,7 +58,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 	if !holding.Supported(client.Ladder, sess) {
 		return nil
 	}
-	// The broker logs an error for each missing queue, so try the first and the last one first.
+	// The broker logs an error for each missing queue, so test two queues before trying them all.
 	names := client.Ladder.HoldingQueues()
 	found, err := countHoldingQueues(ctx, client, sess, s, names[0], names[len(names)-1])
 	if len(found) == 0 {
@@ -71,7 +71,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 
 // countHoldingQueues counts messages and consumers by AMQP, and returns the queues that answered.
 func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
-	// Publishers use no holding queue on older brokers, so a consumer does no harm there.
+	// Ignore consumers on older brokers: they do no harm, as publishers use only the levels there.
 	used := version.SupportsDeliveryTime(sess.Version()) || version.SupportsDeliveryTime(s.Broker.Version)
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
@@ -100,8 +100,7 @@ const (
 func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsUnavailable(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
-		// Randomize the interval, or a periodic publisher could cause the same count in each
-		// sample.
+		// Randomize the interval, or a periodic publisher could make all samples look the same.
 		if err := await.Sleep(ctx, rand.N(2*readyInterval)); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ type Journal struct {
 	// Queue and Exchange have no Name if they are missing, and no Type without the management API.
 	Queue    management.Queue
 	Exchange management.Exchange
-	// Unbound is true if the exchange is known not to lead to the queue.
+	// Unbound is true if the management API shows no binding from the exchange to the stream.
 	Unbound bool
 }
 
@@ -57,8 +57,8 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return nil
 }
 
-// readJournalByAMQP fills s.Journal without the management API. It requires Config.Journal, because
-// the broker logs each passive declaration of a missing object. A timeout closes the session.
+// readJournalByAMQP fills s.Journal without the management API. It runs only with Config.Journal,
+// because the broker logs each check for a missing object. A timeout closes the session.
 func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	if !client.Ladder.Config().Journal || s.Journal.Known {
 		return nil
@@ -90,8 +90,8 @@ func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session
 	return nil
 }
 
-// Retention returns the limits in force for a stream, or 0. Unlike with queues, a policy wins over
-// an argument even if its limit is higher.
+// Retention returns a stream's effective limits; 0 means no limit. For streams, unlike queues, a
+// policy overrides an argument even if the policy's limit is higher.
 func (s *Snapshot) Retention(q management.Queue) (age time.Duration, bytes int64) {
 	q.Arguments = maps.Clone(q.Arguments)
 	for _, key := range []string{"max-age", "max-length-bytes"} {

@@ -20,9 +20,9 @@ import (
 type Ladders struct {
 	Others   []string // the names of the other ladders, such as "ladder.25x1s"
 	Siblings []Sibling
-	// Shared maps queues that are bound in our ladder to the other ladders that they are bound in.
+	// Shared lists, for each queue bound to our ladder, the other ladders that it is also bound to.
 	Shared        map[string][]string
-	EntryMessages map[string]int64 // number of messages in entry queues, by ladder
+	EntryMessages map[string]int64 // by ladder: messages buffered in front of the consumers' queues
 	// listed has the level, parking and holding queues of all ladders, if hasListing is true.
 	listed     []management.Queue
 	hasListing bool
@@ -43,8 +43,7 @@ func (s *Snapshot) isListed(queue string) bool {
 	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
-// readOtherLadders finds other ladders by their parking queues, and fills Others, Siblings and
-// Shared.
+// readOtherLadders fills Others, Siblings and Shared. It finds ladders by their parking queues.
 func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.Ladders.Siblings = findSiblings(client, s)
 	ours := s.DeliveryBindings(client.Ladder)
@@ -72,7 +71,7 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 // A Sibling is a ladder with the same name, but another unit or number of levels.
 type Sibling struct {
 	Ladder          *ladder.Ladder
-	Orphan          bool   // it has no parking queue, but messages in holding queues
+	Orphan          bool   // its parking queue is gone, but its holding queues (RabbitMQ 4.4) still delay messages
 	UnsafeToRead    bool   // reading its parking queue can drop or delay messages
 	Parked, Waiting *int64 // nil if unknown
 }
@@ -109,8 +108,8 @@ func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, 
 	return l, err == nil && l.String() == name
 }
 
-// countSibling counts the messages by AMQP, whose numbers are current. It just stops at an error,
-// because the user may have permissions for one ladder only.
+// countSibling counts a sibling's messages by AMQP, whose numbers are current. It stops silently at
+// an error, because the user might have permissions only for our ladder.
 func countSibling(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, sibling *Sibling) {
 	if sibling.Orphan {
 		return

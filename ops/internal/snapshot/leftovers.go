@@ -15,12 +15,12 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Leftovers are the objects that the library declared for consumers' queues that no longer exist.
-// They never include queues with messages, or the exchanges that record a pause.
+// Leftovers are the library's objects that remain after consumers' queues were deleted. They never
+// include queues with messages, or the exchanges that record a pause.
 type Leftovers struct {
 	Entries []LeftoverEntry // sorted by name
-	// Failed has the failed queues that belong to Entries. A failed queue without such an entry is
-	// not a leftover, because "payments.failed" may be in use by a queue "payments-v2".
+	// Failed has the queues for failed messages that belong to Entries. A missing queue "payments"
+	// alone does not make "payments.failed" a leftover, because "payments-v2" may be using it.
 	Failed map[entry.Names]management.Queue
 }
 
@@ -29,15 +29,15 @@ type Leftovers struct {
 type LeftoverEntry struct {
 	Names     entry.Names
 	Queue     management.Queue // without a Name if it does not exist
-	Exchanges []string         // the entry's own exchange, its bypass and its marker exchanges
+	Exchanges []string         // the exchanges that the library declared for this entry queue
 }
 
-// KnownEmpty reports whether the queue is missing or has statistics, which a new queue lacks. The
-// statistics of a leftover always show an empty queue.
+// KnownEmpty reports whether the entry queue is missing, or empty according to its statistics. A
+// leftover's statistics never show messages, so it is enough that they exist. New queues have none.
 func (e LeftoverEntry) KnownEmpty() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
-// findLeftovers fills s.Leftovers. It lists all queues of the virtual host only if the snapshot
-// lacks the consumer's queue of some entry.
+// findLeftovers fills s.Leftovers. If some entry queue seems to have lost its consumer's queue,
+// findLeftovers lists all queues of the virtual host to make sure.
 func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	entries, err := listEntryObjects(ctx, client, s)
 	if err != nil {

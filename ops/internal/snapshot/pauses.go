@@ -47,8 +47,9 @@ func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[en
 	return pauses, nil
 }
 
-// endOfPause returns when a pause ends, or zero if it never does. The broker deletes the marker
-// exchange with its last binding, so a pause ends only if the expiring timer queue alone is bound.
+// endOfPause returns when a pause ends, or zero if it never does. A timed pause ends when its timer
+// queue expires: the marker exchange loses its last binding, and the broker deletes it. Any other
+// binding keeps the marker, and so the pause, in place.
 func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
 		return time.Time{}

@@ -124,7 +124,7 @@ func (s *Snapshot) Setting(q management.Queue, key string) any {
 	return value
 }
 
-// TTL returns how long messages wait in a queue.
+// TTL returns a queue's effective message TTL, and whether it has one.
 func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
 	ms, known := Integer(s.Setting(q, "message-ttl"))
 	return time.Duration(ms) * time.Millisecond, known
@@ -158,8 +158,8 @@ func Integer(value any) (int64, bool) {
 // DelayedRetryType is the policy key that makes a quorum queue delay requeued messages.
 const DelayedRetryType = "delayed-retry-type"
 
-// DelaysRequeues reports whether a queue delays the redelivery of requeued messages. The type
-// "failed" counts too: it does not apply after a nack, but does after a lost connection.
+// DelaysRequeues reports whether a queue delays the redelivery of requeued messages. That includes
+// the delayed-retry-type "failed", which delays them after a lost connection but not after a nack.
 func (s *Snapshot) DelaysRequeues(q management.Queue) bool {
 	kind := s.Setting(q, DelayedRetryType)
 	least, _ := Integer(s.Setting(q, "delayed-retry-min"))

@@ -50,8 +50,8 @@ func readLeadersBestEffort(ctx context.Context, client *broker.Client, s *Snapsh
 	s.Quorum, _ = quorumQueues(ctx, client, s)
 }
 
-// quorumQueues returns the quorum queues by name. Leader is empty unless the leader runs. After an
-// error, it returns the part that it could read.
+// quorumQueues returns the quorum queues by name. Leader is set only if the leader is running. With
+// an error, the result still has the queues that could be read.
 func quorumQueues(ctx context.Context, client *broker.Client, s *Snapshot) (map[string]management.Queue, error) {
 	queues, err := client.Management.QuorumQueues(ctx, client.VHost, QueuePattern(client, slices.Collect(maps.Keys(s.Queue))))
 	if len(queues) > 0 && !version.Before(s.Broker.Version, 4, 1, 0) {
@@ -87,8 +87,9 @@ func QueuePattern(client *broker.Client, queues []string) string {
 }
 
 // clearUnresponsiveLeaders clears Leader in the queues that RabbitMQ's health check reports as
-// leaderless. The check also reports healthy queues without a member on the answering node, which
-// can be any node behind a load balancer. So only queues with a member on each running node count.
+// leaderless. The check wrongly reports queues that have no member on the node that answers. Behind
+// a load balancer any node can answer, so we trust the check only for queues that have a member on
+// every running node.
 func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues map[string]management.Queue) error {
 	names, err := client.Management.WithoutLeader(ctx, client.VHost)
 	if errors.Is(err, management.ErrNotFound) {
@@ -169,8 +170,7 @@ func (s *Snapshot) IsDown(q management.Queue) bool {
 	return slices.Contains(s.Broker.NodesDown, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
 }
 
-// NodeDown is the state of a classic queue whose node is down. Nothing else is known about such a
-// queue.
+// NodeDown is the state of a classic queue whose node is down. Only its name is known then.
 const NodeDown = "down"
 
 // FaultTolerantMembers is the smallest size of a quorum queue that survives the loss of a node.
@@ -217,8 +217,8 @@ func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 	return verb + strings.Join(commands, ", then ") + ". Repeat a command that fails while new members catch up."
 }
 
-// growPattern returns a --queue-pattern for queues, which must be sorted. It abbreviates names to
-// the ladder's prefix, unless the command would then add the node to other queues too.
+// growPattern returns a --queue-pattern for the given queues, which must be sorted. It uses the
+// ladder's prefix in place of single names, provided that no other queue would grow as a result.
 func (s *Snapshot) growPattern(l *ladder.Ladder, node string, queues []string) string {
 	prefix, whole := l.String()+".", true
 	for name, q := range s.Quorum {

@@ -59,8 +59,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return err
 }
 
-// readFromAMQP reads the depths of the queues. Without the management API, it also checks all
-// objects.
+// readFromAMQP reads the queues' depths. Without the management API, it also verifies the topology.
 func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	if err := ReadDepths(ctx, client, sess, s); err != nil {
 		return err
@@ -125,8 +124,8 @@ func (s *Snapshot) RunSteps(ctx context.Context, client *broker.Client, steps ..
 	return nil
 }
 
-// Optional wraps a step so that a refusal or a timeout adds subject to Snapshot.Unchecked instead
-// of failing. The timeout is needed because RabbitMQ's health checks hang while a node is frozen.
+// Optional wraps a step so that a refusal or a timeout only adds a line to Snapshot.Unchecked. It
+// limits the step's time, because RabbitMQ's health checks hang while a node is frozen.
 func Optional(subject string, step Step) Step {
 	return func(ctx context.Context, client *broker.Client, s *Snapshot) error {
 		limited, cancel := deadline.Within(ctx, client.Session.DialTimeout/2)

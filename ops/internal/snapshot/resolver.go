@@ -48,8 +48,8 @@ func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) 
 // liveBindings returns the bindings of the delivery exchange, except bindings to entry queues that
 // lead to no queue. It fills r.entryTargets.
 func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
-	// For a missing exchange, RabbitMQ can return an empty list of bindings instead of an error.
-	// Publishing then reports that the exchange is missing.
+	// Check the exchange first, because RabbitMQ can list no bindings for a missing one instead of
+	// failing. After an error all destinations count as bound, and publishing reports the problem.
 	if _, err := client.Management.Exchange(ctx, client.VHost, client.Ladder.DeliveryExchange()); err != nil {
 		return nil, err
 	}
@@ -113,9 +113,9 @@ func (r *Resolver) CopyQueueNames(ctx context.Context, from *broker.Client) erro
 	return err
 }
 
-// Resolve returns the destination to publish a message to, and whether a queue may be bound for it.
-// It replaces an entry address by the queue's RetryDestination, unless the address is known to be
-// bound.
+// Resolve returns the destination to publish a message to. The bool is false if it is certain that
+// no queue is bound for that destination. Resolve keeps an entry address that is known to be bound,
+// and replaces any other by the queue's RetryDestination.
 func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true

@@ -27,15 +27,14 @@ func (s *Snapshot) withTotals(q management.Queue) management.Queue {
 		return q
 	}
 	q.Messages, q.Ready, q.Unacknowledged = t.Messages, t.Ready, t.Unacknowledged
-	// In level and entry queues, which have a TTL, a message that is neither ready nor
-	// unacknowledged is a dead letter. In a holding queue it could also be a delayed message.
+	// In the ladder's queues with a TTL, a message that is neither ready nor unacknowledged is a
+	// dead letter. In other queues it could also be a message that RabbitMQ delays natively.
 	if q.Type == string(ladder.Quorum) && q.Arguments["x-message-ttl"] != nil {
 		q.DeadLettering = new(max(0, *t.Messages-*t.Ready-*t.Unacknowledged))
 	}
 	return q
 }
 
-// listQueues lists the queues whose names match a pattern, with their numbers.
 func listQueues(ctx context.Context, client *broker.Client, s *Snapshot, pattern string) ([]management.Queue, error) {
 	queues, err := client.Management.Queues(ctx, client.VHost, pattern)
 	for i, q := range queues {
@@ -57,7 +56,8 @@ func (s *Snapshot) reportMissingStatistics() {
 }
 
 // Unacknowledged returns how many of a queue's messages are unacknowledged or in a delayed retry.
-// If AMQP counts more ready messages than the older statistics, the difference counts as requeued.
+// The statistics lag. If AMQP shows more ready messages than they do, the extra messages are
+// assumed to have been requeued since, and are subtracted.
 func (s *Snapshot) Unacknowledged(queue string) int64 {
 	q := s.Queue[queue]
 	ready, _ := s.Depth(queue)
@@ -67,7 +67,7 @@ func (s *Snapshot) Unacknowledged(queue string) int64 {
 
 // BeingRead is like [Snapshot.Unacknowledged] for a failed or parking queue. An operator who lists
 // such a queue leaves all messages unacknowledged, often too briefly for the statistics to show it.
-// So while the queue has a consumer, all messages that are not ready count, or it would look empty.
+// The queue would look empty, so while it has a consumer, BeingRead counts every non-ready message.
 func (s *Snapshot) BeingRead(queue string) int64 {
 	if !slices.Contains(s.Depths.WithConsumers, queue) {
 		return s.Unacknowledged(queue)

@@ -42,7 +42,7 @@ func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error
 	return broker.Concurrently(append(calls, ReadQueueFuncs(ctx, client, s, &mu, broker.QueueNames(t))...))
 }
 
-// ReadQueueFuncs returns a function for each queue that reads it into s.Queue, if it exists.
+// ReadQueueFuncs returns one function per name. Each reads its queue, if it exists, into s.Queue.
 func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
 	calls := make([]func() error, len(names))
 	for i, name := range names {
