@@ -65,7 +65,7 @@ func (e FullError) Error() string {
 // numLater is how many messages can still follow the given ones. Call Sent after sending.
 //
 // After a [FullError] or ladder.ErrUnroutable, the caller must skip loads[0] but can continue.
-func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err error) {
+func (l *Limiter) Admit(ctx context.Context, loads []Load, numLater int) (n int, err error) {
 	limit := len(loads)
 	if l.Rate > 0 && !l.DryRun {
 		limit = int(min(float64(limit), max(l.Rate/10, 1)))
@@ -74,7 +74,7 @@ func (l *Limiter) Admit(ctx context.Context, loads []Load, more int) (n int, err
 		}
 	}
 	for began := time.Now(); ; {
-		if n, err = l.reserve(ctx, loads, limit, more); err != nil {
+		if n, err = l.reserve(ctx, loads, limit, numLater); err != nil {
 			return 0, err
 		}
 		if n > 0 {
@@ -95,13 +95,13 @@ func pollInterval(began time.Time) time.Duration {
 }
 
 // reserve reserves room for up to limit messages from the start of loads, and returns their number.
-func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, more int) (int, error) {
+func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, numLater int) (int, error) {
 	measured := map[string]bool{}
 	for n, load := range loads[:limit] {
 		for _, name := range load.queues {
 			q, err := l.queue(ctx, name)
 			if err == nil && !measured[name] {
-				measured[name], err = true, q.measure(ctx, loads[n:], more)
+				measured[name], err = true, q.measure(ctx, loads[n:], numLater)
 			}
 			fits := false
 			if err == nil {

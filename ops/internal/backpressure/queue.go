@@ -68,7 +68,7 @@ type queue struct {
 }
 
 // measure updates q.used and q.allowed. numLater is how many messages can follow the given loads.
-func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
+func (q *queue) measure(ctx context.Context, loads []Load, numLater int) error {
 	if q.fullErr != nil {
 		return nil //nolint:nilerr // hasRoomFor returns fullErr
 	}
@@ -82,11 +82,11 @@ func (q *queue) measure(ctx context.Context, loads []Load, more int) error {
 		return err
 	}
 	q.estimateUsed()
-	rest := amount{messages: int64(more)}
+	rest := amount{messages: int64(numLater)}
 	for _, load := range loads {
 		rest = rest.plus(q.limits.size(load))
 	}
-	rest.bytes += int64(more) * (rest.bytes / int64(len(loads))) // assume the same average size
+	rest.bytes += int64(numLater) * (rest.bytes / int64(len(loads))) // assume the same average size
 	q.allowed = amount{q.limits.messages / 2, q.limits.bytes / 2}
 	if q.consumers == 0 && q.used.plus(rest).within(q.limits.amount) {
 		q.allowed = q.limits.amount

@@ -83,21 +83,21 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 // entryBindings returns the bindings of the delivery exchange by entry queue. An interrupted
 // [switchover] leaves bindings to a temporary "bypass" exchange, which count as the entry's too.
 func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
-	inlets := map[string][]management.Binding{}
+	bindingsByEntry := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
 		if b.DestinationType == string(ladder.ToQueue) {
-			inlets[b.Destination] = append(inlets[b.Destination], b)
+			bindingsByEntry[b.Destination] = append(bindingsByEntry[b.Destination], b)
 		} else if names, ok := entry.Owner(c.Ladder.String(), b.Destination); ok && b.Destination == names.Bypass() {
-			inlets[names.Queue()] = append(inlets[names.Queue()], b)
+			bindingsByEntry[names.Queue()] = append(bindingsByEntry[names.Queue()], b)
 		}
 	}
-	return inlets
+	return bindingsByEntry
 }
 
 // unbindEntries unbinds the leftover entries. That loses no retries: without a target, they go to
 // the parking queue whether or not the entry is bound.
 func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
-	inlets := c.entryBindings(before)
+	bindingsByEntry := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
 		name := e.Names.Queue()
 		if exists, err := c.targetExists(ctx, s, e.Names); err != nil {
@@ -105,8 +105,8 @@ func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before 
 		} else if exists {
 			continue
 		}
-		c.removedBindings[name] = inlets[name]
-		for _, b := range inlets[name] {
+		c.removedBindings[name] = bindingsByEntry[name]
+		for _, b := range bindingsByEntry[name] {
 			if err := s.Do(ctx, func(ch *amqp.Channel) error { return unbind(ch, b) }); err != nil {
 				return broker.WrapError(ctx, "unbind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 			}
@@ -188,10 +188,10 @@ func (c *Cleanup) restoreAllBindings(ctx context.Context) error {
 }
 
 func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before, after *snapshot.Snapshot) error {
-	inlets := c.entryBindings(after)
+	bindingsByEntry := c.entryBindings(after)
 	for _, e := range after.Leftovers.Entries {
 		name := e.Names.Queue()
-		if _, fenced := c.removedBindings[name]; !fenced || len(inlets[name]) > 0 || !e.KnownEmpty() {
+		if _, fenced := c.removedBindings[name]; !fenced || len(bindingsByEntry[name]) > 0 || !e.KnownEmpty() {
 			continue
 		}
 		failed := after.Leftovers.Failed[e.Names]

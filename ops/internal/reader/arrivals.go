@@ -64,8 +64,8 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	s := skippedMessage{tag: raw.DeliveryTag, arrived: r.earliestArrival(raw)}
 	late := s.arrived.After(r.began) && time.Until(s.arrived) < clockTolerance
 	// Beyond the initial length, a message can be old only if a higher priority has overtaken it.
-	surplus := r.remaining <= 0 && raw.Priority >= r.maxPriority
-	if late || surplus || r.republished != nil || r.requeued != nil {
+	beyondLength := r.remaining <= 0 && raw.Priority >= r.maxPriority
+	if late || beyondLength || r.republished != nil || r.requeued != nil {
 		s.fingerprint = fingerprint(raw)
 	}
 	// A message that looks like a republished one has either come back or is an old duplicate.
@@ -76,7 +76,7 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	case r.requeued[s.fingerprint] > 0 && raw.Redelivered:
 		r.requeued[s.fingerprint]--
 		r.lastRequeueAt = time.Now()
-	case late || back || surplus:
+	case late || back || beyondLength:
 		s.certain = late && back
 		r.skipped = append(r.skipped, s)
 		r.Keep(raw)

@@ -25,7 +25,7 @@ type Depths struct {
 // ReadDepths counts the ready messages in the ladder's queues, in the failed queues, and in sibling
 // ladders, which have the same name but another size.
 func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
-	unknown, fullest := s.failedToCount()
+	unknown, fullest := s.selectFailedQueuesToCount()
 	for _, name := range append(broker.QueueNames(broker.TopologyWithParking(client.Ladder)), unknown...) {
 		state, err := countQueue(ctx, client, sess, s, name)
 		refused, ok := broker.AsRefusal(err)

@@ -86,17 +86,17 @@ var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + 
 // readMarkers fills IsolatesNew and Switching. Each flag is stored as a "marker" exchange that
 // exists while the flag is set. A running switchover also has a lock queue named like its marker.
 func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	marks, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
+	markers, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
 	if err != nil {
 		return err
 	}
-	s.Entries.IsolatesNew = slices.Contains(marks, string(entry.AllIsolated(client.Ladder.String())))
+	s.Entries.IsolatesNew = slices.Contains(markers, string(entry.AllIsolated(client.Ladder.String())))
 	for names := range s.Entries.Queues {
-		mark := string(names.Switching())
-		if !slices.Contains(marks, mark) {
+		marker := string(names.Switching())
+		if !slices.Contains(markers, marker) {
 			continue
 		}
-		_, err := client.Management.Queue(ctx, client.VHost, mark)
+		_, err := client.Management.Queue(ctx, client.VHost, marker)
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}

@@ -159,9 +159,9 @@ var anyQueueName = regexp.MustCompile(".")
 // maxRecountedQueues limits how many failed queues with statistics are also counted by AMQP.
 const maxRecountedQueues = 50
 
-// failedToCount selects the failed queues to count by AMQP: all that lack valid statistics, and the
-// fullest of the rest.
-func (s *Snapshot) failedToCount() (unknown, fullest []string) {
+// selectFailedQueuesToCount returns the failed queues to count by AMQP: all that lack valid
+// statistics, and the fullest of the rest.
+func (s *Snapshot) selectFailedQueuesToCount() (unknown, fullest []string) {
 	for _, q := range s.Failed.Queues {
 		if s.Queue[q.Queue].Ready == nil || s.IsUnavailable(q.Queue) {
 			unknown = append(unknown, q.Queue)

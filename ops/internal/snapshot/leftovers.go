@@ -74,7 +74,7 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 		return !isIdle(e.Queue) || len(s.Bindings[e.Names.Queue()]) > 0
 	})
 	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftoverEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
-	left, err := withoutBound(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
+	left, err := dropBoundQueues(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
 	s.Leftovers.Failed = map[entry.Names]management.Queue{}
 	for _, q := range left {
 		s.Leftovers.Failed[entry.Of(client.Ladder.String(), sourceQueueOf(q.Name))] = q
@@ -135,9 +135,9 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return entries, err
 }
 
-// withoutBound drops the queues that are bound to an exchange. A bound queue with a name such as
+// dropBoundQueues drops the queues that are bound to an exchange. A bound queue with a name such as
 // "payment.failed" is an ordinary queue, not a failed queue.
-func withoutBound(ctx context.Context, client *broker.Client, queues []management.Queue) ([]management.Queue, error) {
+func dropBoundQueues(ctx context.Context, client *broker.Client, queues []management.Queue) ([]management.Queue, error) {
 	calls := make([]func() error, len(queues))
 	for i, q := range queues {
 		calls[i] = func() error {

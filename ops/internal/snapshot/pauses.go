@@ -28,16 +28,16 @@ func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[en
 		return nil, err
 	}
 	pauses := map[entry.Names]Pause{}
-	var marks []string
+	var markers []string
 	for name, arguments := range listed {
 		if names, ok := entry.ParsePaused(all.Ladder, name); ok {
 			p := Pause{Since: timeArgument(arguments, entry.PausedSince)}
 			p.By, _ = listed[names.PauseNote()][entry.PausedBy].(string)
 			p.Note, _ = listed[names.PauseNote()][entry.PausedWhy].(string)
-			pauses[names], marks = p, append(marks, name)
+			pauses[names], markers = p, append(markers, name)
 		}
 	}
-	if err := readBindings(ctx, client, s, marks); err != nil {
+	if err := readBindings(ctx, client, s, markers); err != nil {
 		return nil, err
 	}
 	for names, p := range pauses {
