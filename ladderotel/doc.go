@@ -49,9 +49,10 @@
 //	ladder.timers.paused                gauge        paused schedules that have missed a run
 //	ladder.timers.skipped               counter      times that a schedule dropped one or more late runs
 //
-// The attribute of the queue is messaging.destination.name. ladder.level is the first level of a
-// message: k for delays from 2^k up to 2^(k+1) units, and -1 for messages that have no delay or
-// were never sent. Messages for a holding queue have -1, too, and only they have ladder.held=true.
+// In this table, "queue" stands for the attribute messaging.destination.name. ladder.level is the
+// first level that a message enters: k for delays from 2^k up to 2^(k+1) units. It is -1 for
+// messages that have no delay or were never sent. It is also -1 for messages that wait in a holding
+// queue (RabbitMQ 4.4) instead of the levels. Only these messages have ladder.held=true.
 //
 // The error.type of a publish or a timer is "unknown" (the broker may have the message), "invalid",
 // "missing" (an exchange or queue), "refused" (access), "unroutable", "nacked", "blocked",
@@ -61,10 +62,10 @@
 // publishes.
 //
 // Among the consumed messages, ladder.postponed=true marks the retries that do not use up an
-// attempt. These follow a RetryAfter or a failed probe, which is a message with which a consumer
-// that holds back tests whether its dependency has recovered. The counter of consumed messages has
-// only two values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld]. A message
-// that is too old has no duration and no span, because no handler runs for it.
+// attempt. These follow a RetryAfter or a failed probe. A probe is a single message that a consumer
+// handles during an outage, to test whether its dependency has recovered. The counter of consumed
+// messages has only two values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld].
+// A message that is too old has no duration and no span, because no handler runs for it.
 //
 // ladder.lateness leaves out postponed probes. After each RetryAfter, a message's lateness is
 // recorded again, measured from the time that its handler asked for.

@@ -36,9 +36,9 @@ type InspectionConfig struct {
 	// Timeout limits the duration of an inspection. An inspection takes about 14 seconds if
 	// RabbitMQ's dead-letter workers have unconfirmed messages. Defaults to 30 seconds.
 	Timeout time.Duration
-	// Wait is how long a collection waits for a running inspection. After that it exports the
-	// values of the previous one. Defaults to 5 seconds, half of Prometheus's default scrape
-	// timeout.
+	// Wait is how long a collection of metrics waits for a running inspection. After that it
+	// exports the values of the previous inspection. Defaults to 5 seconds, half of Prometheus's
+	// default scrape timeout.
 	Wait time.Duration
 	// Logger receives the errors of inspections. Defaults to slog.Default().
 	Logger *slog.Logger
@@ -60,10 +60,10 @@ type InspectionConfig struct {
 //	ladder.findings             gauge    problems by ladder.severity ("error" or "warning") and ladder.code (an ops.Code)
 //	ladder.inspection.up        gauge    1 if the last inspection succeeded, 0 if it failed
 //
-// Unknown values are omitted, not exported as 0, and so are findings that do not occur. If
-// ladder.inspection.up is 0, it is the only metric. dead_lettering, stuck and oldest.age need the
-// management API. Quorum queues have no oldest.age. Without the API, ladder.waiting lacks the
-// delayed messages of holding queues.
+// Unknown values and findings that do not occur are omitted, rather than exported as 0. After a
+// failed inspection, only ladder.inspection.up is exported. dead_lettering, stuck and oldest.age
+// need the management API. Quorum queues have no oldest.age. Without the API, ladder.waiting lacks
+// the delayed messages of holding queues.
 type Inspection struct {
 	inspector      Inspector
 	config         InspectionConfig
@@ -80,7 +80,7 @@ type Inspection struct {
 	mu        sync.Mutex
 	closed    bool
 	lastStart time.Time
-	running   chan struct{} // closed at the end of the running inspection, or nil
+	running   chan struct{} // closed when the running inspection ends; nil if none is running
 	report    *ops.Report   // result of the last finished inspection, or nil if it failed
 }
 

@@ -55,8 +55,8 @@ type Config struct {
 	// TracerProvider receives the spans. Defaults to the global one of package otel.
 	TracerProvider trace.TracerProvider
 	// Propagator writes trace contexts to message headers and reads them. Defaults to the global
-	// one of package otel. The global propagator does nothing unless the program has set it, and no
-	// span then links to a publish.
+	// one of package otel. The program must then call otel.SetTextMapPropagator, or the spans of
+	// handlers will have no link to the publish.
 	Propagator propagation.TextMapPropagator
 	// Attributes are added to all metrics and spans. Use them to distinguish ladders of the same
 	// name in several virtual hosts or on several brokers: attribute.String("vhost", "shop").
@@ -94,8 +94,8 @@ var (
 	_ ladder.JournalObserver  = (*Observer)(nil)
 )
 
-// Bounds of histograms. The conventions suggest 5 ms to 10 s for durations. A local broker confirms
-// faster, and a publish or a handler can take longer.
+// Bucket bounds of histograms. They go beyond the 5 ms to 10 s that OpenTelemetry suggests for
+// durations, because a local broker confirms faster, and a publish or a handler can take longer.
 var (
 	operationBounds = []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60}
 	processBounds   = []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60, 300, 1800}
@@ -150,7 +150,6 @@ func newBaseAttributes(l *ladder.Ladder, more []attribute.KeyValue) []attribute.
 	return append([]attribute.KeyValue{keySystem.String("rabbitmq"), keyLadder.String(l.String())}, more...)
 }
 
-// withAttributes returns an option with the base attributes and the given ones.
 func (o *Observer) withAttributes(attributes ...attribute.KeyValue) metric.MeasurementOption {
 	return attributeOption(o.baseAttributes, attributes)
 }
@@ -217,8 +216,8 @@ func (h headerCarrier) Keys() []string { return slices.Collect(maps.Keys(h)) }
 type publishSpanKey struct{}
 
 // Publishing starts the span of a publish, and writes its context to the message's headers. The
-// parent is the span in ctx, or else a span that the headers already carry, as a timer's headers
-// can. If both exist in different traces, the new span also links to the span in the headers.
+// parent is the span in ctx. If ctx has none, it is the span in the headers, which a timer may have
+// stored. If both exist in different traces, the new span also links to the span in the headers.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
 	var links []trace.Link
 	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headerCarrier(m.Headers)))
@@ -263,7 +262,7 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 		span.SetStatus(codes.Error, e.Err.Error())
 	}
 	o.publishDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
-	if e.Held { // never set to false, which would change the time series of all other publishes
+	if e.Held { // omit the attribute if false, so that other publishes keep their existing time series
 		operation = append(operation, keyHeld.Bool(true))
 		span.SetAttributes(keyHeld.Bool(true))
 	}
@@ -377,7 +376,7 @@ func handlerErrorType(err error) (kind string) {
 func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	queue, kind := keyDestination.String(e.Queue), handlerErrorType(e.Err)
 	result := []attribute.KeyValue{queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))}
-	if e.Postponed { // never set to false, which would change the time series of all other attempts
+	if e.Postponed { // omit the attribute if false, so that other attempts keep their existing time series
 		result = append(result, keyPostponed.Bool(true))
 	}
 	if kind == errorTypeUnavailable || kind == errorTypeTooOld {
@@ -413,7 +412,8 @@ func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
-// NotesDropped counts the notes that a consumer could not write to the ladder's journal.
+// NotesDropped counts the records that a consumer could not write to the ladder's journal. See
+// [ladder.JournalObserver].
 func (o *Observer) NotesDropped(e ladder.JournalEvent) {
 	o.droppedNotes.Add(context.Background(), int64(e.Notes), o.withAttributes())
 }

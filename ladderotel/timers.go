@@ -85,14 +85,14 @@ func (o *Observer) TimersWaiting(pending int64, overdue time.Duration) {
 	o.timers.lastWaiting.Store(&waitingReport{time.Now(), pending, overdue})
 }
 
-// TimersStopped records how many timers are unsendable, and how many paused schedules have missed a
-// run.
+// TimersStopped records how many timers the relays have given up on, and how many paused schedules
+// have missed a run.
 func (o *Observer) TimersStopped(unsendable, paused int64) {
 	o.timers.lastStopped.Store(&stoppedReport{time.Now(), unsendable, paused})
 	o.timers.skipped.Add(context.Background(), 0, o.withAttributes()) // export a 0, or Prometheus's rate() and increase() miss the first skip
 }
 
-// RunsSkipped counts that a schedule has dropped one or more late runs.
+// RunsSkipped counts each time that a schedule drops one or more late runs.
 func (o *Observer) RunsSkipped(string) {
 	o.timers.skipped.Add(context.Background(), 1, o.withAttributes())
 }

@@ -30,9 +30,9 @@ type claim struct {
 	expires time.Time // zero without a lease
 }
 
-// Claim takes the key for the holder and returns true if no one else holds it. It returns false if
-// the key is completed. If another claim is held, the error wraps [middleware.ErrClaimHeld]. It
-// returns ctx's error if ctx has ended.
+// Claim takes a free key for the holder, and returns true. It returns false if the key is
+// completed. If another holder has the key, the error wraps [middleware.ErrClaimHeld]. If ctx has
+// ended, Claim returns ctx's error.
 func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err

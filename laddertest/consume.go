@@ -16,12 +16,12 @@ type consumer struct {
 	lastDeliveryTag uint64
 }
 
-// Consume declares a queue and its failed queue, binds it to config.Destinations, and calls the
-// handler for its messages, as [ladder.Consumer.Run] does. Retry, FailedQueue, HandlerTimeout,
-// RateLimit, MaxAge, and the Logger and Observer of Connection apply, and the consumer holds back
-// after [ladder.Unavailable]. The fields about connections and concurrency are ignored, and URLs are
-// not needed. Queues are declared for a Passive consumer too, with the binding for its retries; bind
-// its destinations with [Broker.Bind].
+// Consume declares a queue and its failed queue, binds the queue to config.Destinations, and calls
+// the handler for its messages, as [ladder.Consumer.Run] does. It honors Retry, FailedQueue,
+// HandlerTimeout, RateLimit, MaxAge, Connection.Logger and Connection.Observer. The consumer holds
+// back after [ladder.Unavailable]. The fields about connections and concurrency are ignored, and
+// URLs are not needed. Even a Passive consumer gets its queues and the binding for its retries.
+// Bind its destinations with [Broker.Bind].
 //
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.

@@ -57,10 +57,10 @@
 //
 // # Limits
 //
-// There are no connections: of a [ladder.Connection] only Logger and Observer are used. The Broker
-// never refuses, blocks or loses a message; [Broker.LoseAcks] is the exception. It does not test
-// the declaration of the topology, and package ops does not work with it. Test those against a real
-// broker.
+// There are no connections, so only the Logger and Observer of a [ladder.Connection] are used. The
+// Broker never refuses, blocks or loses a message. The only failure that it simulates is
+// [Broker.LoseAcks]. It does not test the declaration of the topology, and package ops does not
+// work with it. Test those against a real broker.
 //
 // The rules of testing/synctest hold. Goroutines started by the code under test must end before the
 // test does. The function passed to Run cannot call t.Run or t.Parallel: call t.Parallel before

@@ -14,8 +14,8 @@ import (
 // every second for a day stays below it. A test lowers it.
 var maxDeliveries = 100_000
 
-// runLimitFactor times maxDeliveries limits the runs of recurring schedules in one call of Drain.
-// That is enough for a run every minute of a year (527,040).
+// One call of Drain delivers at most runLimitFactor * maxDeliveries runs (messages of recurring
+// schedules). That is enough for a run every minute of a year (527,040).
 const runLimitFactor = 10
 
 // Drain delivers messages until none is waiting, and moves the virtual clock to the end of the last
@@ -25,8 +25,8 @@ const runLimitFactor = 10
 // Drain also waits for the timers of package timertest, but not for its schedules, which never end.
 // It delivers the runs of schedules that fall due meanwhile, but does not wait for later work that
 // these runs cause: their retries, and the messages and timers that their handlers publish,
-// schedule or move. Nor does it wait for such a run if its consumer holds back or waits for its
-// RateLimit. The next call of Drain waits for all of these.
+// schedule or move. Drain can also leave such a run in its queue, if the consumer is holding back
+// or has reached its RateLimit. The next call of Drain waits for all of these.
 //
 // Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
 // handler retries or publishes without end, or stays [ladder.Unavailable]. A handler cannot call
@@ -156,9 +156,9 @@ func (b *Broker) sleep(until time.Time) {
 	}
 }
 
-// nextDelivery returns the next message to deliver, if one is ready and was due no later than
-// until. Otherwise it returns when to try again, because a message falls due or a throttled
-// consumer may continue. The zero time means that there is nothing to wait for.
+// nextDelivery returns the next message that is ready and was due by the given time, and its queue.
+// If there is none, both are nil, and the third result says when to try again: when a message falls
+// due or a throttled consumer can continue. That time is zero if there is nothing to wait for.
 func (b *Broker) nextDelivery(until time.Time) (*queue, *entry, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

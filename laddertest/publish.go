@@ -25,15 +25,15 @@ func (b *Broker) Publisher() *ladder.Publisher {
 }
 
 // PublisherWith returns a new publisher to this broker with the given configuration, for example to
-// set MaxMessageBytes. Of its Connection only Logger and Observer are used. A configuration that
-// [ladder.NewPublisher] would refuse fails the test.
+// set MaxMessageBytes. It uses only the Logger and Observer of config.Connection. A configuration
+// that [ladder.NewPublisher] would refuse fails the test.
 func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher {
 	b.t.Helper()
 	return b.newPublisher(config, nil)
 }
 
-// newPublisher returns a publisher to this broker. consumerQueue is nil unless a consumer uses the
-// publisher for its retries and failed messages.
+// newPublisher returns a publisher to this broker. A consumer, which publishes retries and failed
+// messages, passes its queue as consumerQueue. Other callers pass nil.
 func (b *Broker) newPublisher(config ladder.PublisherConfig, consumerQueue *queue) *ladder.Publisher {
 	b.t.Helper()
 	p, err := inside.Of(b.ladder).NewPublisher(b.ladder, config, sender{b, consumerQueue})
@@ -77,16 +77,16 @@ func (sender) Healthy(confirm.Setup) error { return nil }
 
 // Published is a message that a publisher or a consumer sent.
 type Published struct {
-	// At is when it was sent.
+	// At is when the message was sent.
 	At time.Time
-	// Destination is the destination that it was published to. For a message sent by a consumer it
-	// is the original destination.
+	// Destination is where the message was published to. A retry or a failed message keeps its
+	// original destination.
 	Destination string
 	// Queue is the consumer's queue for a retry, and its failed queue for a failed message. It is
 	// empty for a message published to a destination.
 	Queue string
-	// Retry is true if a consumer sent it for another attempt, or because its handler returned
-	// [ladder.RetryAfter].
+	// Retry is true if a consumer sent the message for another attempt, or because the handler
+	// returned [ladder.RetryAfter].
 	Retry bool
 	// Delay is the requested delay in whole milliseconds, not rounded up to units of the ladder. It
 	// is zero for a failed message.

@@ -4,9 +4,9 @@
 //	publisher, err := ladderwatermill.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 //	subscriber, err := ladderwatermill.NewSubscriber(l, "billing", ladder.ConsumerConfig{Connection: rabbit})
 //
-// A topic is a destination. Watermill's components/delay sets the delay of a message, and its
-// middleware.DelayOnError the delay of a retry. See docs/watermill.md in the repository for a
-// guide.
+// A Watermill topic is a ladder destination. To delay a message, use Watermill's components/delay.
+// To set the delay of a retry, use its middleware.DelayOnError. See docs/watermill.md in the
+// repository for a guide.
 package ladderwatermill
 
 import (
@@ -42,9 +42,9 @@ func NewPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*Publisher, 
 // [ladder.Publisher.PublishDelayed].
 //
 // The message's UUID becomes its MessageId, and its metadata become string headers, except for keys
-// that begin with "ladder-". The delay is that of components/delay. Publish ignores the end of a
-// message's context, because middleware.Timeout cancels the context of a message that a handler
-// passes on.
+// that begin with "ladder-". Set the delay with Watermill's components/delay. Publish sends a
+// message even if its context has ended, because middleware.Timeout cancels the context of a
+// message that a handler passes on.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
 		wait, err := delayOf(m.Metadata)

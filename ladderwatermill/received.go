@@ -30,8 +30,8 @@ func deliveryStateOf(m *message.Message) *deliveryState {
 	return r
 }
 
-// DeliveryOf returns the delivery of a message from a [Subscriber], which has the number of the
-// attempt, for example. It returns nil for other messages.
+// DeliveryOf returns the delivery behind a message, for example to read the number of the attempt.
+// It returns nil if the message did not come from a [Subscriber].
 func DeliveryOf(m *message.Message) *ladder.Delivery {
 	if r := deliveryStateOf(m); r != nil {
 		return r.delivery
@@ -61,9 +61,9 @@ func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 const uuidHeader = "_watermill_message_uuid"
 
 // toMessage converts the delivery to a Watermill message, with its headers as string metadata. It
-// drops the "ladder-" headers, which remain available through DeliveryOf. Because a handler may
-// publish the message again, it also drops the original delay, which would apply twice, and CC,
-// which the publisher rejects.
+// drops the "ladder-" headers, which remain available through DeliveryOf. It also drops the
+// original delay and the CC header, in case a handler publishes the message again: the delay would
+// apply twice, and the publisher would reject CC.
 func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 	m := message.NewMessage(r.delivery.MessageId, r.delivery.Body)
 	for key, value := range r.delivery.Headers {
@@ -92,7 +92,8 @@ var errNacked = errors.New("nacked without an error from PassErrors")
 // nackError returns the error for a nacked message, including any retry delay that the handler has
 // set in the metadata.
 func (r *deliveryState) nackError(m *message.Message) error {
-	r.handling.Wait() // a handler can nack first, and change the metadata before it returns
+	// Wait for the handler to return, because it can still change the metadata after its nack.
+	r.handling.Wait()
 	err := cmp.Or(r.handlerErr, errNacked)
 	duration := m.Metadata.Get(delay.DelayedForKey)
 	if duration == "" || m.Metadata.Get(delay.DelayedUntilKey) == previousDelayMarker {

@@ -27,13 +27,14 @@ type Subscriber struct {
 }
 
 // NewSubscriber returns a subscriber. Subscribers of a consumer group share the messages of a
-// topic, and each group gets all messages. The queue's name is the topic, "_" and the group, as
-// with watermill-amqp. Without a group it is the topic, which then must not end in ".failed".
+// topic, and each group gets all messages. The queue is named "<topic>_<group>", as with
+// watermill-amqp. If group is empty, the queue has the topic's name, which must then not end in
+// ".failed".
 //
 // The configuration is that of [ladder.NewConsumer], with defaults that suit Watermill:
 //
 //   - Retry: a nacked message is delivered again after 1 s, 2 s, 4 s and so on, then every minute,
-//     forever. With a limit it ends up in the failed queue.
+//     forever. If you limit the attempts, the message ends up in the failed queue.
 //   - Concurrency and Prefetch: one message at a time. With a higher Concurrency a subscription
 //     delivers that many messages before the first is acked, and a Router handles them in parallel.
 //   - ShutdownTimeout: ten seconds. When a subscription ends, handlers can finish: their contexts

@@ -13,10 +13,10 @@ const maxWait = time.Second
 // clock. Messages can be early because Celery rounds delays down to whole seconds
 // ([ladder.Celery]), or because clocks differ.
 //
-// AwaitDue waits for up to a second, which counts against HandlerTimeout. A message that is earlier
-// than that goes through the ladder again, and the attempt does not count ([ladder.RetryAfter]). Do
-// not use it if the clocks of publishers run ahead and their messages must be on time by the
-// broker's clock.
+// AwaitDue waits for up to a second, which counts against HandlerTimeout. If a message is more than
+// a second early, AwaitDue returns [ladder.RetryAfter], which delays it again without using up an
+// attempt. Do not use AwaitDue if the publishers' clocks run ahead and their messages must be on
+// time by the broker's clock.
 func AwaitDue(handler ladder.Handler) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		rest := time.Until(d.NotBefore)

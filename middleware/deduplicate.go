@@ -15,8 +15,8 @@ import (
 // A Claimer remembers which messages have been handled. [Deduplicate] uses it to skip duplicates.
 // Write one for your database; package laddertest has one for tests.
 //
-// A key identifies a message in a queue, and can have up to 511 bytes of any kind. It is free, held
-// or completed. A holder identifies one call of a handler, and is never reused.
+// A key identifies a message in a queue, and consists of up to 511 arbitrary bytes. Each key is
+// free, held or completed. A holder is a unique string that identifies one call of a handler.
 type Claimer interface {
 	// Claim takes a free key for the holder, and returns true. It returns false if the key is
 	// completed: the message has been handled. If another holder has the key, the error wraps
@@ -48,21 +48,22 @@ const (
 )
 
 // Deduplicate returns a middleware that skips messages which the handler has already handled,
-// according to the [Claimer]. The key is the queue's name, a slash, and the MessageId, so each
-// queue handles the message. Messages without a MessageId are always handled.
+// according to the [Claimer]. The key is "<queue>/<MessageId>", so a message that goes to several
+// queues is handled once in each. Messages without a MessageId are always handled.
 //
 // A duplicate is acknowledged. If another handler is processing the message, or Claim fails, the
 // message is tried again after ten seconds, or after the ladder's horizon if that is shorter. This
 // does not count as an attempt. If the handler panics or returns an error, the claim is released.
 //
-// The handler's [ladder.Unavailable] passes through. Claim can return such an error too, so that
-// the consumer holds back while the Claimer's database is down. To the consumer, a skipped
-// duplicate looks like a success. So it counts against the RateLimit, and if the consumer is
-// holding back and tries a duplicate, it resumes until the handler fails again.
+// If the handler returns [ladder.Unavailable], the consumer holds back (pauses) as usual. Claim can
+// return such an error too, while the Claimer's database is down. To the consumer, a skipped
+// duplicate looks like a success. So it counts against the RateLimit. It also makes a consumer that
+// is holding back resume, until the handler fails again.
 //
 // The logger gets the errors of Claim and Complete, and each duplicate at level Info. A nil logger
-// means slog.Default(). An error or panic of Complete does not fail the message, or it would be
-// handled again. To an Observer a duplicate is a handled message; count duplicates in the Claimer.
+// means slog.Default(). If Complete fails or panics, the message is still acknowledged, so that it
+// is not handled again. An Observer sees a duplicate as a handled message, so count duplicates in
+// the Claimer.
 //
 // Complete and Release get a context with a timeout of ten seconds. It does not end with the
 // handler's context, which a lost connection or HandlerTimeout cancels.
@@ -116,7 +117,6 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 	}
 }
 
-// callWithRecover turns a panic of the Claimer into an error.
 func callWithRecover(ctx context.Context, call func() error) error {
 	return ladder.Recover(func(context.Context, *ladder.Delivery) error { return call() })(ctx, nil)
 }

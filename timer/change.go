@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. None of them is an error.
+// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. No verdict counts as an error.
 type Verdict string
 
 const (
@@ -48,8 +48,8 @@ SELECT count(*), 0 FROM moved`
 // should check whether the timer's reason still holds, for example whether the order is still
 // unpaid.
 //
-// Cancel also deletes an unsendable timer. The verdict is then [TooLate] if an earlier attempt may
-// have delivered the message.
+// Cancel also deletes an unsendable timer, which is a timer that relays have given up on. The
+// verdict is then [TooLate] if an earlier attempt may have delivered the message.
 func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Verdict, error) {
 	if err := checkSelection(destination, key); err != nil {
 		return "", err
@@ -58,7 +58,8 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 	switch {
 	case err != nil:
 		return "", err
-	// An old timer with this key may have been sent, even if a newer timer was deleted.
+	// TooLate wins: even if a waiting timer was deleted, an older one with its key may still
+	// arrive.
 	case changes.TooLate > 0:
 		return TooLate, nil
 	case changes.Changed > 0:
@@ -68,7 +69,7 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 }
 
 // Move changes when a timer is due, by the database's clock. The message stays the same. The
-// verdict is [Moved], [TooLate] or [Absent]. An unsendable timer stays as it is: [TooLate].
+// verdict is [Moved], [TooLate] or [Absent]. An unsendable timer is not moved, and gets [TooLate].
 func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
 	if at.IsZero() {
 		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)
@@ -91,7 +92,6 @@ func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at ti
 	return Absent, nil
 }
 
-// checkSelection validates the destination and the key or prefix of the timers to change.
 func checkSelection(destination, key string) error {
 	if err := errors.Join(checkDestination(destination), checkKey(key)); err != nil {
 		return err
@@ -134,8 +134,8 @@ func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, d
 type Changes struct {
 	// Changed counts the timers that were cancelled or moved.
 	Changed int `json:"changed"`
-	// TooLate counts the timers that are being sent, and may have been delivered already. Timers
-	// that were sent before are not counted.
+	// TooLate counts the timers that are being sent, and may have been delivered already. It leaves
+	// out timers that a relay has finished sending.
 	TooLate int `json:"too_late"`
 }
 

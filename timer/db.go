@@ -67,12 +67,12 @@ func unwrapORM(db rowQuerier) rowQuerier {
 	return db
 }
 
-// queryRow runs a statement, with the configured schema in place of the schema "ladder".
+// queryRow runs a statement after replacing its schema name "ladder" with Config.Schema.
 func (t *Timers) queryRow(ctx context.Context, db DB, statement string, args ...any) pgx.Row {
 	return hintedRow{db.QueryRow(ctx, t.inSchema(statement), args...), t, db}
 }
 
-// A hintedRow is a row whose Scan adds hints to errors, and resets a pool that is read-only.
+// A hintedRow adds hints to the errors of Scan. It also resets the pool if the server is read-only.
 type hintedRow struct {
 	pgx.Row
 	timers *Timers
@@ -144,9 +144,9 @@ func sqlState(err error) string {
 	return ""
 }
 
-// withSizeComment appends an SQL comment with the number of digits of n, so that small and large
-// batches get separate cached plans. A plan that was cached while the table was tiny would read the
-// whole table for each timer of a large import.
+// withSizeComment appends an SQL comment that says how many digits the batch size n has. Small and
+// large batches then have different statements, and so get separate cached plans. A plan that was
+// cached while the table was tiny would read the whole table for each timer of a large import.
 func withSizeComment(statement string, n int) string {
 	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
 }

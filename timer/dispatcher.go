@@ -42,9 +42,10 @@ func (d *dispatcher) addInFlight(destination string, change int) {
 	}
 }
 
-// congestedDestinations returns the destinations that have half of maxInFlight or more in flight.
-// The claim for schedules skips them, or one full queue would use up all slots. A destination can
-// pass that threshold by one batch, so its schedules use at most three quarters of the slots.
+// congestedDestinations returns the destinations with at least maxInFlight/2 messages in flight.
+// The relay stops claiming their schedules, because one full queue could otherwise use up all
+// slots. The last claim can exceed the threshold by one batch, so the schedules of one destination
+// use at most three quarters of the slots.
 func (d *dispatcher) congestedDestinations() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,9 +58,9 @@ func (d *dispatcher) congestedDestinations() []string {
 	return destinations
 }
 
-// A claimFunc reserves up to batchSize due rows for this relay, and returns their messages and the
-// number of rows. There are fewer messages than rows if late runs of schedules were dropped. The
-// function may skip the rows of congested destinations.
+// A claimFunc reserves up to batchSize due timers or schedules for this relay. It returns their
+// messages, and the number of rows that it has reserved. A schedule yields no message if it is
+// later than its SkipLate allows. The function may skip the rows of congested destinations.
 type claimFunc func(ctx context.Context, congested []string) (batch []claimedTimer, rows int, err error)
 
 // A claimedTimer is a timer in the outbox table that this relay has reserved for sending.
@@ -67,7 +68,7 @@ type claimedTimer struct {
 	ladder.Message
 	key        string
 	dueMicros  int64 // Unix time, by the database's clock
-	headersErr error // set if the stored headers are invalid, after an edit by hand
+	headersErr error // set if the stored headers are invalid because someone has edited the row
 }
 
 // An outcome is the result of an attempt to send a message.
@@ -76,8 +77,8 @@ type outcome struct {
 	err error
 }
 
-// runDispatcher calls do repeatedly with a new dispatcher until ctx ends. It returns when all
-// outcomes are recorded.
+// runDispatcher creates a dispatcher, and calls step with it repeatedly until ctx ends. It returns
+// when all outcomes are recorded.
 func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, do func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
 	uncancelled := context.WithoutCancel(ctx)
@@ -88,8 +89,8 @@ func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, do func(context.
 	close(d.outcomes)
 }
 
-// publishOnTime publishes messages at the moment they fall due. untilNext returns the time until
-// that moment, and is called again after at most maxWait.
+// publishOnTime publishes messages at the moment they fall due. It calls untilNext to learn how
+// long to sleep, but wakes up after maxWait at the latest to check again.
 func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFunc, maxWait time.Duration) {
 	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		wait, err := untilNext(ctx)
@@ -100,8 +101,8 @@ func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFu
 		if claimed > 0 {
 			return 0, err
 		}
-		// All due rows are locked or skipped. Skipping many rows is slow, so a slow claim waits
-		// longer.
+		// Rows are due, but all are locked by others or have a congested destination. Skipping many
+		// rows is expensive, so the longer the claim took, the longer the relay waits.
 		return min(max(lockedRetryDelay, 4*took), maxWait) + rand.N(lockedRetryDelay), err
 	})
 }
@@ -112,8 +113,8 @@ func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		claimed, took, err := d.publishDue(ctx)
 		if claimed > 0 {
-			// More can be due even after a short batch, because a claim avoids splitting the
-			// ordered messages of one transaction.
+			// More timers can be due even if the batch was not full, because a claim stops early
+			// rather than split the messages that one transaction has stored.
 			return 0, err
 		}
 		// A long transaction keeps dead rows around, which slows claims down. Poll less often then,
@@ -154,7 +155,6 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 	}
 }
 
-// newClaimFunc returns a claimFunc that runs the given statement.
 func (r *Relay) newClaimFunc(statement string) claimFunc {
 	statement = r.timers.inSchema(statement)
 	return func(ctx context.Context, _ []string) (batch []claimedTimer, rows int, err error) {
@@ -230,7 +230,7 @@ func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
 		}
-		err = nil // only the listed messages have failed
+		err = nil // the messages that are not in batch.Failed were confirmed
 	}
 	for i, c := range sequence {
 		d.reportOutcome(c, cmp.Or(err, errs[i]))
@@ -312,8 +312,7 @@ func (c *outcomeColumns) add(o outcome) {
 	}
 }
 
-// maxAttemptsFor returns after how many attempts the relay gives up on a message that fails with
-// err.
+// maxAttemptsFor returns how many attempts a message gets in total if it fails with err.
 func maxAttemptsFor(err error) int32 {
 	const afterAnHour = 13 // with backoff, these attempts take 34 to 68 minutes
 	switch {
@@ -322,7 +321,7 @@ func maxAttemptsFor(err error) int32 {
 	case ladder.SafeToRetry(err):
 		return 1
 	}
-	return afterAnHour // the broker closed the connection, but the message may not be the cause
+	return afterAnHour // the broker closed the connection, but perhaps not because of this message
 }
 
 // execWithRetry runs a statement, and retries for up to databaseTimeout. If a statement that

@@ -51,7 +51,6 @@ type DueEntry struct {
 	Size int `json:"size"`
 }
 
-// check validates a filter, and the times that divide its period.
 func (f Filter) check(splits ...time.Time) error {
 	err := errors.Join(checkKey(f.Prefix), checkKey(f.Contains))
 	if f.Destination != "" {
@@ -72,7 +71,7 @@ func (f Filter) check(splits ...time.Time) error {
 // leaves out unused conditions, so that PostgreSQL can choose the best index.
 type queryArgs []any
 
-// add adds an argument of an SQL type, and returns its placeholder.
+// add appends an argument, and returns its placeholder with a cast, such as "$2::text".
 func (a *queryArgs) add(value any, sqlType string) string {
 	*a = append(*a, value)
 	return "$" + strconv.Itoa(len(*a)) + "::" + sqlType
@@ -96,7 +95,7 @@ func (f Filter) nameCondition(args *queryArgs) string {
 	return condition
 }
 
-// conditions returns the conditions for the table of timers and for the outbox.
+// conditions returns the filter as SQL conditions for ladder.timers and for ladder.outbox.
 func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 	both := f.nameCondition(args)
 	if !f.Since.IsZero() {

@@ -24,13 +24,13 @@ const (
 type Forecast struct {
 	// Schedules counts the selected schedules, including those without a run in the period.
 	Schedules int
-	// First has the first run in the period of each schedule that has one. It is sorted by time,
-	// destination and key.
+	// First lists each schedule's first run within the period, if there is one. The list is sorted
+	// by time, destination and key.
 	First []Run
-	// Runs counts the runs in each part of the period. It is nil if the period has no end.
+	// Runs counts the runs in each part of the period. It is nil if Filter.Until is not set.
 	Runs []int
-	// Incomplete is true if there may be more runs: the forecast has reached a limit, this program
-	// cannot read a schedule's Cron or Zone, or the user may not read the table of schedules.
+	// Incomplete is true if runs may be missing: the forecast has reached a limit, a Cron or Zone
+	// cannot be parsed, or the database user lacks permission to read the schedules.
 	Incomplete bool
 }
 
@@ -46,8 +46,9 @@ type Run struct {
 // runs. Filter.Unsendable does not apply to schedules. If the tables are too old to have schedules,
 // the forecast is empty.
 //
-// Forecast reads the 50,000 schedules that run next, and computes up to a million runs, the earliest
-// part first. Schedules with the same Cron and Zone share that work.
+// Forecast reads at most 50,000 schedules, choosing those that run next. It computes up to a
+// million runs, beginning with the first part of the period. Schedules with the same Cron and Zone
+// share that work.
 func (t *Timers) Forecast(ctx context.Context, db DB, filter Filter, splits ...time.Time) (Forecast, error) {
 	if err := filter.check(splits...); err != nil {
 		return Forecast{}, err
@@ -75,7 +76,7 @@ type scheduleGroup struct {
 	size  int
 }
 
-// advance sets g.next to the first run that is later than both after and now.
+// advance sets g.next to the first run after the given time, skipping runs that are already past.
 func (g *scheduleGroup) advance(after, now time.Time) {
 	if after.Before(now) {
 		after = now

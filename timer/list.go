@@ -18,15 +18,15 @@ import (
 type ListOptions struct {
 	// Prefix selects the timers whose keys begin with it. Defaults to "", which selects all.
 	Prefix string
-	// Contains selects the timers whose keys contain it, as literal text in any letter case. No
-	// index helps with that, so List may read all keys with Prefix. Defaults to "", which selects
-	// all.
+	// Contains selects the timers whose keys contain this literal text, in any letter case. The
+	// search cannot use an index, so List may read all keys that begin with Prefix. Defaults to "",
+	// which selects all.
 	Contains string
 	// Unsendable selects only the timers that relays have given up on. Defaults to false, which
 	// selects all.
 	Unsendable bool
-	// Stopped selects only the schedules that are paused or overdue. No index helps with that.
-	// Defaults to false, which selects all.
+	// Stopped selects only the schedules that are paused or overdue. The search cannot use an
+	// index. Defaults to false, which selects all.
 	Stopped bool
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string
@@ -41,7 +41,7 @@ type Entry struct {
 	Key       string    `json:"key"`
 	MessageID string    `json:"message_id"`
 	Due       time.Time `json:"due"`
-	// Attempts counts the attempts to send it. It is 0 while the timer waits.
+	// Attempts counts the attempts to send the timer. It is 0 while the timer waits.
 	Attempts int `json:"attempts"`
 	// Error is the error of the last failed attempt. The relay tries again, and waits longer each
 	// time, unless the timer is unsendable.
@@ -98,7 +98,8 @@ func (o ListOptions) containsCondition(destination string) (search string, args 
 	return ` AND (` + fmt.Sprintf(format, "$5::text") + ` OR NOT starts_with(key, $3::text))`, append(args, value)
 }
 
-// containsSQL returns the condition that a key contains a text, with %s in place of its argument.
+// containsSQL returns the SQL condition that a key contains the text, and the query argument that
+// the condition needs. The caller replaces %s with that argument's placeholder.
 func containsSQL(text string) (format, argument string) {
 	if utf8.RuneCountInString(text) == len(text) {
 		return `strpos(lower(key), %s) > 0`, strings.ToLower(text)
@@ -173,11 +174,11 @@ type ScheduleEntry struct {
 	// Overdue is true if the schedule is not paused, and its run is over a minute late by the
 	// database's clock.
 	Overdue bool `json:"overdue"`
-	// Next has the times of the next three runs. The first is in the past if that run is overdue, or
-	// waits for the end of a pause.
+	// Next has the times of the next three runs. The first time is in the past if that run is
+	// overdue, or fell due while the schedule was paused.
 	Next []time.Time `json:"next"`
-	// Error says why this program cannot parse a Cron or Zone that a newer release has written.
-	// Next then has only one time.
+	// Error is set if this program cannot parse Cron or Zone, because a newer release has stored
+	// the schedule. Next then has only one time.
 	Error string `json:"error,omitempty"`
 }
 

@@ -26,11 +26,11 @@ var spansSchema string
 // schemaSteps create version 1 of the tables, version 2, and so on. Programs of all releases share
 // the tables, so a change must follow these rules:
 //
-//   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit one.
+//   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit old steps.
 //   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
 //     constant default. Statements name their columns, and never use *.
 //   - Add no column to ladder.timers: released relays copy its rows to the outbox by position.
-//   - Write IF NOT EXISTS. Migration repeats all steps.
+//   - Write IF NOT EXISTS, because the script from Timers.Migration runs all steps again.
 //   - End a line with a semicolon only at the end of a statement. Migration tools split there.
 //   - Be quick. The altered table is locked until the commit, also while an index is built.
 //   - Keep existing features working on version 1, and without rights on new tables. Some programs
@@ -78,8 +78,8 @@ func recordVersionSQL(version int) string {
 // access describes the database user's rights on the table of schedules. Version 1 lacks that
 // table, and grants from before the upgrade do not cover it.
 type access struct {
-	canRead   bool // the table exists, and the user may read it
-	canUpdate bool // the user may both read and update the table
+	canRead   bool // the table exists, and the user has the SELECT privilege
+	canUpdate bool // the user has both SELECT and UPDATE
 	hasData   bool // the table's file is not empty, so a schedule was stored at some time
 }
 
@@ -155,7 +155,7 @@ const mayUpgradeSQL = `NOT current_setting('transaction_read_only')::bool
 AND has_schema_privilege(to_regnamespace('ladder')::oid, 'CREATE')
 AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (to_regclass('ladder.timers'), to_regclass('ladder.recurring')) AND NOT pg_has_role(relowner, 'USAGE'))`
 
-// needsMigration reports whether the tables are missing, or db can upgrade them to version.
+// needsMigration reports whether the tables are missing, or are outdated and db can upgrade them.
 func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, error) {
 	var needed bool
 	err := t.queryRow(ctx, db, fmt.Sprintf("SELECT %s OR (%s AND %s)", isBelowVersionSQL(1), isBelowVersionSQL(version), mayUpgradeSQL)).Scan(&needed)
@@ -163,13 +163,14 @@ func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, 
 }
 
 // beginAttemptSQL and endAttemptSQL enclose one attempt to migrate. They set a short lock_timeout,
-// because other sessions' statements queue behind a waiting lock. The timeout expires well before
-// those sessions check for a deadlock. The exception handler then releases all locks, and leaves
-// the caller's transaction usable.
+// because the statements of other sessions are blocked while the migration waits for a lock. The
+// timeout expires well before those sessions check for a deadlock. The exception handler then
+// releases all locks, and leaves the caller's transaction usable.
 //
-// All releases use the same advisory lock. A session that has waited for this lock does not see
-// tables that were created meanwhile, until a new table lock refreshes its catalog cache. The call
-// of pg_relation_size takes and releases such a lock, on a table that is hardly ever used.
+// An advisory lock, the same in all releases, serializes migrations. After waiting for it, a
+// session has a stale catalog cache, and would miss the tables that were created meanwhile. Taking
+// a new table lock refreshes that cache. So pg_relation_size is called only to lock a table
+// briefly, and it names a table that is hardly ever used.
 const (
 	beginAttemptSQL = `DECLARE callers_timeout text := current_setting('lock_timeout');
 BEGIN

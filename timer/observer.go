@@ -16,8 +16,8 @@ type Observer interface {
 	// unless the message can never be sent.
 	TimerFailed(destination string, err error)
 	// TimersWaiting is called every 15 seconds. pending is PostgreSQL's estimate of the number of
-	// waiting timers, which autovacuum updates. overdue is how late the oldest unsent timer, or
-	// run of a schedule, is.
+	// waiting timers, which autovacuum updates. overdue is the lateness of the oldest unsent
+	// message, whether it comes from a timer or from a schedule.
 	TimersWaiting(pending int64, overdue time.Duration)
 }
 
@@ -34,7 +34,8 @@ func (NopObserver) TimerFailed(string, error) {}
 func (NopObserver) TimersWaiting(int64, time.Duration) {}
 
 // A StoppedObserver is an [Observer] that gets separate counts of unsendable timers and paused
-// schedules, which both need an operator. For other observers, they count as overdue.
+// schedules, which both need an operator's attention. If an Observer does not implement this
+// interface, TimersWaiting reports them as overdue instead.
 type StoppedObserver interface {
 	// TimersStopped is called every 15 seconds. unsendable counts the timers that relays have given
 	// up on. paused counts the paused schedules that have missed a run.

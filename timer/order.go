@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// The messages without a delay that one transaction stores form a group. A relay claims a whole
-// group and publishes it in order. Older relays would break if the table got a column for the
+// When a transaction stores messages without a delay, these messages form a group. A relay claims a
+// whole group and publishes it in order. Older relays would break if the table got a column for the
 // order, so existing columns encode it: all messages of a group share one due time, and each
 // message id contains the message's place (its index) in the group.
 //
@@ -54,11 +54,12 @@ const (
 //     group's first message is looked up only once.
 //   - "heads" locks each ungrouped timer, and the first message of each group. The relay that gets
 //     this lock takes the whole group, so two relays never share a group. Comparing the due time
-//     again drops a timer that was just moved. That comparison avoids "=", with which PostgreSQL
-//     could search the index instead of fetching the row by ctid.
+//     again drops a timer that was just moved. That comparison avoids "=", because PostgreSQL could
+//     then search the index instead of fetching the row by ctid.
 //   - "picked" adds the other messages of these groups, and reads one row more than a batch holds.
-//   - "cut" finds the group of that extra row. The group is left for the next claim, unless it is
-//     larger than a batch by itself, which needs several transactions with the same due time.
+//   - "cut" finds the group of that extra row. That group does not fit, so it is left for the next
+//     claim. A group is split only if it is larger than a whole batch, which can happen if several
+//     transactions get the same due time.
 func lockDueTimersSQL(isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
@@ -78,9 +79,9 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// forceIndexScanSQL runs before a claim, in the same transaction. Without it, a plan of
-// lockDueTimersSQL that was cached for a small table would read the whole table for each message of
-// a backlog.
+// forceIndexScanSQL runs before lockDueTimersSQL, in the same transaction. Without it, PostgreSQL
+// could cache a sequential scan while the table is small. Once a backlog builds up, that plan would
+// read the whole table for each message.
 const forceIndexScanSQL = `
 SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 

@@ -55,8 +55,9 @@ func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return conn, withoutPassword(err)
 }
 
-// acquireReserve waits until the program's pool is full and the reserve is free. If ctx ends first,
-// it returns no connection, and an error only if the pool was full.
+// acquireReserve returns the reserve connection once it is free and the program's pool is full. If
+// ctx ends first, the connection is nil. fullErr then says why the reserve was unavailable, or is
+// nil if the reserve was never needed.
 func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullErr error) {
 	wait := reserveDelay
 	if p.reserve.Stat().TotalConns() > 0 {
@@ -78,8 +79,8 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 		case err == nil:
 			return conn, nil
 		case ctx.Err() == nil:
-			// Keep only the error's text. A wrapped SQLSTATE could count as permanent and end
-			// Relay.Run.
+			// Include only the error's text. If the error were wrapped, Relay.Run could take its
+			// SQLSTATE for a permanent failure and stop.
 			fullErr, wait = fullPoolError(stat, "was refused ("+err.Error()+")"), time.Second
 		case fullErr == nil:
 			fullErr = fullPoolError(stat, "is busy or does not answer")
@@ -123,7 +124,7 @@ type scanFunc func(results ...any) error
 
 func (f scanFunc) Scan(results ...any) error { return f(results...) }
 
-// Query is like [pgxpool.Pool.Query], but the rows are nil after an error, and must be closed.
+// Query is like [pgxpool.Pool.Query], but returns nil rows on error. Callers must close the rows.
 func (p *relayPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	conn, err := p.acquire(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // The error names the field and the rule.
 var ErrInvalidSchedule = errors.New("ladder: invalid schedule")
 
-// maxScheduleKeyBytes is below the limit for timers, because a run's key appends a timestamp.
+// maxScheduleKeyBytes leaves room for the timestamp that is appended to form the key of each run.
 const maxScheduleKeyBytes = 230
 
 // Recurring is a schedule: a message to publish again and again. Each of these messages is a run,
@@ -31,19 +31,20 @@ type Recurring struct {
 	// recurring-key.
 	Key string
 	// Cron says when runs are due, as in crontab(5): minute, hour, day of the month, month and day
-	// of the week. For example "30 8 * * MON" or "@daily". As in Spring and robfig/cron, a second can
-	// come first, "L" is the last day, and "MON#2" is the second Monday.
+	// of the week. For example "30 8 * * MON" or "@daily". As in Spring and robfig/cron, a field
+	// for seconds can come first, "L" is the last day, and "MON#2" is the second Monday.
 	//
 	// Cron can also be an interval of a second or more, such as "@every 45m" or
-	// "@every 2w from 2027-01-04 09:00". A time that has passed gets no run, even if it is the one
-	// after "from". Otherwise the runs do not depend on when Repeat is called.
+	// "@every 2w from 2027-01-04 09:00". If the start is in the past, the runs until now are
+	// skipped. The times of later runs do not depend on when Repeat is called.
 	// [Recurring.NextRuns] shows them, and docs/reference/schedules.md has the whole syntax.
 	//
-	// If clocks skip 02:30, that run comes at 03:30. If they show 02:30 twice, it comes the first
-	// time. Only schedules for every hour also run in the repeated hour.
+	// If a clock change skips 02:30, a run for that time comes at 03:30. If 02:30 occurs twice, the
+	// run comes the first time. Only schedules that run in every hour also run in the repeated
+	// hour.
 	Cron string
-	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to the zone that a prefix of
-	// Cron names, such as "CRON_TZ=Europe/Berlin", or else to "UTC".
+	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC", unless Cron begins
+	// with a zone, as in "CRON_TZ=Europe/Berlin".
 	Zone string
 	// SkipLate drops runs that are more than this late when a relay finds them, for example after
 	// an outage. No [Span] covers the time of a dropped run. A run can still become late in its
@@ -82,14 +83,14 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 // Repeat stores a schedule, or changes the one with the same destination and key. It reports
 // whether anything has changed. In a transaction, it takes effect when the transaction commits.
 //
-// A program can call Repeat at each start: the same call again changes nothing. Only another Cron
-// or Zone moves the next run, and a run that is already due still comes. The next [Span] still
-// begins where the last one has ended. A paused schedule stays paused. A schedule lasts until
+// A program can call Repeat at each start, because repeating a call changes nothing. The next run
+// moves only if Cron or Zone changes, and a run that is already due is still sent. The next [Span]
+// still begins where the last one has ended. A paused schedule stays paused. A schedule lasts until
 // [Timers.EndRepeat], even if no program calls Repeat any more. For schedules that are declared in
 // code, use [Timers.SyncSchedules].
 //
 // In a transaction, even a call that changes nothing delays the schedule's runs until the commit.
-// Make several calls in the order of their keys, or two transactions can deadlock.
+// If a transaction makes several calls, sort them by key, or two transactions can deadlock.
 //
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
@@ -127,10 +128,10 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 // changed schedules. A schedule keeps its next run if Cron and Zone are unchanged, or if that run
 // is already due.
 //
-// While the statement waits for a row lock, the new next run can fall due, and a relay can send a
-// run of the old schedule for that time. The statement then stores the run after it, from the
-// column "following". It looks that value up in a JSON object, because searching "given" for each
-// row would take quadratic time.
+// The caller supplies two runs of each schedule, "next" and "following". The time "next" can pass
+// while the statement waits for a row lock, and a relay may then have sent the old schedule's run
+// for that time. To avoid a duplicate, the statement stores "following" in that case. It looks that
+// value up in a JSON object, because searching "given" for each row would take quadratic time.
 //
 // The format arguments are the names of the span columns, their values on insert, and their values
 // on update.
@@ -223,9 +224,9 @@ const pauseSQL = `
 WITH found AS (UPDATE ladder.recurring SET paused = $3::bool WHERE destination = $1::text AND key = $2::text RETURNING true)
 SELECT EXISTS (SELECT FROM found)`
 
-// EndRepeat deletes a schedule and its unsendable runs, and reports whether there was a schedule.
-// In a transaction, it takes effect when the transaction commits. Runs that are already on their
-// way still arrive.
+// EndRepeat deletes a schedule, and reports whether it existed. It also deletes the runs that
+// relays have given up sending. In a transaction, it takes effect when the transaction commits.
+// Runs that are already on their way still arrive.
 func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
@@ -274,9 +275,9 @@ added AS (
 SELECT EXISTS (SELECT FROM found)`
 )
 
-// RunNow adds a run of a schedule, also of a paused one, and reports whether the schedule exists.
+// RunNow adds a run of a schedule, even if it is paused, and reports whether the schedule exists.
 // The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
-// covered twice. Two calls within one second can add a single run.
+// covered twice. Two calls within the same second may result in only one run.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
@@ -309,14 +310,14 @@ type ScheduleName struct {
 type Synced struct {
 	// Changed has the schedules that were added or changed.
 	Changed []ScheduleName `json:"changed"`
-	// Ended has the schedules that were ended.
+	// Ended has the schedules that were deleted because the call did not list them.
 	Ended []ScheduleName `json:"ended"`
 }
 
-// SyncSchedules keeps the schedules that a program declares in step with its code. It stores each
-// one like [Timers.Repeat]. Like [Timers.EndRepeat], it ends all others whose keys begin with
-// prefix, in all destinations. An empty list ends all with the prefix. One statement makes all
-// changes or none.
+// SyncSchedules makes the stored schedules match a list that a program declares in its code. It
+// stores each listed schedule, as [Timers.Repeat] does. In all destinations, it deletes the other
+// schedules whose keys begin with prefix, as [Timers.EndRepeat] does. So an empty list deletes all
+// schedules with the prefix. The changes are atomic.
 //
 // The prefix is literal text, so end it with a separator: "job" also selects "jobless". It must not
 // be empty, and each key must begin with it. A key must not occur twice with the same destination.

@@ -59,7 +59,7 @@ const (
 	maxInFlight = 2000
 
 	databaseTimeout = 10 * time.Second
-	publishTimeout  = 10 * time.Second // well below the 30 s after which other relays may send the message
+	publishTimeout  = 10 * time.Second // well below 30 s, when other relays may take the message over
 
 	// outcomeFlushDelay is how long publish results are collected, to record them with one
 	// statement.
@@ -77,11 +77,12 @@ const (
 
 // Statements that claim timers, which means moving them to the outbox table for this relay to send.
 // A claim commits before its messages are published, so that they cannot be cancelled while they
-// are being sent. ANY (ARRAY (...)) enforces the limit: with IN (SELECT ... LIMIT) PostgreSQL can
-// lock more rows.
+// are being sent. The statements use ANY (ARRAY (...)) because with IN (SELECT ... LIMIT),
+// PostgreSQL can lock more rows than the limit.
 //
-// While any old transaction is open, PostgreSQL keeps the index entries of deleted rows. The
-// frequent claimRecentSQL reads only the last ten seconds, and so skips most of these entries.
+// While any old transaction is open, PostgreSQL keeps the index entries of deleted rows, which slow
+// scans down. claimRecentSQL runs often, so it avoids most of these entries by reading only the
+// timers that fell due in the last ten seconds.
 var (
 	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
 	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
@@ -130,8 +131,8 @@ WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = s
 	// recordFailedSQL doubles the retry delay with each attempt, from one second to about an hour.
 	// It adds jitter, so that messages that a full queue has refused are not all retried together.
 	// After the last attempt, it marks the timer as unsendable by setting retry_at to -infinity.
-	// Relays of older releases, which never give up, see that value as due, and so still send the
-	// timer after a downgrade.
+	// Relays of older releases treat that value as due, so they still send the timer after a
+	// downgrade.
 	recordFailedSQL = `
 UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
     ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
@@ -249,7 +250,7 @@ func (r *Relay) loop(ctx context.Context, do stepFunc) {
 	}
 }
 
-// untilNextTimer returns the time until the next timer is due, or timerPollInterval without one.
+// untilNextTimer returns the time until the next timer is due, or timerPollInterval if none exists.
 func (r *Relay) untilNextTimer(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()

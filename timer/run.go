@@ -17,22 +17,23 @@ const (
 	headerZone      = "recurring-zone"
 )
 
-// A run is one message of a schedule. It covers the period [from, until), called its span. next is
-// when the following run is due, in the schedule's zone.
+// A run is one message of a schedule. It covers the period [from, until), called its span. The
+// field next holds the due time of the following run, in the schedule's zone.
 type run struct{ due, from, until, next time.Time }
 
 // spanStartSQL computes where the next span of the schedule row "r" begins, or NULL if the schedule
 // has never run. A span normally begins at r.next, but changing a schedule can move r.next. So
 // Repeat saves the start in span_from, and the new r.next in span_for.
 //
-// Once a relay has advanced r.next, span_from is only a lower bound that prevents overlapping
-// spans. Relays never need to update the two columns, so older releases cannot leave them stale. An
-// infinite time, from an edit by hand, counts as NULL.
+// Once a relay has advanced r.next, it differs from span_for. span_from is then only a lower bound
+// that prevents overlapping spans. So relays never need to update the two columns, and older relays
+// that do not know them still work. An infinite time, which only a manual edit can store, counts as
+// NULL.
 const spanStartSQL = `nullif(nullif(CASE WHEN r.span_for = r.next THEN r.span_from ELSE greatest(r.next, r.span_from) END, 'infinity'), '-infinity')`
 
-// dueRun returns the run to send for a schedule that fell due at the time due. start is the value
-// of spanStartSQL. skipped reports whether any missed runs were later than skipLate. If all of them
-// were, there is nothing to send, and r.due equals r.next.
+// dueRun returns the run to send for a schedule that is due. The argument start is the value of
+// spanStartSQL. Runs that are more than skipLate overdue are dropped, which sets the result
+// skipped. If no run is left to send, r.due equals r.next.
 func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, now time.Time) (r run, skipped bool) {
 	next := times.Next(now)
 	r = run{due: due, from: due, until: next, next: next}
@@ -76,14 +77,14 @@ func (r run) headersJSON(schedule string) string {
 // unless SkipLate drops runs. After an outage, the span includes all runs that were missed. ok is
 // false if the message is not a run.
 //
-// from is the run's due time, except after a change of Cron or Zone: it can then be earlier or
-// later. For the due time, use [DueTime].
+// The span normally begins at the run's due time. After a change of Cron or Zone, it can begin
+// earlier or later, so use [DueTime] if you need the due time.
 //
-// The span is empty if [Timers.RunNow] has added the run, or if the runs before a change have
-// covered all its time. Both from and until are then the due time.
+// The span is empty if [Timers.RunNow] has added the run, or if the schedule has changed and
+// earlier runs already cover the whole period. An empty span begins and ends at the due time.
 //
-// A change can leave a gap or an overlap until [Timers.Migrate] has upgraded the tables, and while
-// programs of earlier releases run.
+// Changing a schedule can leave a gap or an overlap if [Timers.Migrate] has not yet upgraded the
+// tables, or if programs of earlier releases are still running.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	from, hasFrom := headerTime(d, headerSpanFrom)
 	until, hasUntil := headerTime(d, headerSpanUntil)
@@ -122,7 +123,8 @@ func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 // include the spans of superseded runs, so a handler that needs every span must not skip any run.
 //
 // If messages wait in the queue for longer than the time between two runs, every run is superseded.
-// A handler should therefore skip a run only if it has also done the work since the run's [DueTime].
+// A handler that skipped them all would never do its work. So skip a superseded run only if the
+// work has been done at least once since that run's [DueTime].
 //
 // Superseded compares the end of the [Span] with this machine's clock. It does not know whether the
 // schedule has been changed, paused or ended since. A run with an empty span, such as a run of

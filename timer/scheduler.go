@@ -12,7 +12,7 @@ import (
 // their own dispatcher, so that timers are not delayed when many schedules fire on the hour.
 type scheduler struct {
 	*Relay
-	hasAccess bool // the table of schedules exists, and the database user may read and update it
+	hasAccess bool // the table of schedules exists, and the database user can read and update it
 	// unparsable lists the "zone cron" pairs that this release cannot parse, because a newer
 	// release has written them. Such schedules stay due for other relays, and count as overdue.
 	unparsable []string
@@ -82,7 +82,7 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 	if !s.hasAccess {
 		access, err := s.timers.scheduleAccess(ctx, s.pool)
 		if s.hasAccess = access.canUpdate; !s.hasAccess {
-			return pollInterval, err // the monitor reports a missing permission
+			return pollInterval, err // a missing permission is logged elsewhere, by monitor.measure
 		}
 	}
 	var micros *int64
@@ -93,8 +93,8 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 	return time.Duration(*micros) * time.Microsecond, err
 }
 
-// claim advances a batch of due schedules and adds their runs to the outbox, in one transaction.
-// If it fails after the commit, any relay sends the runs after 30 seconds.
+// claim advances a batch of due schedules and adds their runs to the outbox, in one transaction. If
+// claim fails after the commit, the runs stay in the outbox, and are retried after 30 seconds.
 func (s *scheduler) claim(ctx context.Context, congested []string) (batch []claimedTimer, taken int, err error) {
 	var due dueSchedules
 	var ids []string
@@ -143,7 +143,7 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, congested []string) 
 	return due, err
 }
 
-// ignoreUnparsable makes this relay skip all schedules with a "zone cron" pair, and logs that once.
+// ignoreUnparsable adds a "zone cron" pair to s.unparsable, and logs an error the first time.
 func (s *scheduler) ignoreUnparsable(ctx context.Context, times string, details ...any) {
 	if !slices.Contains(s.unparsable, times) {
 		s.unparsable = append(s.unparsable, times)

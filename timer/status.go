@@ -9,14 +9,14 @@ import (
 // Status says whether timers and schedules are being sent on time. Its zero value means that they
 // are.
 type Status struct {
-	// Overdue is how late the oldest unsent timer or run is. It ignores unsendable timers and
-	// paused schedules. Up to a few seconds are normal.
+	// Overdue is the lateness of the oldest unsent message of a timer or schedule. It ignores
+	// unsendable timers and paused schedules. Up to a few seconds are normal.
 	Overdue time.Duration `json:"overdue_ns"`
 	// Unsendable counts the timers that relays have given up on.
 	Unsendable int64 `json:"unsendable"`
 	// Paused counts the paused schedules that have missed a run.
 	Paused int64 `json:"paused"`
-	// SchedulesUnseen is true if there may be schedules, but the user may not read them.
+	// SchedulesUnseen is true if schedules may exist, but the user lacks permission to read them.
 	SchedulesUnseen bool `json:"schedules_unseen"`
 }
 
@@ -72,7 +72,7 @@ func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) 
 
 const century = 100 * 365 * 24 * time.Hour
 
-// lateness returns the time from due until now, at most a century, or 0 if nothing is due.
+// lateness returns now - *due, clamped between 0 and a century. It returns 0 if due is nil.
 func lateness(due *float64, now float64) time.Duration {
 	if due == nil {
 		return 0
@@ -92,8 +92,8 @@ type monitor struct {
 	pending    int64
 	status     measurement
 	measuredAt time.Time
-	// deniedSince is when the monitor first found schedules that the database user has no
-	// permission to run, or zero.
+	// deniedSince is when the monitor first noticed that the database user lacks permission to run
+	// the schedules. It is zero if there is no such problem.
 	deniedSince time.Time
 }
 
@@ -105,7 +105,8 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	if !countsStopped {
 		overdue = max(overdue, m.status.stoppedLateness)
 	}
-	// Count schedules that the relay may not run as overdue, because no other metric shows them.
+	// If the relay lacks permission to run the schedules, report them as overdue. No other metric
+	// would show the problem.
 	if !m.deniedSince.IsZero() {
 		overdue = max(overdue, m.measuredAt.Sub(m.deniedSince))
 	}

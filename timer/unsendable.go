@@ -9,7 +9,7 @@ import (
 // could then choose the index on retry_at, and read all unsendable rows to find one key.
 const (
 	// isUnsendableSQL is true if relays have given up on a timer: its retry_at is '-infinity'. If
-	// attempts is 1, no attempt can have reached the broker.
+	// they gave up after the first attempt, the message never reached the broker.
 	isUnsendableSQL = `NOT isfinite(retry_at)`
 	// isDeletableSQL is true if no relay is sending the timer, so that it can be deleted.
 	isDeletableSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
@@ -20,9 +20,8 @@ const (
 // message will not arrive.
 const setRetryNowSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
 
-// lockOutboxPrefixSQL returns a condition for the outbox rows that have the destination $1 and the
-// key prefix $2, and satisfy the condition state. It first locks these rows in key order, to avoid
-// deadlocks.
+// lockOutboxPrefixSQL narrows the given SQL condition to the outbox rows with the destination $1
+// and the key prefix $2. The resulting SQL first locks these rows in key order, to avoid deadlocks.
 func lockOutboxPrefixSQL(state string) string {
 	rows := hasPrefixSQL("outbox") + ` AND ` + state
 	return `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + rows + ` ORDER BY key, message_id FOR UPDATE) AS locked) > 0 AND ` + rows

@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// An index is a sorted set of rows. It is a treap, so each change takes logarithmic time. Do not
-// change the fields that compare reads while a row is in the index.
+// An index is a sorted set of rows. It is a treap (a randomized search tree), so each change takes
+// logarithmic time. While a row is in the index, do not change the fields that it is sorted by.
 type index struct {
 	compare func(a, b *row) int
 	root    *node
@@ -45,7 +45,7 @@ func (x *index) first() (r *row) {
 	return r
 }
 
-// from returns the rows that are not less than start, in order.
+// from iterates over the rows in order, beginning with the first row >= start.
 func (x *index) from(start *row) iter.Seq[*row] {
 	return func(yield func(*row) bool) { x.walk(x.root, start, yield) }
 }

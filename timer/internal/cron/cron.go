@@ -23,7 +23,7 @@ type Schedule struct {
 
 	days      days
 	weekdays  weekdays
-	eitherDay bool // a date needs its day or its weekday to match, not both
+	eitherDay bool // a date matches if either its day or its weekday does; otherwise both must
 
 	interval interval // set for "@every", which uses none of the fields above
 	zone     *time.Location
@@ -36,8 +36,7 @@ const allHours bitSet = 1<<24 - 1
 
 func (s bitSet) has(value int) bool { return s>>value&1 == 1 }
 
-// nextMember returns the least member that is at least value, or limit if there is none below
-// limit.
+// nextMember returns the smallest member in the range [value, limit), or limit if there is none.
 func (s bitSet) nextMember(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
@@ -62,8 +61,9 @@ func (s Schedule) Next(after time.Time) time.Time {
 	}
 }
 
-// estimateNext returns the first instant at or after from, both in Unix seconds. It ignores clock
-// changes that are more than a day away. No zone changes twice in two days, or by more than a day.
+// estimateNext returns the schedule's first instant at or after the given Unix time. It ignores
+// clock changes that are more than a day away. It relies on the fact that no zone changes its
+// clocks twice in two days, or by more than a day.
 //
 // It finds a change by comparing UTC offsets, because Time.ZoneBounds is unreliable where a zone's
 // list of transitions ends and its recurring rule takes over.
@@ -95,8 +95,8 @@ func (s Schedule) offset(at int64) int64 {
 	return int64(offset)
 }
 
-// nextAtOffset returns the first Unix time at or after from that matches on a clock with a fixed
-// offset. The loop ends because Parse refuses expressions that never match.
+// nextAtOffset returns the schedule's first instant at or after the given Unix time, assuming a
+// fixed UTC offset. The loop ends because Parse refuses expressions that never match.
 func (s Schedule) nextAtOffset(from, offset int64) int64 {
 	if s.interval.isWallClock {
 		return s.interval.atOrAfter(from+offset) - offset

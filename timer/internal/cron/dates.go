@@ -56,8 +56,8 @@ func (s daySet) has(day, last int) bool {
 // days is the parsed day-of-month field.
 type days struct {
 	daySet
-	// nearestWorkday has items such as 15W: the nearest day from Monday to Friday in the same
-	// month.
+	// nearestWorkday has items such as 15W, which means the workday (Monday to Friday) that is
+	// nearest to the 15th, within the same month.
 	nearestWorkday daySet
 }
 

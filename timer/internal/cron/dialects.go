@@ -67,7 +67,7 @@ var (
 
 func isRestricted(word string) bool { return word != "*" && word != "?" && word != "*/1" }
 
-// checkTrailingZone returns an error if the expression ends in a time zone, as some dialects allow.
+// checkTrailingZone rejects an expression that ends in a time zone. Some other dialects allow that.
 func checkTrailingZone(words []string) error {
 	if len(words) < 2 {
 		return nil

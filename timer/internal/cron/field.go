@@ -16,7 +16,7 @@ type field struct {
 	starMin, starMax int      // the range of "*"; an item such as "5/2" also ends at starMax
 	cycle            int      // the number of distinct values
 	names            []string // the names of the values, starting at min
-	period           string   // the period in which the values repeat
+	period           string   // for error messages: minutes start again each "hour", and so on
 	unit             string   // the "@every" unit to suggest if a step is too large
 }
 
@@ -43,7 +43,6 @@ func (f field) forEachItem(list string, add func(item string) error) error {
 	return nil
 }
 
-// addTo returns a function that adds the values of an item to a set.
 func (f field) addTo(values *bitSet) func(item string) error {
 	return func(item string) error {
 		more, err := f.parseItem(item)
@@ -100,7 +99,6 @@ func (f field) parseRange(text string) (low, high int, err error) {
 	return low, high, nil
 }
 
-// parseValue parses a number or a name.
 func (f field) parseValue(text string) (int, bool) {
 	if value, ok := parseNumber(text, f.min, f.max); ok {
 		return value, true
@@ -120,7 +118,7 @@ func (f field) parseName(text string) (int, bool) {
 // wrap turns weekday 7 into 0, hour 25 into 1, and so on.
 func (f field) wrap(value int) int { return f.min + (value-f.min)%f.cycle }
 
-// parseNumber parses digits without a sign, and reports whether they are from low to high.
+// parseNumber parses an unsigned number, and reports whether it is valid and within [low, high].
 func parseNumber(text string, low, high int) (int, bool) {
 	n, err := strconv.ParseUint(text, 10, 16)
 	return int(n), err == nil && low <= int(n) && int(n) <= high
@@ -132,8 +130,7 @@ func parseNumber(text string, low, high int) (int, bool) {
 var (
 	invalidCharPattern = regexp.MustCompile(`[^0-9A-Za-z*?#,/()~-]`)
 	randomValuePattern = regexp.MustCompile(`(?i)^[HR](\(.*\))?$|~`)
-	// lastDayPattern matches unsupported spellings of L (the last day): -1, last, 29-L, L5 and so
-	// on.
+	// lastDayPattern matches unsupported spellings of L (the last day), such as -1, last, 29-L, L5.
 	lastDayPattern = regexp.MustCompile(`(?i)^-\d|^L(AST|\d*)$|-L$`)
 )
 

@@ -21,7 +21,7 @@ var defaultOrigin = time.Date(2023, time.January, 1, 0, 0, 0, 0, time.UTC)
 // 1970. They depend only on the expression and the zone, so they never drift.
 type interval struct {
 	first, step int64
-	hasStart    bool // the expression has "from", so no instant precedes first
+	hasStart    bool // the expression has "from"; otherwise n can also be negative
 	isWallClock bool // the instants are local wall-clock times, not Unix times
 }
 
@@ -47,8 +47,9 @@ func parseInterval(words []string, zone *time.Location) (g interval, err error) 
 		}
 	}
 	g.first = first.Unix()
-	// Convert first from wall-clock time to Unix time. A daily schedule that starts there does that
-	// with the usual rules for skipped and repeated times.
+	// Convert g.first from wall-clock time to Unix time. A clock change can skip or repeat that
+	// time. To apply the usual rules for this, take the first run of a daily schedule that starts
+	// then.
 	if !g.isWallClock {
 		daily := Schedule{interval: interval{first: g.first, step: secondsPerDay, hasStart: true, isWallClock: true}, zone: zone}
 		g.first = daily.Next(first.AddDate(0, 0, -2)).Unix()

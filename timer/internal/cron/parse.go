@@ -26,14 +26,14 @@ var shorthands = map[string]string{
 
 var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, month, weekday), or 6 with the second first")
 
-// Parse returns the schedule of an expression in a zone. The zone "" means the one that the
-// expression names, or else UTC.
+// Parse returns the schedule of an expression in a zone. If zone is empty, Parse uses the
+// expression's CRON_TZ prefix, or else UTC.
 //
 // It reads crontab(5), and what robfig/cron and Spring add to it. An expression beyond crontab(5) is
 // refused if well-known programs read it in different ways.
 //
-// Relays of all versions read the stored expressions, so one that was ever accepted must keep its
-// meaning.
+// Relays of all versions read the stored expressions. So once a release has accepted an expression,
+// its meaning must never change.
 func Parse(expression, zone string) (Schedule, error) {
 	location, err := Zone(zone)
 	if err != nil {
@@ -58,7 +58,7 @@ func Parse(expression, zone string) (Schedule, error) {
 	return s, nil
 }
 
-// ZoneIn returns the name in an expression's prefix, such as CRON_TZ=Europe/Berlin, or "".
+// ZoneIn returns the zone name from a prefix such as CRON_TZ=Europe/Berlin, or "" if there is none.
 func ZoneIn(expression string) (name string) {
 	if words := strings.Fields(expression); len(words) > 0 && isZonePrefix(words[0]) {
 		_, name, _ = strings.Cut(words[0], "=")
@@ -108,7 +108,7 @@ func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error)
 	return s, s.checkAmbiguity(words, prefixed)
 }
 
-// parseFields parses five fields, or six with the second first.
+// parseFields parses five fields, or six that begin with a field for seconds.
 //
 // A date matches if its day of month or its weekday does. If one of these two fields is "?" or
 // begins with "*", both must match: "0 0 */2 * MON" runs on Mondays with an odd date.
@@ -142,7 +142,6 @@ func parseFields(words []string) (s Schedule, err error) {
 	return s, invalidError(dayField.name, day, fmt.Errorf("never occurs in month %s; the last day of a month is L", quote(month)))
 }
 
-// normalizeWildcard returns "*" for "?", which means the same.
 func normalizeWildcard(word string) string {
 	if word == "?" {
 		return "*"
