@@ -79,11 +79,11 @@ type outcome struct {
 
 // runDispatcher creates a dispatcher, and calls step with it repeatedly until ctx ends. It returns
 // when all outcomes are recorded.
-func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, do func(context.Context, *dispatcher) (time.Duration, error)) {
+func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, step func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
 	uncancelled := context.WithoutCancel(ctx)
 	go d.recordOutcomes(uncancelled)
-	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return do(ctx, d) })
+	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
 	// Acquiring all slots waits for all outcomes. It cannot fail, because this context never ends.
 	_ = d.slots.Acquire(uncancelled, maxInFlight)
 	close(d.outcomes)
@@ -314,14 +314,14 @@ func (c *outcomeColumns) add(o outcome) {
 
 // maxAttemptsFor returns how many attempts a message gets in total if it fails with err.
 func maxAttemptsFor(err error) int32 {
-	const afterAnHour = 13 // with backoff, these attempts take 34 to 68 minutes
+	const attemptsInAnHour = 13 // with backoff, these attempts take 34 to 68 minutes
 	switch {
 	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
 		return math.MaxInt32 // outages, full queues and missing permissions are temporary
 	case ladder.SafeToRetry(err):
 		return 1
 	}
-	return afterAnHour // the broker closed the connection, but perhaps not because of this message
+	return attemptsInAnHour // the broker closed the connection, but perhaps not because of this message
 }
 
 // execWithRetry runs a statement, and retries for up to databaseTimeout. If a statement that

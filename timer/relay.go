@@ -226,10 +226,10 @@ type stepFunc func(ctx context.Context) (wait time.Duration, err error)
 
 // loop repeats a step until ctx ends. An outage makes all loops fail, but only the first failure
 // and the first success after it are logged.
-func (r *Relay) loop(ctx context.Context, do stepFunc) {
+func (r *Relay) loop(ctx context.Context, step stepFunc) {
 	failing := false
 	for ctx.Err() == nil {
-		wait, err := do(ctx)
+		wait, err := step(ctx)
 		switch {
 		case err == nil && failing:
 			if r.lastLogged.Swap("") != "" {

@@ -144,9 +144,9 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, congested []string) 
 }
 
 // ignoreUnparsable adds a "zone cron" pair to s.unparsable, and logs an error the first time.
-func (s *scheduler) ignoreUnparsable(ctx context.Context, times string, details ...any) {
-	if !slices.Contains(s.unparsable, times) {
-		s.unparsable = append(s.unparsable, times)
+func (s *scheduler) ignoreUnparsable(ctx context.Context, pair string, details ...any) {
+	if !slices.Contains(s.unparsable, pair) {
+		s.unparsable = append(s.unparsable, pair)
 		s.logger.ErrorContext(ctx, "timer relay: cannot read a schedule, and does not run it: upgrade this program", details...)
 	}
 }

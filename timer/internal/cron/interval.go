@@ -66,7 +66,7 @@ var (
 )
 
 // parseLength returns an interval's length in seconds, and whether it is in days or weeks.
-func parseLength(word string) (seconds int64, calendar bool, err error) {
+func parseLength(word string) (seconds int64, isWallClock bool, err error) {
 	text := strings.ToLower(word)
 	length, err := time.ParseDuration(text)
 	parts := wholeDaysPattern.FindStringSubmatch(text)

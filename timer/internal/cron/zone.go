@@ -18,9 +18,9 @@ var (
 	zoneNamePattern = regexp.MustCompile(`^[\w+-]{1,32}(/[\w+-]{1,32}){0,2}$`)
 	zoneWordPattern = regexp.MustCompile(`[A-Za-z]+`)
 
-	// localNames are the first path elements of zone names that are missing or different on some
-	// machines.
-	localNames = strings.Fields("Local Localtime Posix Posixrules Right Systemv Factory")
+	// unportableNames are the first path elements of zone names that are missing or different on
+	// some machines.
+	unportableNames = strings.Fields("Local Localtime Posix Posixrules Right Systemv Factory")
 
 	// irregularWords are the words in zone names that are not capitalized like "Berlin".
 	irregularWords = strings.Fields(`
@@ -57,7 +57,7 @@ func Zone(name string) (*time.Location, error) {
 // opens any file in the machine's zone directory, and on macOS it ignores letter case.
 func isPortable(name string) bool {
 	first, _, _ := strings.Cut(name, "/")
-	return zoneNamePattern.MatchString(name) && !slices.Contains(localNames, first) &&
+	return zoneNamePattern.MatchString(name) && !slices.Contains(unportableNames, first) &&
 		name == zoneWordPattern.ReplaceAllStringFunc(name, canonicalCase)
 }
 
