@@ -249,7 +249,7 @@ func (o *Observer) startPublishSpan(ctx context.Context, destination, id string,
 func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 	span, ok := ctx.Value(publishSpanKey{}).(trace.Span)
 	if !ok {
-		// The message was refused before Publishing was called, or a consumer sent it.
+		// Publishing has not started a span, for example because the message was invalid.
 		_, span = o.startPublishSpan(ctx, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
 	}
 	defer span.End()
