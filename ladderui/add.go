@@ -15,9 +15,9 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// maxLinesMiB limits the timers that a user can paste into the form. Such a text fits into
-// net/http's 10 MB limit for forms even if every byte is escaped, and has fewer timers than
-// timer.MaxBatch.
+// maxLinesMiB limits the size of the list of timers that a user can paste into the form. Such a
+// text fits into net/http's 10 MB limit for forms even if every byte is escaped, and has fewer
+// timers than timer.MaxBatch.
 const maxLinesMiB = 1
 
 // An addPage is the template data of the form that adds timers. After a successful POST, the
@@ -111,9 +111,9 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	return all, lines, err
 }
 
-// rewordScheduleError replaces the index of an invalid timer in an error of ScheduleMany with its
-// line number. The ladder command finds the line with a dry run of each timer. The page cannot do
-// so, because the in-memory Timers of package timertest would really store them.
+// rewordScheduleError makes an error of ScheduleMany name the invalid timer by its line number
+// instead of its index. It has to parse the error text. A dry run of each timer, as in the ladder
+// command, is no option here: the fake Timers of package timertest would really store the timers.
 func rewordScheduleError(err error, maybeApplied bool, all []timer.Timer, lines []int) error {
 	text := err.Error()
 	for i, t := range all {

@@ -14,7 +14,7 @@ import (
 // This file records who has changed what in the journal, a RabbitMQ stream that serves as the audit
 // log.
 
-// The kinds of actions on timers and schedules. Package ops defines those on messages and queues.
+// The journal's names for actions on timers and schedules. Package ops defines the other actions.
 const (
 	actionAddTimers      ops.ActionKind = "schedule timers"
 	actionCancelTimers   ops.ActionKind = "cancel timers"
@@ -59,24 +59,24 @@ func (r *request) writeJournalError() {
 	}
 }
 
-// describeMessage returns the journal's description of the message with key k, or "" if there is no
-// journal. The key contains only a hash, so the queue is scanned to find the message's ID.
+// describeMessage describes the message with key k for the audit log. It scans the queue to find
+// the message's ID, because the key has only a hash of it. Without a journal it returns "".
 func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 	ctx, end := r.detachedContext()
 	defer end()
 	checkCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if exists, _ := h.Operator.HasJournal(checkCtx); !exists { // the replay or drop that follows reports broker errors
+	if exists, _ := h.Operator.HasJournal(checkCtx); !exists { // a broker error will surface in the replay or drop that follows
 		return ""
 	}
 	m, err := h.findMessage(ctx, r, q, k)
-	if err != nil { // the replay or drop that follows reports an unreadable queue
+	if err != nil { // a read error will surface in the replay or drop that follows
 		return describeIDs(nil)
 	}
 	return describeIDs([]string{m.Name()})
 }
 
-// describe returns the selection in words. label is the label of the selected group.
+// describe returns the selection in words. If a group of messages is selected, label is its name.
 func (s selection) describe(q queue, label string) string {
 	words := []string{"all messages"}
 	add := func(given bool, label, text string) {

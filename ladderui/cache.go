@@ -44,9 +44,10 @@ func (c *cache[T]) getFresh(ctx context.Context, load func(context.Context) (T, 
 	return entry.value, entry.err
 }
 
-// get returns a result of load that is younger than maxAge. Every result is reused for a second. If
-// the last load was slow, get returns its result at once and reloads in the background. If ctx ends
-// while get waits, the load continues, so that a later request can use its result.
+// get returns a value that is younger than maxAge, and calls load if necessary. Every result, even
+// an error, is reused for a second. If the last load was slow, get returns the cached result at
+// once and reloads in the background. If ctx ends while get waits, the load continues, so that a
+// later request can use its result.
 func (c *cache[T]) get(ctx context.Context, tasks *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) (value T, err error) {
 	entry := c.pickEntry(ctx, tasks, maxAge, load)
 	select {
@@ -68,8 +69,8 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 	var took, age time.Duration
 	if c.last != nil {
 		took, age = c.last.finishedAt.Sub(c.last.startedAt), time.Since(c.last.finishedAt)
-		// Reuse a value for four times as long as it took to load, so that a polling page keeps
-		// load running for at most a fifth of the time.
+		// Reuse a value for four times as long as it took to load. However often a page polls, at
+		// most a fifth of the time is then spent loading.
 		if age < time.Second || c.last.err == nil && age < min(4*took, maxAge) {
 			return c.last
 		}

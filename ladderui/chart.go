@@ -31,8 +31,8 @@ type bar struct {
 	Link   template.URL
 }
 
-// newChart returns an empty chart. edges has the beginning of each bar, and the end of the last.
-// Bars of a day are labelled with their date in the zone of the edges.
+// newChart returns an empty chart. The edges are the start of each bar and the end of the last one.
+// If each bar covers a day, the edges' time zone determines the dates on the labels.
 func newChart(title string, edges []time.Time, series ...series) chart {
 	c := chart{Title: title, Series: series, end: edges[len(edges)-1]}
 	for _, from := range edges[:len(edges)-1] {
@@ -41,7 +41,7 @@ func newChart(title string, edges []time.Time, series ...series) chart {
 	return c
 }
 
-// evenEdges returns the edges of n bars with one length.
+// evenEdges returns the n+1 boundaries of n bars of equal length.
 func evenEdges(from time.Time, length time.Duration, n int) (edges []time.Time) {
 	for i := range n + 1 {
 		edges = append(edges, from.Add(time.Duration(i)*length).UTC())
@@ -49,7 +49,7 @@ func evenEdges(from time.Time, length time.Duration, n int) (edges []time.Time) 
 	return edges
 }
 
-// add adds n to a series in the bar that contains at. It ignores times outside the chart.
+// add adds n to one series of the bar for the given time. It ignores times outside the chart.
 func (c chart) add(at time.Time, series, n int) {
 	i, begins := slices.BinarySearchFunc(c.Bars, at, func(b bar, at time.Time) int { return b.From.Compare(at) })
 	if !begins {
@@ -124,8 +124,8 @@ func (c chart) Layout() chartLayout {
 	return d
 }
 
-// hasLabel reports whether bar i is labelled on the x axis. Only a few bars that start at round
-// times are, and none near the right edge, where the text would not fit.
+// hasLabel reports whether bar i is labelled on the x axis. Labels go on a few bars that start at
+// round times. Bars near the right edge get no label, because the text would not fit.
 func (c chart) hasLabel(i int) bool {
 	if i > len(c.Bars)*9/10 {
 		return false
@@ -141,7 +141,7 @@ func (c chart) hasLabel(i int) bool {
 	return i == 0
 }
 
-// roundUp returns the least round number that is at least n, and positive.
+// roundUp rounds n up to a positive number that suits an axis label, such as 8, 30 or 500.
 func roundUp(n int) int {
 	for power := 1; ; power *= 10 {
 		for _, digit := range []int{1, 2, 3, 4, 5, 6, 8} {
@@ -167,7 +167,7 @@ type sparkline []int
 // Points returns the points of an SVG polyline in a view box of 100 by 20.
 func (s sparkline) Points() string {
 	var points []string
-	top := max(10, slices.Max(s)) // the minimum keeps a single message from looking like a spike
+	top := max(10, slices.Max(s)) // a scale of at least 10 keeps a single message from looking like a spike
 	for i, n := range s {
 		x, y := 100*float64(i)/float64(max(1, len(s)-1)), 19-18*float64(n)/float64(top)
 		points = append(points, strconv.FormatFloat(x, 'f', 1, 64)+","+strconv.FormatFloat(y, 'f', 1, 64))
@@ -209,13 +209,13 @@ func (p period) ForBacklogs() period {
 	return p
 }
 
-// edges returns the start of each bar of a chart, and the end of the last bar, which contains now.
+// edges returns the boundaries of the period's bars. The last bar contains the current time.
 func (p period) edges(now time.Time) []time.Time {
 	return evenEdges(now.Truncate(p.barLength).Add(p.barLength-p.Length), p.barLength, int(p.Length/p.barLength))
 }
 
-// failureChart charts the failed attempts for which keep returns true. The time bucket of each
-// element of failures must lie within one bar.
+// failureChart charts the failed attempts that the keep function accepts. Each ops.Failures counts
+// the attempts in a time interval, and that interval must lie within one bar.
 func (p period) failureChart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
 	c := newChart("Failed attempts", p.edges(now), series{"retried", "warn"}, series{"given up", "bad"})
 	for _, f := range failures {
@@ -237,7 +237,7 @@ type tab struct {
 	Current bool
 }
 
-// tabs returns a tab for each period. pairs are the page's other parameters.
+// tabs returns a tab for each period. The name-value pairs are the page's other URL parameters.
 func (p period) tabs(page string, pairs ...string) (all []tab) {
 	for _, other := range periods {
 		all = append(all, tab{other.Title, pageURL(page, append([]string{"period", other.Name}, pairs...)...), other == p})

@@ -29,11 +29,11 @@ type confirmPage struct {
 	Queue       queue
 	Selection   selection
 	Verb        string
-	CheckedKeys []string // messages that the user has checked; empty means the whole selection
+	CheckedKeys []string // messages whose checkboxes are ticked; empty means the whole selection
 	// NeedsConfirmation is true if the messages have been counted, but not yet replayed or dropped.
 	NeedsConfirmation bool
 	Scan              ops.Scan
-	Unsearchable      int // number of messages omitted because they could not be searched
+	Unsearchable      int // number of messages omitted because their body could not be searched
 	groupSummary
 	Fingerprint fingerprint
 	// Unroutable counts the messages whose target (a destination or queue) does not exist.
@@ -88,8 +88,8 @@ func (h *handler) showConfirm(r *request) (any, error) {
 	return p, nil
 }
 
-// countSelected counts and groups the selected messages. It scans the whole queue, or stops once it
-// has found all checked messages.
+// countSelected counts and groups the selected messages. If the user has ticked checkboxes, the
+// scan stops once it has found those messages. Otherwise it covers the whole queue.
 func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (err error) {
 	checked := pendingKeys{}
 	for _, text := range p.CheckedKeys {
@@ -120,8 +120,8 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	if err != nil {
 		return err
 	}
-	// The button affects only the counted messages, so an empty Scan marks the counts as exact.
-	// MayChange is cleared to hide each group's own replay button.
+	// Clear MayChange to hide each group's own replay button. Pass an empty Scan, so that the
+	// counts are not shown as lower bounds: confirming affects exactly the counted messages.
 	shown := p.Queue
 	shown.MayChange = false
 	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, all.summarize(maxConfirmGroups, len(p.keys), ops.Scan{}, shown, p.Selection), fingerprintOf(p.keys)
@@ -210,8 +210,8 @@ func (p *confirmPage) parseRate(messages int) (float64, error) {
 // quoted text, because a ladder's name can contain the same words.
 var replayCommandPrefix = regexp.MustCompile(`^(?:'[^']*'|\\'|[^'\\])*? (?:failed|parking) replay`)
 
-// A fingerprint identifies a set of messages with a fixed size. The confirmation form sends it
-// back, so that the POST can detect that the messages have changed since they were counted.
+// A fingerprint is a fixed-size digest of a set of messages. The confirmation form sends it back,
+// so that the POST can detect that the messages have changed since they were counted.
 type fingerprint struct {
 	newest  int64 // time of the newest message, in Unix milliseconds
 	count   int

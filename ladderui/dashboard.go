@@ -47,8 +47,8 @@ type extras struct {
 	JournalErr   error
 }
 
-// startLoadingExtras loads both summaries concurrently, and returns a function that waits for them.
-// The timeout counts from the call of startLoadingExtras.
+// startLoadingExtras loads the summaries of the journal and the timers concurrently, and returns a
+// function that waits for them. The timeout starts now, not when that function is called.
 func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration) func() extras {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var s extras
@@ -193,9 +193,9 @@ func (b *dashboard) Trend() string {
 // maxTroubledQueues limits the alerts about queues at the top of the overview.
 const maxTroubledQueues = 3
 
-// Troubled returns the queues that have a backlog, or whose consumers hold back because a
-// dependency is down. The fullest queue comes first. Paused queues are omitted, because the page
-// already lists them among the inspection's findings.
+// Troubled returns the queues that have a backlog, or whose consumers have stopped taking messages
+// because a dependency is down. The fullest queue comes first. Paused queues are omitted, because
+// the page already has a warning for each.
 func (b *dashboard) Troubled() []consumerQueue {
 	all := slices.DeleteFunc(slices.Clone(b.Queues), func(q consumerQueue) bool { return q.Paused || q.HoldBack == nil && !q.HasBacklog() })
 	slices.SortStableFunc(all, func(a, b consumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
@@ -266,8 +266,8 @@ func (q consumerQueue) State() stateBadge {
 		return stateBadge{"holding back", "warn", ""}
 	case q.Consumers == nil:
 		return stateBadge{"not paused", "note", ""}
-	// With a low rate limit, consumers unsubscribe between messages. A queue without consumers is
-	// therefore also running if messages are leaving it.
+	// With a low rate limit, consumers unsubscribe between messages. So a queue counts as running
+	// whenever messages are leaving it, even if it has no consumer right now.
 	case *q.Consumers > 0 || q.Stats != nil && q.Stats.Out > 0:
 		return stateBadge{"running", "good", ""}
 	case orZero(q.Ready) > 0:
@@ -315,7 +315,7 @@ func (q consumerQueue) DrainedAt() time.Time {
 	return q.now.Add(time.Duration(math.Ceil(seconds)) * time.Second)
 }
 
-// backlogChart charts the total length of the queues. known is false if no queue has statistics.
+// backlogChart charts the total length of the queues, and reports whether any has statistics.
 func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, known bool) {
 	p = p.ForBacklogs()
 	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"ready or in a handler", "main"})

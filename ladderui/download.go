@@ -67,7 +67,7 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 	return out.Close()
 }
 
-// journalDownloads maps the name of each CSV file to the function that writes it, in time order.
+// journalDownloads maps each CSV file's name to the function that writes its rows in time order.
 var journalDownloads = map[string]func(*attachment, *time.Location, *ops.Journal, noteSearch) error{
 	"retrying.csv": func(to *attachment, zone *time.Location, j *ops.Journal, s noteSearch) error {
 		return sheet.WriteAll(sheet.Retries(to, zone), s.filterByGroup(j.Retries(s.query())))

@@ -38,7 +38,7 @@ func newDueChart(title string, edges []time.Time) chart {
 }
 
 // hourlyChart returns an empty chart of the next 24 hours. The bars are aligned to full hours in
-// now's time zone, so the first and the last bar can be shorter.
+// now.Location(), so the first and the last bar can be shorter.
 func hourlyChart(l *listing, now time.Time) chart {
 	now = now.Truncate(time.Minute)
 	edges := evenEdges(now.Add(-time.Duration(now.Minute())*time.Minute), time.Hour, 25)
@@ -52,7 +52,7 @@ func hourlyChart(l *listing, now time.Time) chart {
 	return c
 }
 
-// dailyChart returns an empty chart of today and the following 29 days, in now's time zone.
+// dailyChart returns an empty chart of today and the following 29 days, in now.Location().
 func dailyChart(l *listing, now time.Time) chart {
 	edges := make([]time.Time, 31)
 	for i := range edges {
@@ -67,13 +67,13 @@ func dailyChart(l *listing, now time.Time) chart {
 	return c
 }
 
-// dateAfter returns the date the given number of days after now, as YYYY-MM-DD.
+// dateAfter adds a number of days to the current date, and returns the result as YYYY-MM-DD.
 func dateAfter(now time.Time, days int) string {
 	return time.Date(now.Year(), now.Month(), now.Day()+days, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
 }
 
-// fillDueCharts adds the timers and scheduled runs that match the filter to the charts. The charts'
-// time range replaces that of the filter. It returns the number of matching schedules.
+// fillDueCharts fills the charts with the matching timers and runs of schedules, and returns the
+// number of matching schedules. It ignores the filter's time range and uses that of the charts.
 func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
 	var edges []time.Time
 	for _, c := range charts {
@@ -106,8 +106,8 @@ func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts
 	return forecast.Schedules, nil
 }
 
-// selectPeriod sets p.Filter and p.Periods. A named period overrides p.Since and p.Until. It
-// returns the current time in the user's time zone.
+// selectPeriod sets p.Filter and the tabs in p.Periods, and returns the current time in the user's
+// time zone. A name such as "today" overrides p.Since and p.Until.
 func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	zone, err := parseZone(p.Zone)
 	if err != nil {
@@ -130,8 +130,8 @@ func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 		}
 	}
 	for _, period := range periods {
-		// The URL has the period's name, because its dates depend on the browser's time zone and on
-		// the day of the click.
+		// Link to the period by name and not by dates, because the dates depend on the browser's
+		// time zone and on the day of the click.
 		link := p.First("since", "", "until", "", "period", period.name)
 		p.Periods = append(p.Periods, tab{period.title, link, p.Since == period.since && p.Until == period.until})
 	}

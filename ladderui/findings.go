@@ -113,8 +113,8 @@ func (p findingsPage) forOverview(limit int) findingsPage {
 	return p
 }
 
-// startTimerCheck looks for problems with timers and schedules in a goroutine. Receive from the
-// channel once to get the findings.
+// startTimerCheck starts a goroutine that looks for problems with timers and schedules. Receive
+// from the channel once to get the findings.
 func (h *handler) startTimerCheck(ctx context.Context) <-chan []finding {
 	found := make(chan []finding, 1)
 	if h.Timers == nil {

@@ -26,7 +26,7 @@ var templateFuncs = template.FuncMap{
 	"short":    formatShortTime,
 	"plain":    errorText,
 	"shorten":  shorten,
-	"escape":   url.QueryEscape, // browsers change line breaks in form values
+	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,
 	"random":   rand.Text,
 }
@@ -58,7 +58,7 @@ func splitText(text string) (all []textPart) {
 
 func formatUTC(t time.Time) string { return t.UTC().Format(time.DateTime) }
 
-// formatShortTime omits the date of a time if that is today.
+// formatShortTime is like formatUTC, but omits the date if it is today's.
 func formatShortTime(t time.Time) string {
 	return strings.TrimPrefix(formatUTC(t), time.Now().UTC().Format(time.DateOnly+" "))
 }
@@ -97,7 +97,7 @@ func formatOptional(n *int64) string {
 	return formatNumber(*n)
 }
 
-// shorten truncates text to limit bytes plus an ellipsis, and makes it valid UTF-8.
+// shorten makes text valid UTF-8. If text exceeds the limit in bytes, it is cut and ends with "…".
 func shorten(text string, limit int) string {
 	if len(text) > limit {
 		return strings.ToValidUTF8(text[:limit], "") + "…"

@@ -45,7 +45,7 @@ func (h *handler) showFailed(r *request) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), optionalDataTimeout)
 	defer cancel()
-	stats, _ := h.backlogStats(ctx, report, requestedPeriod(r)) // optional: statistics only avoid some scans
+	stats, _ := h.backlogStats(ctx, report, requestedPeriod(r)) // without statistics, queues are just rescanned more often
 	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.ParkingLadder != nil })
 	return groupsPage{h.groupQueues(r, queues, stats), report.FailedQueues == nil}, nil
 }
@@ -76,7 +76,7 @@ type groupedQueue struct {
 
 func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", g.Queue.Name) }
 
-// Ungrouped reports whether the queue has no groups although it may contain messages.
+// Ungrouped reports whether grouping failed or was skipped for a queue that may contain messages.
 func (g groupedQueue) Ungrouped() bool {
 	return len(g.Groups) == 0 && (g.Queue.length() != 0 || g.Queue.Err != nil)
 }
@@ -134,7 +134,8 @@ func (r cachedGroups) isValidFor(version queueVersion) bool {
 	return r.version == version && time.Since(r.scannedAt) < time.Hour
 }
 
-// groupQueues groups the messages of each queue that may have any. The fullest queue comes first.
+// groupQueues groups each queue's messages, and returns the fullest queue first. It omits queues
+// that are known to be empty.
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
 		if q.length() != 0 || q.Err != nil {
@@ -148,7 +149,7 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			defer h.countsCache.invalidate() // counts taken during the scan miss the unacked messages
+			defer h.countsCache.invalidate() // queue lengths cached during the scan miss the messages that it had fetched
 			if time.Since(began) > groupingTimeout {
 				return
 			}
@@ -186,8 +187,8 @@ func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Back
 	return toRead
 }
 
-// addBindingHints tells the user, for the largest groups of parked messages, whether a queue is now
-// bound to the group's destination.
+// addBindingHints adds a hint to each of the largest groups of parked messages. The hint says
+// whether a queue is now bound to the group's destination.
 func (g groupedQueue) addBindingHints(report *ops.Report) {
 	if g.Queue.Sibling || report.Destinations == nil {
 		return

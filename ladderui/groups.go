@@ -19,7 +19,8 @@ type group struct {
 	Messages    int
 	First, Last time.Time
 	Attempts    int
-	// Values lists the most frequent hosts or words among those that Label replaces with "…".
+	// Label shows "…" where the error texts differ. Values lists the most frequent hosts or words
+	// in those places.
 	Values []valueCount
 	// Hint tells the user whether a queue is bound to the destination of parked messages.
 	Hint         string
@@ -80,7 +81,7 @@ func (s groupSummary) Largest(n int) groupSummary {
 func (s groupSummary) Head() []*group { return s.Largest(maxVisibleGroups).Groups }
 func (s groupSummary) Tail() []*group { return s.Groups[len(s.Head()):] }
 
-// summarize returns the n largest groups. messages is the total number of selected messages.
+// summarize returns the n largest groups. The messages argument is the total of selected messages.
 func (all groupSet) summarize(n, messages int, scan ops.Scan, q queue, s selection) groupSummary {
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *group) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Label, b.Label), cmp.Compare(a.ID, b.ID))
@@ -110,8 +111,8 @@ func splitReason(reason string) (label string, hosts, words []string) {
 	return cmp.Or(label, noReason), hosts, words
 }
 
-// splitCause is like splitReason for an error text from the journal, whose words with digits have
-// already been removed.
+// splitCause is like splitReason, but takes an error text from the journal. The words with digits
+// have already been removed from such a text.
 func splitCause(general string) (label string, hosts []string) {
 	label, hosts = cause.WithoutHosts(general)
 	return cmp.Or(label, "no reason given"), hosts
@@ -150,8 +151,8 @@ func legacyLabel(reason string) string {
 	return b.String()
 }
 
-// A valueCount counts the messages whose error text contains a certain value, such as a host name.
-// Values are the parts in which otherwise equal error texts differ.
+// A valueCount counts the messages whose error text contains a certain value. A value is a variable
+// part of the text, such as a host name.
 type valueCount struct {
 	Text     string
 	Messages int

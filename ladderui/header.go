@@ -39,13 +39,14 @@ type navLink struct {
 	Current      bool
 }
 
-// headerTimeout is how long a page waits for the counts in its navigation. page.js fills in late
-// counts on its next refresh.
+// headerTimeout is how long a page waits for the counts in its navigation. If they take longer,
+// page.js fills them in on its next refresh.
 const headerTimeout = 700 * time.Millisecond
 
-// newPageHeader builds the header, and fetches the queue counts if the request has none yet. A
-// request that is writing progress may have unacked messages, which the counts would miss. For such
-// a request, the broker is asked only if it has never answered.
+// newPageHeader builds the header, and fetches the queue lengths if the request has none yet. It
+// skips the fetch while the request shows a progress text: a scan may be running, and the lengths
+// would miss the scan's unacked messages. It never skips the very first fetch, which supplies the
+// names of the cluster and the vhost.
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
 	if r.brokerReport == nil && (!r.writingProgress || h.lastReport.Load() == nil) {
@@ -77,7 +78,7 @@ func (h *handler) navSection(r *request, name string) string {
 	return name
 }
 
-// navLinks returns the links with their counts. report can be nil.
+// navLinks returns the navigation links with their counts. The report can be nil.
 func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 	counts := map[string]*int64{}
 	if report != nil {

@@ -72,15 +72,15 @@ func (s noteSearch) urlParams() []string {
 	return []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "id", s.ID}
 }
 
-// Link returns the URL of a page with this search. more has name-value pairs that add or replace
-// parameters.
+// Link returns the URL of a page with this search. Further arguments are name-value pairs that add
+// or replace URL parameters.
 func (s noteSearch) Link(page string, more ...string) template.URL {
 	return pageURL(page, append(append(s.urlParams(), "period", s.Period.Name), more...)...)
 }
 
 func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" }
 
-// periodQuery returns the query, limited to the selected period unless it is for a message ID.
+// periodQuery limits the query to the selected period. A search by message ID covers all times.
 func (s noteSearch) periodQuery(j *ops.Journal) ops.Query {
 	q := s.query()
 	if s.ID == "" {
@@ -115,8 +115,8 @@ type noteList struct {
 func (l noteList) From() int { return l.Search.PageIndex*notesPerPage + 1 }
 func (l noteList) To() int   { return l.From() + len(l.Notes) - 1 }
 
-// PageLink returns the URL of the next page for 1 and of the previous page for -1, or "" if that
-// page does not exist.
+// PageLink returns the URL of the next page (argument 1) or the previous page (argument -1). It
+// returns "" if that page does not exist.
 func (l noteList) PageLink(by int) template.URL {
 	if n := l.Search.PageIndex + by; n >= 0 && n < maxNotePages && n*notesPerPage < l.Total {
 		return l.Search.Link(l.Search.Page, "page", strconv.Itoa(n))
@@ -145,8 +145,8 @@ type retryingPage struct {
 	HoldBacks []ops.Hold
 }
 
-// openJournal reads the journal. If the ladder has none, openJournal writes instructions for
-// enabling it to the page, and returns nil.
+// openJournal reads the journal. If the ladder has no journal, openJournal shows the user how to
+// enable it, and returns a nil journal and no error.
 func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
 	r.runWithProgress("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
 	if j == nil && err == nil {

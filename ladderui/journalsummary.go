@@ -35,8 +35,8 @@ type retryGroup struct {
 	hosts, words valueCounter
 }
 
-// A streak is a run of failed attempts without a long gap. It ends after an hour without a failure,
-// or after 1.5 times maxRetryDelay if that is longer.
+// A streak is a series of failed attempts without a long gap. It ends when there has been no
+// failure for an hour, or for 1.5 times maxRetryDelay if that is longer.
 type streak struct {
 	first, last   time.Time
 	maxRetryDelay time.Duration // longest delay among the retries that are waiting now
@@ -53,9 +53,9 @@ type streakKey struct {
 
 // readJournal returns the journal as it is now, or nil if the ladder has none.
 func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
-	// Reading a journal that does not exist makes the broker log an error, so check first. Without
-	// the management API, the check itself logs an error if the journal does exist, so remember a
-	// positive answer.
+	// Check first, because reading a missing journal makes the broker log an error. Once the
+	// journal is found, stop checking: without the management API, checking for a journal that
+	// exists also makes the broker log an error.
 	if !h.hasJournal.Load() {
 		if exists, err := h.Operator.HasJournal(ctx); !exists {
 			if err == nil {
@@ -72,8 +72,8 @@ func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
 	return j, err
 }
 
-// loadJournalSummary returns nil if the ladder has no journal. It then checks again at most once a
-// minute, because each check can add a line to the broker's log.
+// loadJournalSummary reads and summarizes the journal. If the ladder has none, the summary is nil,
+// and the next check waits for a minute, because each check can add a line to the broker's log.
 func (h *handler) loadJournalSummary(ctx context.Context) (*journalSummary, error) {
 	if at := h.journalMissingAt.Load(); at != nil && time.Since(*at) < time.Minute && !h.hasJournal.Load() {
 		return nil, nil //nolint:nilnil // a missing journal is not an error
@@ -85,8 +85,8 @@ func (h *handler) loadJournalSummary(ctx context.Context) (*journalSummary, erro
 	return summarizeJournal(j, ops.Query{}, func(ops.Note) {}), nil
 }
 
-// summarizeJournal builds a summary, and passes every waiting retry that matches the query to the
-// callback, in order of due time. The counts of failed attempts ignore the query.
+// summarizeJournal builds a summary, and calls the callback for each waiting retry in order of due
+// time. The query filters only the retries, not the counts of failed attempts.
 func summarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *journalSummary {
 	d := &journalSummary{
 		At: j.At, retriesByQueue: map[string]int{}, retriesByReason: map[reasonKey]*retryGroup{}, streaks: map[streakKey]streak{}, holdBacks: j.Holds(ops.Query{}),

@@ -21,7 +21,7 @@ const (
 
 var errBusy = errors.New("another request is reading or replaying these messages: try again when it has finished")
 
-// lock waits until it has locked the key. It returns errBusy if that takes longer than wait.
+// lock locks the key. It returns errBusy if the key is still taken after the given time.
 func (l *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (unlock func(), err error) {
 	for timeout := time.After(wait); ; {
 		unlock, released := l.tryLock(key)

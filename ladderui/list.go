@@ -13,9 +13,9 @@ const (
 	previewBytes     = 4000
 	maxListGroups    = 100
 	previewLineBytes = 200
-	// Unless the user searches or asks for a full count, a queue with more than maxGroupedMessages
-	// is only sampled. The scan stops after maxGroupedMessages or maxSampleBytes, but not before it
-	// has found enough messages to fill the page.
+	// A queue with more than maxGroupedMessages is only sampled: once the page is full, the scan
+	// stops at maxGroupedMessages or maxSampleBytes. If the user searches or asks for a full count,
+	// the whole queue is scanned.
 	maxSampleBytes = 256 << 20
 )
 
@@ -33,14 +33,14 @@ type listPage struct {
 	// From and To are the positions of the first and last row in the whole list, counted from 1.
 	From, To       int
 	Previous, Next template.URL
-	all, after     string // URL parameters: scan the whole queue; start after this message key
+	all, after     string // URL parameters: "all" scans the whole queue; "after" is the previous page's last key
 }
 
 // A messageRow is a message in the list. To save memory, it keeps only a preview of the body.
 type messageRow struct {
 	message
 	Preview string
-	// Unroutable is true if the destination or queue that a replay needs does not exist.
+	// Unroutable is true if a replay would send the message to a missing destination or queue.
 	Unroutable bool
 }
 
@@ -48,7 +48,7 @@ func (s messageRow) PreviewLine() string {
 	return shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
 }
 
-// Link returns the URL of this page. more has name-value pairs that add or replace parameters.
+// Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (p *listPage) Link(more ...string) template.URL {
 	return p.Selection.Link("messages", append([]string{"all", p.all, "after", p.after}, more...)...)
 }
@@ -75,11 +75,11 @@ func (h *handler) showMessages(r *request) (any, error) {
 		r.writeResult(h.replayOrDropOne(r, q, page.Selection))
 	}
 	err = h.fillListPage(r, page)
-	h.countsCache.invalidate() // counts taken during the scan miss the unacked messages
+	h.countsCache.invalidate() // queue lengths cached during the scan miss the messages that it had fetched
 	return page, err
 }
 
-// fillListPage scans the queue. For messages on other pages of the list, it keeps only the keys.
+// fillListPage scans the queue to fill the page. Of the other messages it keeps only the keys.
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.after)
 	whole := page.all != "" || page.Selection.HasFilter()
@@ -110,7 +110,7 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 		page.Rows, page.after = first, ""
 	}
 	page.Loaded, page.groupSummary = true, all.summarize(maxListGroups, len(keys), page.Scan, page.Queue, page.Selection)
-	if page.Scan.Unread == 0 { // a sample has no page links, because each load would sample other messages
+	if page.Scan.Unread == 0 { // a partial scan gets no page links, because each reload would see different messages
 		page.paginate(keys)
 	}
 	return nil

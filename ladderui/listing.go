@@ -19,12 +19,12 @@ type listing struct {
 	MayChange                  bool
 	Next                       template.URL
 	pageName                   string
-	afterDestination, afterKey string // the last entry of the previous page
-	afterDue, afterID          string // that entry's due time and message ID; used only for timers
+	afterDestination, afterKey string // identify the last row of the previous page
+	afterDue, afterID          string // due time and message ID of the previous page's last timer
 }
 
 func newListing(r *request, page string) listing {
-	query := r.URL.Query() // not r.Form: a POST body has its own "destination", that of the entry to change
+	query := r.URL.Query() // not r.Form, where the "destination" of a POST body would override the list's filter
 	return listing{
 		Unsendable: page == "timers" && isOn(query.Get("unsendable")), Stopped: page == "schedules" && isOn(query.Get("stopped")),
 		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), MayChange: r.mayChange,
@@ -61,8 +61,8 @@ func (l *listing) selectedDestinations() []string {
 	return l.Destinations
 }
 
-// fill calls add for one destination after another, until the page is full. add returns the keys
-// that it has added.
+// fill fills the page, one destination after another. The callback adds a destination's rows to the
+// page, and returns their keys.
 func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
 	room := keysPerPage
 	for _, destination := range l.selectedDestinations() {

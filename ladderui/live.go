@@ -22,15 +22,15 @@ type liveUpdate struct {
 }
 
 // A changeNotice tells the user what has happened since the page was loaded. Text contains no
-// numbers, because a screen reader would announce every change of them. Refresh is the URL to poll,
-// which carries the current counts as the baseline for later notices.
+// numbers, because a screen reader would read it out again whenever a number changed. Refresh is
+// the URL to poll. It carries the current counts as the baseline for later notices.
 type changeNotice struct {
 	Text    string
 	Refresh template.URL
 }
 
-// newChangeNotice compares the counts in report with the baseline counts in the URL parameters
-// before. Either argument can be nil.
+// newChangeNotice compares the report's counts with the baseline counts from the polled URL. Either
+// argument can be nil.
 func newChangeNotice(report *ops.Report, before url.Values) changeNotice {
 	var pairs, texts []string
 	for _, t := range watchedCounts(report) {
@@ -88,7 +88,7 @@ func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 }
 
 // queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
-// many open pages cost the broker no more than one.
+// the load on the broker does not grow with the number of open pages.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 	unlock, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
 	if errors.Is(err, errBusy) {

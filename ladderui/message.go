@@ -82,8 +82,8 @@ func newParkedMessage(p ops.Parked) message {
 	}.withKey(p.Message.CorrelationId)
 }
 
-// withKey returns m with Size and Key set. The hash covers every searchable field, so a search
-// matches either all messages with a key or none.
+// withKey returns m with Size and Key set. The hash covers every searchable field, so messages that
+// share a key always match the same searches.
 func (m message) withKey(correlationID string) message {
 	m.Size, m.Key = len(m.body), messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, m.Encoding, fmt.Sprint(m.headers))}
 	return m
@@ -136,7 +136,7 @@ func nestingDepth(text []byte) (deepest int) {
 	return deepest
 }
 
-// HistoryLink returns the URL of the message's history, or "" if it cannot have one.
+// HistoryLink returns the URL of the message's history, or "" if it has no ID or no attempts.
 func (m message) HistoryLink() template.URL {
 	if m.MessageID == "" || m.Attempts == 0 {
 		return ""
@@ -154,7 +154,7 @@ type messagePage struct {
 	Headers    [][2]string
 	Body       string
 	Editable   bool
-	Unroutable bool // the queue that the message failed in is gone, so a correction cannot be replayed
+	Unroutable bool // an edited message could not be replayed, because its original queue is gone
 }
 
 // showMessage shows a message with its headers. On a POST, it replays the message with the edited
@@ -213,7 +213,7 @@ func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted m
 func (p *messagePage) setMessage(m *message) {
 	p.Message, p.Body = m, m.preview(maxEditableBytes)
 	body, _ := m.decodeBody()
-	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // differs from body for UTF-16, which a form cannot submit
+	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // a UTF-16 body is converted for display, and so cannot be edited
 	if p.Editable = p.Queue.MayChange && p.Queue.ParkingLadder == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes; p.Editable {
 		p.Body = string(body)
 	}

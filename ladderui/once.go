@@ -27,8 +27,8 @@ type (
 	formResult func() (template.URL, error)
 )
 
-// once calls change, which returns the URL of its result page. If the same form is submitted again,
-// as after a double click, once waits for the first call and returns its result.
+// once runs the change function, which returns the URL of a result page. If the same form is
+// submitted again, as after a double click, the second request waits for the first one's result.
 func (f *formDeduplicator) once(r *request, change func(context.Context) (template.URL, error)) (template.URL, error) {
 	if r.PostForm.Get("once") == "" {
 		return "", errors.New("nothing was done: the form is incomplete")
@@ -52,7 +52,7 @@ func (f *formDeduplicator) once(r *request, change func(context.Context) (templa
 	return to, nil
 }
 
-// loadOrStore returns the form's existing result and true, or else stores and returns fresh.
+// loadOrStore works like sync.Map.LoadOrStore, but keeps only the last maxRememberedForms results.
 func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result formResult, again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -29,8 +29,8 @@ type overviewPage struct {
 // A reasonsSection is the lower part of the overview. It shows why messages failed or were parked.
 type reasonsSection struct {
 	Reasons reasonTable
-	// Failed lists the first few failed queues that Reasons does not fully cover. MoreFailed counts
-	// the other such queues.
+	// Failed lists the first few failed queues that have messages missing from Reasons. MoreFailed
+	// is the number of further such queues.
 	Failed     []groupedQueue
 	MoreFailed int
 	Parked     []groupedQueue

@@ -1,8 +1,8 @@
 // Package ladderui is a web page for operators of a ladder. It shows what is wrong, the backlogs of
 // queues, and why messages fail. It can pause a queue, and search, replay, correct, export and drop
-// failed and parked messages. With a database, it also shows and changes timers and schedules. If the
-// ladder has a journal, the page shows waiting retries and their history, and notes each change there
-// with the name from [Config].User.
+// failed and parked messages. With a database, it also shows and changes timers and schedules. If
+// the ladder has a journal, the page shows waiting retries and their history. It also records each
+// change in the journal, under the name from [Config].User.
 //
 //	page, err := ladderui.New(ladderui.Config{Operator: operator, Authorize: isAdministrator})
 //	mux.Handle("/admin/ladder/", page)
@@ -57,10 +57,10 @@ type Config struct {
 	// ReadOnly disables all changes, whatever MayChange reports. Defaults to false.
 	ReadOnly bool
 
-	// Timers and Database add pages with the timers and schedules. Database is a *pgxpool.Pool, for
-	// example. Set both or neither. Users who may change things can then add timers, and so send any
-	// message to any destination. If Database has the method BeginTx of pgx, changes of many timers
-	// use a transaction, so that an error can say that nothing has changed. Defaults to no such pages.
+	// Timers and Database add pages for timers and schedules. Set both or neither; the default is
+	// neither. Users who may make changes can then add timers, and so send any message to any
+	// destination. Database is a *pgxpool.Pool, for example. If it has pgx's BeginTx method, bulk
+	// changes run in a transaction, so that after an error the page can tell that nothing changed.
 	Timers   *timer.Timers
 	Database timer.DB
 }
@@ -78,8 +78,8 @@ func New(config Config) (http.Handler, error) {
 	return h, nil
 }
 
-// Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. Serve calls
-// started with the page's address, which contains a secret. If Authorize is nil, everybody who
+// Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. The started
+// callback receives the page's address, which contains a secret. If Authorize is nil, everybody who
 // knows the address can use the page.
 func Serve(ctx context.Context, config Config, port int, started func(address string)) error {
 	if config.Authorize == nil {
@@ -139,7 +139,7 @@ type handler struct {
 	Config
 	crossOrigin http.CrossOriginProtection
 	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
-	taskLocks   keyedLock // "glance" for fetching queue counts, "levels" for reading the delay queues
+	taskLocks   keyedLock // has two keys: "glance" for fetching queue lengths, "levels" for reading the delay queues
 	forms       formDeduplicator
 
 	// The fields below are only for caching. No request depends on an earlier one.
@@ -298,7 +298,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if failure != nil {
 		write("error", failure)
 	}
-	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // on a POST, this write would render the header before the change
+	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // skipped for a POST, whose change must come before the first write
 		write("error", err)
 	}
 	if pages[name].needsTimers && !r.isPost() {
@@ -317,8 +317,8 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if content != nil {
 		write("page-"+name, content)
 	}
-	// The change notice comes last, because a slow page has no report yet when it writes its
-	// header.
+	// The notice about later changes needs r.brokerReport as its baseline. It comes last, because a
+	// slow page has no report yet when it writes its header.
 	write("bottom", newChangeNotice(r.brokerReport, nil))
 }
 
@@ -326,7 +326,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 func (h *handler) invalidateCaches(r *request, name string) {
 	h.countsCache.invalidate()
 	h.groupCache.invalidate(r.FormValue("queue"))
-	if r.brokerReport == nil { // a request with a report has just inspected the ladder, so the count is current
+	if r.brokerReport == nil { // otherwise this request has just inspected the ladder and updated the count
 		h.lastFindingCount.Store(nil)
 	}
 	if pages[name].needsTimers {
@@ -342,9 +342,9 @@ func render(name string, data any) []byte {
 	return b.Bytes()
 }
 
-// A deadlineWriter sets a one-minute deadline before each write. The server's WriteTimeout may be
-// too short for scanning a long queue. But without any deadline, a stalled browser would block the
-// scan, whose unacked messages no other reader can see.
+// A deadlineWriter sets a one-minute deadline before each write, because the server's WriteTimeout
+// may be too short for scanning a long queue. Some deadline is still needed: a stalled browser
+// would block the scan, and the scan's unacked messages would stay hidden from other readers.
 type deadlineWriter struct{ http.ResponseWriter }
 
 func (w deadlineWriter) Write(b []byte) (int, error) {

@@ -31,7 +31,7 @@ type prefixPage struct {
 	NeedsConfirmation bool
 	Count             int
 	Sample            []timer.Entry
-	Sentinel          timer.Entry // one of the timers; if its due time changes, the timers were already moved
+	Sentinel          timer.Entry // the POST checks this timer's due time to detect that the timers were already moved
 
 	Receipt *receipt
 	Changes timer.Changes
@@ -156,8 +156,8 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 }
 
 // checkUnchanged returns an error if there are more timers than the user has confirmed, or if they
-// have been moved since. h.forms.once only catches a form that reaches this process twice. This
-// check also catches a move by another replica or user.
+// have been moved in the meantime. Unlike h.forms.once, which detects a form that reaches this
+// process twice, it also detects a move by another replica or user.
 func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url.Values) error {
 	counted, err := strconv.Atoi(form.Get("count"))
 	if err != nil {

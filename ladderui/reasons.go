@@ -25,7 +25,7 @@ type reasonTable struct {
 type reasonRow struct {
 	ID, Label, Queue string
 	Retrying, Failed int
-	// Ungrouped is true if the failed queue has messages that were not grouped.
+	// Ungrouped is true if Failed is unknown, because the failed queue was not fully scanned.
 	Ungrouped bool
 	Trend     sparkline // failed attempts over time
 	Since     time.Time
@@ -45,8 +45,8 @@ func (r *reasonRow) FailedLink() template.URL {
 	return pageURL("messages", "queue", cmp.Or(r.failedQueue, ladder.FailedQueue(r.Queue)), "group", r.ID)
 }
 
-// Link returns the URL of the group's failed messages if there are any, else of its retries, else
-// of its history.
+// Link returns the URL of the group's failed messages. If there are none, it falls back to the
+// group's retries, and then to its history.
 func (r *reasonRow) Link(p period) template.URL {
 	switch {
 	case r.Failed > 0:
@@ -99,8 +99,8 @@ func (all reasonSet) addAttempts(d *journalSummary, p period) {
 	}
 }
 
-// addFailed adds the groups of failed queues. Each group is listed under the queue in which its
-// messages failed.
+// addFailed adds the groups found in failed queues. Each group is listed under the name of the
+// consumer's queue that its messages came from.
 func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 	owners, ungrouped := map[string]string{}, map[string]bool{}
 	for _, q := range report.Queues {
@@ -113,7 +113,7 @@ func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 			r := all.getOrAdd(owner, g.ID, g.Label)
 			r.Failed, r.Since, r.failedQueue = g.Messages, g.First, q.Queue.Name
 			if r.Retrying > maxGroupedMessages {
-				r.words = nil // the words of so many retries are not counted, so totals would be wrong
+				r.words = nil // word counts are missing for such a large group of retries, so a total would be wrong
 			} else {
 				r.words.merge(g.words)
 			}
@@ -125,7 +125,7 @@ func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 	}
 }
 
-// table returns the n reasons with the most messages. d can be nil.
+// table returns the n reasons with the most messages. The journal summary can be nil.
 func (all reasonSet) table(n int, d *journalSummary, p period, keep func(*reasonRow) bool) reasonTable {
 	rows := slices.DeleteFunc(slices.Collect(maps.Values(all)), func(r *reasonRow) bool { return !keep(r) })
 	slices.SortFunc(rows, func(a, b *reasonRow) int {
@@ -149,8 +149,8 @@ func (r *reasonRow) sortWeight() int {
 	return r.Retrying + r.Failed
 }
 
-// addHistory sets the row's Trend, and the times since which the group and each of its hosts have
-// been failing.
+// addHistory sets the row's Trend. It also sets Since, the time when the failures began, for the
+// row and for each host in its Values.
 func (r *reasonRow) addHistory(d *journalSummary, p period, known causeCache) {
 	c := p.failureChart(d.At, d.failures(p), func(f ops.Failures) bool { return f.Queue == r.key.queue && known.parse(f.Cause).label == r.key.label })
 	for _, b := range c.Bars {

@@ -36,15 +36,15 @@ func (h *handler) repair(r *request) (done string, err error) {
 	return done, nil
 }
 
-// pause pauses a queue for the duration in the form, or indefinitely if there is none.
+// pause pauses a queue for the duration that the user has entered, or else indefinitely.
 func (h *handler) pause(ctx context.Context, r *request, queue string) (done string, err error) {
 	const then = " Its consumers stop taking messages within 20 seconds."
 	typed, note := strings.TrimSpace(r.PostForm.Get("for")), strings.TrimSpace(r.PostForm.Get("note"))
 	if err := checkNote(note); err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	// Other actions record the client's address in the note. A pause records it as the filter,
-	// because the queue's page displays the note.
+	// Other actions put the client's address into Intent.Note. A pause puts it into Intent.Filter
+	// instead, because the queue's page displays the Note as the reason for the pause.
 	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note))
 	if typed == "" || typed == "ever" {
 		return queue + " is paused." + then, operator.Pause(ctx, queue)

@@ -16,7 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The verbs for failed and parked messages. The ladder command uses the same two.
+// The actions on failed and parked messages, named as in the command-line tool.
 const (
 	verbReplay = "replay"
 	verbDrop   = "drop"
@@ -30,15 +30,15 @@ var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbD
 type messageAction struct {
 	verb string
 	keys []messageKey
-	// to, if set, overrides where a replay goes. It is a destination for parked messages, and a
-	// queue for failed messages.
+	// overrideTarget, if set, is where a replay sends the messages instead. It is a destination for
+	// parked messages, and a queue for failed messages.
 	to           string
 	rate         float64 // messages per second, or 0 for no limit
 	filter, note string  // recorded in the journal: which messages the user chose, and why
 }
 
-// pressedButton returns the verb of the button that submitted a message list. which is "all",
-// "selected" (the checked messages) or the key of one message.
+// pressedButton returns the verb and the scope of the button that submitted a message list. The
+// scope is "all", "selected" (the messages with ticked checkboxes) or the key of one message.
 func pressedButton(r *request) (verb, which string) {
 	verb, which, _ = strings.Cut(r.PostForm.Get("do"), " ")
 	return verbsByFormValue[verb], which
@@ -94,7 +94,7 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	defer h.countsCache.invalidate()
 	progress := r.progressCounter("Checked")
 	if action.rate > 0 {
-		progress = func(int) {} // a count would mislead: messages are checked long before they are sent
+		progress = func(int) {} // a count would mislead: messages are read long before they are sent
 		stop := r.startCountdown(action)
 		defer stop()
 	}

@@ -25,7 +25,7 @@ type request struct {
 	write           func(part string, data any) // renders the named template and flushes it to the browser
 	journalErr      atomic.Pointer[error]       // a failure to record the change in the journal; cleared once shown
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
-	writingProgress bool                        // if true, the request may be waiting for the broker or scanning a queue
+	writingProgress bool                        // true during writeProgress, which can run in the middle of a broker call or a scan
 }
 
 // writeProgress shows a progress text, which disappears when the next part of the page arrives.
@@ -35,8 +35,8 @@ func (r *request) writeProgress(progress string) {
 	r.writingProgress = false
 }
 
-// runWithProgress calls work, and shows the progress text if work takes over a second. work must
-// not write to the page.
+// runWithProgress runs a function, and shows the progress text if that takes over a second. The
+// function must not write to the page.
 func (r *request) runWithProgress(progress string, work func()) {
 	written := make(chan struct{})
 	timer := time.AfterFunc(time.Second, func() {
@@ -85,7 +85,6 @@ func (r *request) progressCounter(verb string) func(n int) {
 // backticks and times in Text. Key is a separate field so that it is shown verbatim.
 type keyResult struct{ Key, Text string }
 
-// writeKeyResult shows the result of changing one timer or schedule.
 func (r *request) writeKeyResult(key, done string, err error) {
 	if err != nil {
 		r.write("error", err)
@@ -100,8 +99,8 @@ func isOn(value string) bool {
 	return !slices.Contains([]string{"", "0", "false", "no", "off"}, strings.ToLower(strings.TrimSpace(value)))
 }
 
-// checkParameters returns an error for the first URL parameter that the page would silently ignore
-// because it is invalid or repeated. The page shows the error above its content.
+// checkParameters returns an error for the first URL parameter that is invalid or repeated. The
+// page ignores such values, and shows the error above its content so that the user knows.
 func checkParameters(query url.Values, page string) error {
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		values := query[name]

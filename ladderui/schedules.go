@@ -49,8 +49,8 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return err
 	}
-	// Destinations returns no error if the table of schedules is missing or may not be read. Query
-	// that table directly, so that the user sees such an error.
+	// Destinations succeeds even if the table of schedules is missing or the database user lacks
+	// permission to read it. Query that table directly, so that the page shows such an error.
 	if len(page.Destinations) == 0 {
 		if _, err := h.Timers.Schedules(ctx, h.Database, "any", timer.ListOptions{Limit: 1}); err != nil {
 			return err

@@ -45,8 +45,8 @@ func parseSelection(r *request) (s selection, err error) {
 }
 
 // toAbsoluteTime converts input such as "2h" or "2h ago" to a timestamp, and returns other input
-// unchanged. With a relative time, a button pressed later would affect other messages than the list
-// showed.
+// unchanged. A relative time would keep moving, so a button pressed later would not affect the same
+// messages that the list showed.
 func toAbsoluteTime(typed string, zone *time.Location) string {
 	if _, err := commandline.ParseTime(typed, zone); err == nil {
 		return typed
@@ -61,8 +61,8 @@ func toAbsoluteTime(typed string, zone *time.Location) string {
 // HasFilter reports whether the user searches by text or by time.
 func (s selection) HasFilter() bool { return s.Text+s.Except+s.Since+s.Until != "" }
 
-// Link returns the URL of a page with the selection. more has pairs of names and values that
-// are added or replaced.
+// Link returns the URL of a page with the selection. Further arguments are name-value pairs that
+// add or replace URL parameters.
 func (s selection) Link(page string, more ...string) template.URL {
 	pairs := []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
 	return pageURL(page, append(pairs, more...)...)

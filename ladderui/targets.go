@@ -10,13 +10,13 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// replayTargets knows where the messages of a queue can be replayed to. The target of a parked
-// message is a destination with a binding, and that of a failed message is a consumer's queue. If
-// the report lacks the information, a target is assumed to exist.
+// replayTargets knows where the messages of a queue can be replayed to. A parked message needs a
+// destination that a queue is bound to. A failed message needs a consumer's queue. If the broker's
+// report does not list such targets, every target is assumed to exist.
 type replayTargets struct {
 	from   queue
 	report *ops.Report
-	exists map[string]bool // cached results of the method has
+	exists map[string]bool // caches the results of has(), by target name
 }
 
 // loadReplayTargets fetches the existing targets from the broker, if the user may replay q's
@@ -42,8 +42,8 @@ func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
 	if t.from.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
 	}
-	// A failed queue with a custom name may belong to queues that the report does not list. So a
-	// target counts as missing only if the failed queue has the default name.
+	// Report a missing target only if the failed queue has its default name. A failed queue with a
+	// custom name may get messages from queues that exist but are not in the report.
 	name, _ = m.headers[ladder.HeaderFailureQueue].(string)
 	return name, ladder.FailedQueue(name) == t.from.Name && !t.has(name)
 }
@@ -75,9 +75,9 @@ func (t *replayTargets) names() (names []string) {
 	return names
 }
 
-// suggestDestination reports whether a queue is bound to the destination, and assumes so if the
-// report has no Destinations. For an unbound destination, it suggests the bound one that was
-// probably meant, or "".
+// suggestDestination reports whether a queue is bound to the destination. If not, it suggests a
+// bound destination with a similar name, or "" if there is none. If the report lacks the bindings,
+// every destination counts as bound.
 func suggestDestination(destination string, report *ops.Report) (suggestion string, bound bool) {
 	if isBound(destination, report) {
 		return "", true
@@ -87,7 +87,7 @@ func suggestDestination(destination string, report *ops.Report) (suggestion stri
 
 func isBound(destination string, report *ops.Report) bool {
 	if report.Destinations == nil || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
-		return true // the report cannot tell: it lists no bindings, or no hashed retry destinations
+		return true // assume so, because the report has no information about this destination's bindings
 	}
 	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
 		switch {
@@ -96,8 +96,8 @@ func isBound(destination string, report *ops.Report) bool {
 		case isPattern(d):
 			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
 		}
-		// Ladders in other formats bind with keys such as "#.billing", which also match
-		// "sales.billing".
+		// Ladders in the formats of other libraries bind with keys such as "#.billing", which also
+		// match "sales.billing".
 		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
 	})
 }
@@ -135,8 +135,8 @@ func boundDestinations(report *ops.Report) (names []string) {
 	return slices.Compact(names)
 }
 
-// closestName returns the name of which typed is most likely a misspelling. It returns "" if no
-// name is close enough, or if several are equally close.
+// closestName returns the name that the user most likely meant to type. It returns "" if no name is
+// close enough, or if several are equally close.
 func closestName(typed string, names []string) (found string) {
 	letters := []rune(strings.ToLower(typed))
 	least := min(len(letters)/4, 3) + 1

@@ -24,8 +24,8 @@ type timerPage struct {
 	Loaded                 bool // Total and Timers are valid
 	Total                  int
 	Timers                 []listedTimer
-	Forecast               *timer.Forecast // scheduled runs in the selected period, or nil without a period
-	UnsendableDestinations []string        // destinations with timers that relays have given up on
+	Forecast               *timer.Forecast // runs of schedules in the selected period; nil if no period is selected
+	UnsendableDestinations []string        // destinations with timers that could not be published and are no longer retried
 	MoreUnsendable         bool
 	ResendPrompt           *resendPrompt
 }
@@ -72,7 +72,7 @@ func (h *handler) showTimers(r *request) (_ any, err error) {
 	return page, err // show the page even after an error, so that the user can correct the search
 }
 
-// listTimers adds the timers of this page, and the total of all pages.
+// listTimers loads this page's timers, and counts the matching timers on all pages.
 func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 	after, err := h.pageCursor(ctx, &page.listing)
 	if err != nil {
@@ -202,15 +202,15 @@ func (h *handler) moveTimer(r *request, destination, key string) (string, error)
 	return done, nil
 }
 
-// timersWithKey returns all timers with the key. There can be several, because a new timer can wait
-// while older ones are being sent or are unsendable.
+// timersWithKey returns all timers with the key. There can be several, because a key can be reused
+// while its older timers are being sent, or after sending them has failed for good.
 func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([]timer.Entry, error) {
 	entries, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1}) // List returns all timers of a key, even beyond Limit
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
 
-// isMovable reports whether a timer's due time can be changed. A timer that an operator has resent
-// also waits, but cannot be moved. Such a timer still has the Error of its last attempt.
+// isMovable reports whether a timer's due time can be changed. That is true of waiting timers,
+// except those that an operator has resent. A resent timer still has the Error of its last attempt.
 func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
@@ -240,10 +240,10 @@ const maxUnsendableDestinations = 5
 
 var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
 
-// findUnsendable adds to the page the first few selected destinations that have unsendable timers.
+// findUnsendable sets page.UnsendableDestinations, looking only at the selected destinations.
 func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
-	// Status is only a shortcut, so its error is ignored. Status also reads the schedules, and can
-	// therefore fail although the queries below work.
+	// Skip the queries below if Status finds no unsendable timers. Ignore an error from Status: it
+	// also reads the schedules, and can therefore fail although those queries work.
 	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
 		return nil
 	}
@@ -286,7 +286,7 @@ type resendPrompt struct {
 	More             bool
 }
 
-// newResendPrompt returns nil if Resend would take only the timer with this key.
+// newResendPrompt returns a nil prompt if resending the key would affect no other keys.
 func (h *handler) newResendPrompt(ctx context.Context, destination, key string) (*resendPrompt, error) {
 	others, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Prefix: key, After: key, Limit: keysPerPage})
 	if err != nil || len(others) == 0 {
@@ -297,7 +297,7 @@ func (h *handler) newResendPrompt(ctx context.Context, destination, key string) 
 
 func (h *handler) resend(r *request, destination, key string) (string, error) {
 	ctx := r.Context()
-	entries, err := h.timersWithKey(ctx, destination, key) // no timer has an empty key, which would make Resend match all timers
+	entries, err := h.timersWithKey(ctx, destination, key) // this check also stops an empty key, for which Resend would match all timers
 	if err != nil {
 		return "", err
 	}

@@ -18,8 +18,8 @@ type txBeginner interface {
 	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
 }
 
-// inTransaction calls change, in a transaction if the database can begin one. After an error,
-// maybeApplied reports whether the change may have taken effect nevertheless.
+// inTransaction runs the change function in a transaction, or directly if the database has no
+// BeginTx method. After an error, maybeApplied reports whether the change may have taken effect.
 func (h *handler) inTransaction(ctx context.Context, change func(timer.DB) error) (maybeApplied bool, err error) {
 	pool, ok := h.Database.(txBeginner)
 	if !ok {
@@ -36,8 +36,8 @@ func (h *handler) inTransaction(ctx context.Context, change func(timer.DB) error
 	return true, t.tx.Commit(ctx)
 }
 
-// A lazyTx begins its transaction on the first query. The in-memory Timers of package timertest run
-// no queries, so their pool, which may be nil, is never used.
+// A lazyTx begins its transaction on the first query. This lets tests pass a nil pool together with
+// the in-memory Timers of package timertest, which run no queries.
 type lazyTx struct {
 	pool txBeginner
 	tx   pgx.Tx
@@ -61,7 +61,7 @@ type errorRow struct{ err error }
 
 func (r errorRow) Scan(...any) error { return r.err }
 
-// wrapTxError adds to an error of inTransaction whether the timers may have changed.
+// wrapTxError wraps an error from inTransaction to tell the user whether timers may have changed.
 func wrapTxError(maybeApplied bool, err error) error {
 	if maybeApplied {
 		return fmt.Errorf("the change may have taken effect, so check the timers before you try again: %w", err)

@@ -14,11 +14,11 @@ import (
 type waitingSummary struct {
 	Messages, StuckMessages int64
 	IsLowerBound            bool      // some queues were not counted
-	AllDueBy                time.Time // when the last message is due at the latest, or zero if unknown
+	AllDueBy                time.Time // all messages are due by this time; zero if unknown
 	Siblings                []ops.Sibling
 	StuckWarning            string      // describes due messages that are not being delivered, or ""
 	Levels                  []levelBar  // the delay queues that may have messages, longest wait first
-	Holding                 *holdingBar // nil without holding queues
+	Holding                 *holdingBar // nil if the ladder has no holding queues
 }
 
 // A holdingBar is the table row for all holding queues together. In a holding queue (RabbitMQ 4.4),
@@ -30,7 +30,7 @@ type holdingBar struct {
 }
 
 type levelBar struct {
-	Wait, AllDueWithin time.Duration // AllDueWithin is Wait plus the waits of all lower levels
+	Wait, AllDueWithin time.Duration // AllDueWithin is this delay queue's Wait plus the waits of all shorter ones
 	Ready              string
 	// Width is the width of the level's bar, from 0 to 100, on a logarithmic scale.
 	Width int
@@ -38,7 +38,7 @@ type levelBar struct {
 
 func newWaitingSummary(report *ops.Report) waitingSummary {
 	w := waitingSummary{Messages: report.Waiting, StuckMessages: report.Stuck, Siblings: report.Siblings, StuckWarning: stuckWarning(report)}
-	var longest time.Duration // until the last message is due
+	var longest time.Duration // the time until the last message is due
 	for _, l := range slices.Backward(report.Levels) {
 		shown := levelBar{Wait: l.Wait, AllDueWithin: 2*l.Wait - report.Levels[0].Wait, Ready: formatOptional(addIfKnown(l.Ready, l.Unacknowledged+l.Stuck))}
 		if l.Ready != nil {
@@ -69,7 +69,7 @@ func newWaitingSummary(report *ops.Report) waitingSummary {
 
 func stuckWarning(report *ops.Report) string {
 	var b strings.Builder
-	const blockedThreshold = 32 // a queue with this many unconfirmed dead letters forwards no more
+	const blockedThreshold = 32 // a queue stops dead-lettering while this many dead letters are unconfirmed
 	var due, stuck int64
 	count := func(dead *int64, staying int64) {
 		stuck += staying

@@ -56,7 +56,7 @@ const (
 // The kinds of notes about a consumer or an operator. These notes have a Ref.
 const (
 	// Holding means that a consumer's circuit breaker has tripped, and Released that it has reset.
-	// The consumer repeats Holding every HoldingInterval, so readers notice if it was killed.
+	// Holding is repeated every HoldingInterval, so that readers notice if the consumer has died.
 	Holding  Kind = "holding"
 	Released Kind = "released"
 	// Acted records an operator's action. It replaces an earlier note with the same Ref.
@@ -76,9 +76,8 @@ type Note struct {
 	// Due is when this attempt was due. Next is when the next attempt is due.
 	Due  int64 `json:"due,omitempty"`
 	Next int64 `json:"next,omitempty"`
-	// Again is true if the message was delivered as a retry, so that retry is no longer waiting.
-	// The note that announced the retry has the same Queue and ID, and its Next equals this note's
-	// Due.
+	// Again is true if the message came as a retry, so readers stop counting that retry as waiting.
+	// The note that scheduled the retry has the same Queue and ID, and its Next equals this Due.
 	Again bool `json:"again,omitempty"`
 
 	// Ref is a random ID that links the notes about one trip of a circuit breaker, or about one
@@ -100,8 +99,8 @@ const MaxText = 1 << 10
 // maxBodyBytes is the largest batch size that a reader accepts. A full batch has about 64 KiB.
 const maxBodyBytes = 1 << 20
 
-// MaxInstant is the end of the year 9998 in Unix milliseconds. RFC 3339 has four digits for the
-// year, so it may be unable to express later times.
+// MaxInstant is the limit for times in notes: the end of the year 9998, in Unix milliseconds. It
+// keeps the year within the four digits of RFC 3339 in every time zone.
 const MaxInstant = 253370764800000
 
 func encodeLine[T Header | Note](value *T) []byte {

@@ -41,10 +41,11 @@ type Span struct{ First, Last int64 }
 // Span returns the offsets of the messages that were written since the given time. The zero time
 // selects all messages.
 //
-// A stream does not tell a consumer that it has reached the end, so Span starts two consumers and
-// cancels them. The tail consumer starts at "last", and gets the whole last chunk before the broker
-// confirms the cancellation. The broker serves all consumers of a channel together, so by then the
-// head consumer has got the first message of the span, if there is one.
+// A stream does not tell a consumer that it has reached the end. Span therefore starts one consumer
+// at each end of the span, cancels both, and looks at what they have received. The tail consumer
+// starts at "last", and gets the whole last chunk before the broker confirms the cancellation. The
+// broker serves all consumers of a channel together, so by then the head consumer has received the
+// first message of the span, if there is one.
 func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	from := amqp.Table{offsetKey: "first"}
 	if since.Unix() > 0 {
@@ -78,9 +79,9 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	return Span{min(first, last+1), last}, nil
 }
 
-// awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. The
-// broker's message count is some seconds old, so it is used only if nothing arrives, to tell a slow
-// stream from an empty one.
+// awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. If
+// nothing arrives, it asks the broker for the message count, to tell a slow stream from an empty
+// one. It does not ask first, because that count is some seconds old.
 func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.Delivery) (int64, error) {
 	d, err := r.next(ctx, deliveries, time.After(emptyStreamTimeout))
 	if errors.Is(err, errNoDelivery) {
@@ -97,7 +98,7 @@ func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.De
 	return offsetOf(&d), err
 }
 
-// Read calls f with each message of a span that the stream still has.
+// Read calls f with each message in the span. Messages that the stream has discarded are skipped.
 func (r *Reader) Read(ctx context.Context, span Span, f func(offset int64, body []byte) error) error {
 	if span.First > span.Last {
 		return nil

@@ -54,7 +54,8 @@ type WriterConfig struct {
 	OnDrop func(notes int, cause error)
 }
 
-// A Writer sends notes in the background. It is safe for concurrent use.
+// A Writer sends notes, the journal's records of single events, to the stream in the background. It
+// is safe for concurrent use.
 type Writer struct {
 	config  WriterConfig
 	buffer  buffer
@@ -186,14 +187,14 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 		if err != nil && (last || ctx.Err() != nil) {
 			return false
 		}
-		// Report only the second failure, and the recovery from it. A single failure is normal
-		// after a restart of the broker, or while another client declares the stream.
+		// Report a problem only at the second failure, and later report the recovery. A single
+		// failure is normal after a broker restart, or while another client declares the stream.
 		if err == nil && failures > 1 || err != nil && failures == 1 {
 			w.config.OnHealthChange(err)
 		}
 		w.lastErr, failures = err, failures+1
-		// A lost connection does not mean that the stream is broken. Retry soon, because the
-		// consumer reconnects within seconds too, and do not count the wait towards CloseTimeout.
+		// A lost connection does not mean that the stream is broken, so this wait does not count
+		// towards CloseTimeout. Retry soon, because consumers also reconnect within seconds.
 		disconnected := errors.Is(err, session.ErrNotConnected)
 		if err == nil || disconnected {
 			w.setSending(false)

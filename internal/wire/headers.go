@@ -7,15 +7,15 @@ import (
 	"unicode/utf8"
 )
 
-// HeaderDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until an instant: an
-// int64, milliseconds since 1970 UTC.
+// HeaderDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until a given time. The
+// value is an int64 in Unix milliseconds.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
-// HeaderHandledIn is added to the headers that a handler receives, and names the consumer's queue.
-// A message on the broker has it only if a handler has copied its headers into that message.
+// HeaderHandledIn names the queue that a message was consumed from. The consumer adds it just for
+// the handler. If a published message has it, a handler has copied the headers that it received.
 const HeaderHandledIn = "ladder-handled-in"
 
-// IsReserved reports whether only this library may set a header.
+// IsReserved reports whether a header name is reserved for this library.
 func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }
 
 // IsBrokerHeader reports whether a header is the broker's record of a message's history. Such

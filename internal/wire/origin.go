@@ -17,11 +17,11 @@ const HeaderOrigin = "ladder.origin"
 // An Origin records the facts about a message's first delivery that republishing would lose, such
 // as its exchange, routing key and user.
 type Origin struct {
-	// Destination must equal the message's own destination, or ParseOrigin ignores the origin. This
-	// catches an origin that was forged or copied from another message: older releases of this
-	// library pass such a header on unchecked, but always give the message its true destination.
+	// Destination detects an origin that was forged or copied from another message: ParseOrigin
+	// ignores the origin if the message has a different destination. Older releases of this library
+	// pass the header on unchecked, but they always set the message's true destination.
 	Destination string
-	// Routed is true if the message came from an exchange that is not a ladder's.
+	// Routed is true if the message came from an ordinary exchange, outside any ladder.
 	Routed               bool
 	Exchange, RoutingKey string
 	// CC has the routing keys from the CC header. RabbitMQ does not reveal the BCC keys.
@@ -51,7 +51,7 @@ func (o *Origin) SetRoute(exchange, key string, headers amqp.Table) {
 	}
 }
 
-// Keys returns all routing keys of a routed message, and nil for any other.
+// Keys returns RoutingKey followed by the CC keys, or nil if Routed is false.
 func (o *Origin) Keys() []string {
 	if !o.Routed {
 		return nil

@@ -13,12 +13,12 @@ import (
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
-// Prepare returns the message as it goes on the wire. It copies the headers, and leaves the body
-// for the confirm.Sender to copy. ladderHeaders replace all headers that start with "ladder-". If
-// ladderHeaders is empty, the message gets no MessageId and no Timestamp either.
+// Prepare checks a message and returns it as it goes on the wire. It copies the headers, but not
+// the body, which confirm.Sender copies later. Headers that start with "ladder-" are replaced with
+// ladderHeaders. If there are any ladderHeaders, a missing MessageId or Timestamp is filled in too.
 //
-// observe, if not nil, is called with the copied headers after they have passed the checks. It may
-// add headers, which must pass the checks too. The error wraps confirm.ErrInvalidMessage or
+// The optional observe callback gets the copied headers after they have passed the checks. It may
+// add headers, which are checked too. An error from Prepare wraps confirm.ErrInvalidMessage or
 // confirm.ErrMessageTooLarge.
 func Prepare(msg amqp.Publishing, ladderHeaders amqp.Table, maxBytes int, observe func(messageID string, headers amqp.Table)) (amqp.Publishing, error) {
 	if err := checkProperties(msg); err != nil {

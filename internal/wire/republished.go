@@ -23,16 +23,16 @@ type Republished struct {
 	Queue string
 	// Received is the message as it originally arrived in Queue.
 	Received *amqp.Delivery
-	// Exchange, if not "", is a fanout exchange that leads to the queue. The message then keeps the
-	// routing key of Delivery.
+	// Exchange optionally names a replay exchange: a fanout exchange that leads to Queue.
+	// Publishing through it lets the message keep the routing key of Delivery.
 	Exchange string
-	// AllowIncomplete allows sending the message without headers that could not be read.
+	// AllowIncomplete sends the message even if unreadable headers were removed from it.
 	AllowIncomplete bool
 	// Bare sends the message without the ladder's headers, through the default exchange.
 	Bare bool
 }
 
-// ReplayInfix follows the ladder's name in the name of a replay exchange; see Republished.Exchange.
+// ReplayInfix is the part of a replay exchange's name that comes after the ladder's name.
 const ReplayInfix = ".ladder-replay-"
 
 // IsReplay reports whether exchange is the name of a replay exchange of any ladder.
@@ -46,21 +46,22 @@ const (
 	// The message keeps the ladder's headers.
 	ThroughLadder Target = iota
 	// ToParking sends the message straight to the parking queue, which stores unroutable messages.
-	// The ladder must have this library's own format. The message keeps the ladder's headers.
+	// The message keeps the ladder's headers. Ladders in another library's format are not
+	// supported.
 	ToParking
 	// ToQueue sends the message straight to Queue, and resets its count of attempts.
 	ToQueue
 )
 
-// DroppedHeadersReason is the prefix of the failure reason when a consumer has moved a message to
-// the failed queue without its unreadable headers. The text is stored in messages, so it must not
-// change.
+// DroppedHeadersReason starts the failure reason of a message that had unreadable headers. The
+// consumer removes those headers and moves the message to the failed queue. The text is stored in
+// messages, so it must not change.
 const DroppedHeadersReason = "ladder: unreadable headers were cut: "
 
-// CheckComplete returns an error if a message would be republished without some of its original
-// headers, unless AllowIncomplete is set. reason is the failure reason that is stored in the
-// message. Headers that were dropped earlier matter only for ToQueue: with other targets the
-// message keeps its reason, which still says what is missing.
+// CheckComplete returns an error if the message has lost unreadable headers and AllowIncomplete is
+// false. The argument is the message's stored failure reason, which shows whether a consumer
+// removed headers earlier. Such an earlier loss is an error only for ToQueue. With other targets
+// the message keeps its failure reason, so the loss stays on record.
 func (m *Republished) CheckComplete(reason string) error {
 	what, cut := session.DroppedHeaders(m.Delivery.Headers)
 	switch {

@@ -43,7 +43,7 @@ func run(ctx context.Context, out io.Writer, url, managementURL string) error {
 	if err != nil {
 		return err
 	}
-	rabbit := &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)} // messages fail on purpose
+	rabbit := &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)} // no logs, because messages fail on purpose
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: managementURL})
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func run(ctx context.Context, out io.Writer, url, managementURL string) error {
 	for _, s := range services {
 		go func() { consuming <- s.consume(ctx, l, rabbit, publisher) }()
 	}
-	// The journal says who has replayed or dropped messages. An application takes the name from its login.
+	// The page records who replays or drops messages. A real program returns the logged-in user.
 	user := func(*http.Request) string { return "visitor" }
 	err = ladderui.Serve(ctx, ladderui.Config{Operator: operator, User: user}, 0, func(address string) {
 		fmt.Fprintf(out, "\nThe page shows an invented shop with some troubles:\n\n  %s?period=10m\n\nPress Enter to quit.\n", address)
