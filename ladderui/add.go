@@ -15,10 +15,10 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// maxLinesMiB limits the size of the list of timers that a user can paste into the form. Such a
+// maxPastedMiB limits the size of the list of timers that a user can paste into the form. Such a
 // text fits into net/http's 10 MB limit for forms even if every byte is escaped, and has fewer
 // timers than timer.MaxBatch.
-const maxLinesMiB = 1
+const maxPastedMiB = 1
 
 // An addPage is the template data of the form that adds timers. After a successful POST, the
 // browser is redirected to this page, which then also shows the result.
@@ -37,7 +37,7 @@ type addPage struct {
 func (h *handler) showAddForm(r *request) (_ any, err error) {
 	page := &addPage{
 		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), KeepExisting: r.PostForm.Has("keep"),
-		MayChange: r.mayChange, Example: timerlines.Example, MaxMiB: maxLinesMiB,
+		MayChange: r.mayChange, Example: timerlines.Example, MaxMiB: maxPastedMiB,
 	}
 	if !page.MayChange {
 		return page, nil
@@ -53,8 +53,8 @@ func (h *handler) showAddForm(r *request) (_ any, err error) {
 
 // addTimers stores all timers of the form, or none.
 func (h *handler) addTimers(r *request) (template.URL, error) {
-	if len(r.PostForm.Get("lines")) > maxLinesMiB<<20 {
-		return "", fmt.Errorf("nothing was stored: the text has over %d MiB: split it, or use `ladder timers schedule`", maxLinesMiB)
+	if len(r.PostForm.Get("lines")) > maxPastedMiB<<20 {
+		return "", fmt.Errorf("nothing was stored: the text has over %d MiB: split it, or use `ladder timers schedule`", maxPastedMiB)
 	}
 	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
 		all, lines, err := parseTimerLines(r.PostForm)
@@ -100,7 +100,7 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	if err != nil {
 		return nil, nil, err
 	}
-	err = timerlines.Read(strings.NewReader(form.Get("lines")), maxLinesMiB<<20, time.Now().In(zone), func(t timerlines.Timer) error {
+	err = timerlines.Read(strings.NewReader(form.Get("lines")), maxPastedMiB<<20, time.Now().In(zone), func(t timerlines.Timer) error {
 		lines = append(lines, t.Line)
 		all = append(all, timer.Timer{
 			Destination: form.Get("destination"), Key: t.Key, Delay: t.Delay, At: t.At,

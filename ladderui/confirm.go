@@ -46,8 +46,8 @@ type confirmPage struct {
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
-	keys         []messageKey
-	checkedNames []string // IDs of the checked messages, for the journal
+	keys       []messageKey
+	checkedIDs []string // IDs of the checked messages, for the journal
 }
 
 func (p *confirmPage) Link() template.URL {
@@ -131,7 +131,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 func (p *confirmPage) add(m message, t *replayTargets) {
 	p.keys = append(p.keys, m.Key)
 	if len(p.CheckedKeys) > 0 {
-		p.checkedNames = append(p.checkedNames, m.Name())
+		p.checkedIDs = append(p.checkedIDs, m.Name())
 	}
 	if name, missing := t.missingTarget(m); missing {
 		p.Unroutable++
@@ -162,7 +162,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	if !ok {
 		return action, errors.New("the messages must be counted first")
 	}
-	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedNames)}
+	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedIDs)}
 	action.keys = slices.DeleteFunc(p.keys, func(k messageKey) bool { return k.unixMilli > seen.newest })
 	switch {
 	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
@@ -177,11 +177,11 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	if err := checkNote(p.Note); err != nil || p.Verb == verbDrop {
 		return action, err
 	}
-	switch action.to = p.To; {
-	case action.to == "" && p.Unroutable == p.Messages:
+	switch action.overrideTarget = p.To; {
+	case action.overrideTarget == "" && p.Unroutable == p.Messages:
 		return action, errors.New("these messages have no queue: say where to replay them")
-	case action.to != "" && p.Queue.ParkingLadder != nil && !t.has(action.to):
-		return action, fmt.Errorf("no queue is bound to destination %.255q", action.to)
+	case action.overrideTarget != "" && p.Queue.ParkingLadder != nil && !t.has(action.overrideTarget):
+		return action, fmt.Errorf("no queue is bound to destination %.255q", action.overrideTarget)
 	}
 	action.rate, err = p.parseRate(len(action.keys))
 	return action, err

@@ -145,9 +145,9 @@ type retryingPage struct {
 	HoldBacks []ops.Hold
 }
 
-// openJournal reads the journal. If the ladder has no journal, openJournal shows the user how to
-// enable it, and returns a nil journal and no error.
-func (h *handler) openJournal(r *request) (j *ops.Journal, err error) {
+// readJournalForPage reads the journal. If the ladder has none, it shows the user how to enable
+// one, and returns a nil journal and no error.
+func (h *handler) readJournalForPage(r *request) (j *ops.Journal, err error) {
 	r.runWithProgress("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
 	if j == nil && err == nil {
 		r.write("no journal", commandline.Complete("`ladder --journal declare`", h.Operator.Ladder()))
@@ -161,7 +161,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	j, err := h.openJournal(r)
+	j, err := h.readJournalForPage(r)
 	if j == nil {
 		return nil, err
 	}
@@ -202,7 +202,7 @@ func (h *handler) showHistory(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	j, err := h.openJournal(r)
+	j, err := h.readJournalForPage(r)
 	if j == nil {
 		return nil, err
 	}

@@ -31,9 +31,9 @@ type listPage struct {
 	groupSummary
 	Rows []messageRow
 	// From and To are the positions of the first and last row in the whole list, counted from 1.
-	From, To       int
-	Previous, Next template.URL
-	all, after     string // URL parameters: "all" scans the whole queue; "after" is the previous page's last key
+	From, To          int
+	Previous, Next    template.URL
+	scanAll, afterKey string // URL parameters: "all" scans the whole queue; "after" is the previous page's last key
 }
 
 // A messageRow is a message in the list. To save memory, it keeps only a preview of the body.
@@ -50,7 +50,7 @@ func (s messageRow) PreviewLine() string {
 
 // Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (p *listPage) Link(more ...string) template.URL {
-	return p.Selection.Link("messages", append([]string{"all", p.all, "after", p.after}, more...)...)
+	return p.Selection.Link("messages", append([]string{"all", p.scanAll, "after", p.afterKey}, more...)...)
 }
 
 // Complete reports whether the page has counted all messages of the selection.
@@ -67,7 +67,7 @@ func (h *handler) showMessages(r *request) (any, error) {
 		return nil, err
 	}
 	defer unlock()
-	page := &listPage{Queue: q, all: r.FormValue("all"), after: r.FormValue("after")}
+	page := &listPage{Queue: q, scanAll: r.FormValue("all"), afterKey: r.FormValue("after")}
 	if page.Selection, err = parseSelection(r); err != nil {
 		return page, err
 	}
@@ -81,8 +81,8 @@ func (h *handler) showMessages(r *request) (any, error) {
 
 // fillListPage scans the queue to fill the page. Of the other messages it keeps only the keys.
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
-	after, paged := parseKey(page.after)
-	whole := page.all != "" || page.Selection.HasFilter()
+	after, paged := parseKey(page.afterKey)
+	whole := page.scanAll != "" || page.Selection.HasFilter()
 	all, progress, targets := groupSet{}, r.progressCounter("Read"), h.loadReplayTargets(r, page.Queue)
 	var keys []messageKey
 	var first []messageRow // the first page, which is shown if the requested page is empty
@@ -107,7 +107,7 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 		return err
 	}
 	if len(page.Rows) == 0 {
-		page.Rows, page.after = first, ""
+		page.Rows, page.afterKey = first, ""
 	}
 	page.Loaded, page.groupSummary = true, all.summarize(maxListGroups, len(keys), page.Scan, page.Queue, page.Selection)
 	if page.Scan.Unread == 0 { // a partial scan gets no page links, because each reload would see different messages

@@ -41,7 +41,7 @@ type reasonsSection struct {
 // the requested action, such as pausing a queue.
 func (h *handler) showOverview(r *request) (any, error) {
 	if r.isPost() {
-		r.writeResult(h.repair(r))
+		r.writeResult(h.handleOverviewButton(r))
 	}
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, findings, err := h.inspect(r)

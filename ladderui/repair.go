@@ -11,9 +11,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// repair handles the overview's buttons. It pauses or resumes a queue, or realigns the ladder,
-// which puts waiting messages back on schedule, for example after a broker restart.
-func (h *handler) repair(r *request) (done string, err error) {
+// handleOverviewButton pauses or resumes a queue, or realigns the ladder. Realigning puts waiting
+// messages back on schedule, for example after a broker restart.
+func (h *handler) handleOverviewButton(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	defer h.countsCache.invalidate()

@@ -32,31 +32,31 @@ type messageAction struct {
 	keys []messageKey
 	// overrideTarget, if set, is where a replay sends the messages instead. It is a destination for
 	// parked messages, and a queue for failed messages.
-	to           string
-	rate         float64 // messages per second, or 0 for no limit
-	filter, note string  // recorded in the journal: which messages the user chose, and why
+	overrideTarget string
+	rate           float64 // messages per second, or 0 for no limit
+	filter, note   string  // recorded in the journal: which messages the user chose, and why
 }
 
 // pressedButton returns the verb and the scope of the button that submitted a message list. The
 // scope is "all", "selected" (the messages with ticked checkboxes) or the key of one message.
-func pressedButton(r *request) (verb, which string) {
-	verb, which, _ = strings.Cut(r.PostForm.Get("do"), " ")
-	return verbsByFormValue[verb], which
+func pressedButton(r *request) (verb, scope string) {
+	verb, scope, _ = strings.Cut(r.PostForm.Get("do"), " ")
+	return verbsByFormValue[verb], scope
 }
 
 // redirectToConfirm returns the URL of the confirmation page, or "" if the pressed button needs no
 // confirmation.
 func (*handler) redirectToConfirm(r *request) (template.URL, error) {
-	verb, which := pressedButton(r)
+	verb, scope := pressedButton(r)
 	s, err := parseSelection(r)
 	if err != nil || verb == "" {
 		return "", nil //nolint:nilerr // showMessages reports the error
 	}
 	link, checked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
 	switch {
-	case which == "all":
+	case scope == "all":
 		return link, nil
-	case which != "selected" || len(checked) == 0:
+	case scope != "selected" || len(checked) == 0:
 		return "", nil
 	case len(checked) == 1 && verb == verbReplay && !r.PostForm.Has("stranded"):
 		return "", nil
@@ -73,17 +73,17 @@ func withCheckedKeys(link template.URL, ids []string) template.URL {
 
 // replayOrDropOne handles a button of the message list that applies to a single message.
 func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string, err error) {
-	verb, which := pressedButton(r)
-	if which == "selected" {
-		if which = r.PostForm.Get("id"); which == "" {
+	verb, scope := pressedButton(r)
+	if scope == "selected" {
+		if scope = r.PostForm.Get("id"); scope == "" {
 			return "", errors.New("select at least one message first")
 		}
 	}
-	k, ok := parseKey(which)
+	k, ok := parseKey(scope)
 	if verb == "" || !ok {
 		return "", errUnknownAction(r)
 	}
-	action := messageAction{verb: verb, keys: []messageKey{k}, to: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
+	action := messageAction{verb: verb, keys: []messageKey{k}, overrideTarget: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
 	return h.replayOrDrop(r, q, s, action)
 }
 
@@ -98,8 +98,8 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 		stop := r.startCountdown(action)
 		defer stop()
 	}
-	if action.verb == verbReplay && action.to != "" {
-		action.filter = "to " + action.to + ": " + action.filter
+	if action.verb == verbReplay && action.overrideTarget != "" {
+		action.filter = "to " + action.overrideTarget + ": " + action.filter
 	}
 	note := r.describeClient()
 	if action.note != "" {
@@ -121,13 +121,13 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	case action.verb == verbDrop:
 		result, err = operator.DropParked(ctx, note, takeParked)
 	case q.ParkingLadder == nil:
-		result, err = operator.To(action.to).ReplayFailed(ctx, q.Name, takeFailed)
+		result, err = operator.To(action.overrideTarget).ReplayFailed(ctx, q.Name, takeFailed)
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""
 			}
-			return cmp.Or(action.to, p.Destination)
+			return cmp.Or(action.overrideTarget, p.Destination)
 		}, nil)
 	}
 	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[action.verb], err)

@@ -14,7 +14,7 @@ import (
 // destination that a queue is bound to. A failed message needs a consumer's queue. If the broker's
 // report does not list such targets, every target is assumed to exist.
 type replayTargets struct {
-	from   queue
+	source queue
 	report *ops.Report
 	exists map[string]bool // caches the results of has(), by target name
 }
@@ -22,7 +22,7 @@ type replayTargets struct {
 // loadReplayTargets fetches the existing targets from the broker, if the user may replay q's
 // messages.
 func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
-	t := &replayTargets{from: q, report: &ops.Report{}, exists: map[string]bool{}}
+	t := &replayTargets{source: q, report: &ops.Report{}, exists: map[string]bool{}}
 	if !q.MayChange {
 		return t
 	}
@@ -39,13 +39,13 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 // missingTarget returns the destination or queue that m would be replayed to, and whether it is
 // missing.
 func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
-	if t.from.ParkingLadder != nil {
+	if t.source.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
 	}
 	// Report a missing target only if the failed queue has its default name. A failed queue with a
 	// custom name may get messages from queues that exist but are not in the report.
 	name, _ = m.headers[ladder.HeaderFailureQueue].(string)
-	return name, ladder.FailedQueue(name) == t.from.Name && !t.has(name)
+	return name, ladder.FailedQueue(name) == t.source.Name && !t.has(name)
 }
 
 func (t *replayTargets) has(name string) bool {
@@ -53,7 +53,7 @@ func (t *replayTargets) has(name string) bool {
 	switch {
 	case asked:
 		return exists
-	case t.from.ParkingLadder != nil:
+	case t.source.ParkingLadder != nil:
 		exists = isBound(name, t.report)
 	default:
 		exists = t.report.Queues == nil || slices.Contains(t.names(), name)
@@ -66,7 +66,7 @@ func (t *replayTargets) has(name string) bool {
 
 // names returns the existing targets, for the user to choose from.
 func (t *replayTargets) names() (names []string) {
-	if t.from.ParkingLadder != nil {
+	if t.source.ParkingLadder != nil {
 		return boundDestinations(t.report)
 	}
 	for _, q := range t.report.Queues {
