@@ -126,10 +126,10 @@ func labelArgument(label string) string {
 // escapeTemplate escapes a name for Prometheus, which expands templates in labels and annotations.
 func escapeTemplate(name string) string { return strings.ReplaceAll(name, "{{", `{{"{{"}}`) }
 
-// lookbackWindow is how far back the rules look for a change. With one scrape a minute, the window
-// has five samples. Rules that must wait longer use Prometheus's "for" clause, which counts from
-// the first time that the condition holds. That count survives a restart of Prometheus, and the new
-// series that begins when a queue's leader moves to another node.
+// lookbackWindow is how far back the rules look for a change: five samples, at one scrape a minute.
+// Rules that must wait longer use Prometheus's "for" clause instead of a longer window. The "for"
+// period keeps running when Prometheus restarts, and also when a queue's leader moves to another
+// node, which starts a new series.
 const lookbackWindow = 5 * time.Minute
 
 // lastInWindow selects the last value of each series in the lookback window. Without it, each
@@ -201,10 +201,10 @@ func (r *alertRules) levelBlockedRule() alertRule {
 // dead_letter_worker_consumer_prefetch.
 const deadLetterPrefetch = 32
 
-// deadLettersStuckRule fires if the next queue does not confirm some of a level's dead letters. A
-// busy level always has unconfirmed dead letters, so the threshold is the number that the broker
-// confirms per second. If a level stays above the threshold, either each message takes over a
-// second, or some messages never leave.
+// deadLettersStuckRule fires if some of a level's dead letters stay unconfirmed by the next queue.
+// A busy level always has unconfirmed dead letters, so the rule tolerates as many as the broker
+// confirms in one second. A level that stays above this threshold either needs over a second for
+// each message, or has messages that never leave.
 func (r *alertRules) deadLettersStuckRule() alertRule {
 	expr := r.backlogOverOneSecond(r.pendingDeadLetters(lastInWindow))
 	return r.newRule("LadderDeadLettersStuck", "warning", "10m", expr, "Messages of {{ $labels.queue }} are due and do not leave",
@@ -219,8 +219,8 @@ func (r *alertRules) backlogOverOneSecond(backlog string) string {
 }
 
 // entryStuckRule fires if messages pile up in an entry queue, which buffers due messages in front
-// of a consumer's queue. The consumer's queue then accepts no messages, or only a few each time
-// RabbitMQ retries.
+// of a consumer's queue. They pile up when the consumer's queue rejects them all, or accepts only a
+// few each time RabbitMQ retries.
 func (r *alertRules) entryStuckRule() alertRule {
 	backlog := r.entryBacklog(lastInWindow)
 	return r.newRule("LadderEntryStuck", "critical", "5m", neverFalls(backlog)+"\nor "+r.backlogOverOneSecond(backlog), "{{ $labels.queue }} does not take its messages",
@@ -233,9 +233,9 @@ func neverFalls(expr string) string {
 	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(lookbackWindow))
 }
 
-// holdingBlockedRule fires if the number of ready messages in a holding queue never falls. In a
-// healthy but busy queue, the number falls now and then. On RabbitMQ 4.4, a message can wait in one
-// holding queue for its whole delay, instead of in the levels.
+// holdingBlockedRule fires if the number of ready messages in a holding queue never falls, as it
+// does now and then in a healthy but busy queue. Holding queues are an alternative to the levels on
+// RabbitMQ 4.4: a message waits in one of them for its whole delay.
 func (r *alertRules) holdingBlockedRule() alertRule {
 	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", lastInWindow(r.readyMessages(r.holdingPattern()))))
 	return r.newRule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
@@ -285,8 +285,9 @@ func (r *alertRules) consumersHoldingBack() string {
 	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", lastInWindow(r.programMetric("ladder_holding_back")))
 }
 
-// holdsBackRule fires on a long outage of a handler's dependency. A consumer with an empty queue
-// holds back for five minutes even after a short outage, so the rule waits longer than that.
+// holdsBackRule fires if consumers stay suspended because a dependency is down. Even after a short
+// outage, a consumer with an empty queue stays suspended for five minutes, so the rule waits
+// longer.
 func (r *alertRules) holdsBackRule() alertRule {
 	return r.newRule("LadderConsumerHoldsBack", "warning", "15m", r.consumersHoldingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
 		"A handler has said for 15 minutes that its dependency is unavailable. Messages wait in {{ $labels.messaging_destination_name }} meanwhile. "+
@@ -296,9 +297,9 @@ func (r *alertRules) holdsBackRule() alertRule {
 // lateRule fires if over 1% of messages get their first attempt more than --late after they were
 // due. Unless --late is the bound of a histogram bucket, the result is an estimate.
 //
-// The rule ignores a queue while its consumers hold back, because holdsBackRule covers that case.
-// There is no grace period afterwards, or a queue with many short outages could fall behind without
-// any alert.
+// The rule ignores a queue while its consumers are suspended, because holdsBackRule covers that
+// case. It applies again as soon as they resume. With a grace period, a queue with many short
+// outages could fall behind without any alert.
 func (r *alertRules) lateRule() alertRule {
 	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
 		r.increase(r.programMetric("ladder_lateness_seconds_bucket"), promDuration(lookbackWindow)), r.maxLateness.Seconds(), r.consumersHoldingBack())
@@ -324,16 +325,16 @@ func (r *alertRules) inspectionFailsRule() alertRule {
 
 func maxByJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
 
-// relayGauge selects one value per job from a gauge that all timer relays of the job report alike.
-// It falls back to older samples only while no relay reports, because the last sample of a relay
-// that was replaced is out of date.
+// relayGauge selects one value per job from a gauge of the relays, which publish due timers. All
+// relays of a job report the same value. Older samples are used only while no relay reports,
+// because they could come from a relay that has since been replaced.
 func relayGauge(gauge string) string {
 	return fmt.Sprintf("(%s or %s)", maxByJob(gauge), maxByJob(lastInWindow(gauge)))
 }
 
-// timersOverdueRule fires if timers or runs of schedules are due, but no relay publishes them. If
+// timersOverdueRule fires if timers or recurring schedules are due, but no relay publishes them. If
 // all relays of a program are gone, the metric disappears. So the "or" clause also selects programs
-// that reported within the last day, but not within the lookback window.
+// that reported the metric within the last day, but have stopped.
 func (r *alertRules) timersOverdueRule() alertRule {
 	now := r.programMetric("ladder_timers_overdue_seconds")
 	expr := fmt.Sprintf("%s > 60\nor %s unless %s", relayGauge(now), maxByJob(lastOverTime(now, "1d")), maxByJob(lastInWindow(now)))
@@ -353,14 +354,14 @@ func (r *alertRules) schedulesPausedRule() alertRule {
 		"{{ $value }} paused schedules have missed a run, the first over an hour ago. Run `ladder timers schedules --stopped` to see them, and `ladder timers resume` to end a pause.")
 }
 
-// runsSkippedRule fires if schedules have skipped runs that were later than their SkipLate allows.
+// runsSkippedRule fires if recurring schedules skip occurrences for being too late (SkipLate).
 func (r *alertRules) runsSkippedRule() alertRule {
 	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_timers_skipped_total"), promDuration(lookbackWindow)))
 	return r.newRule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
 		"The runs were later than SkipLate allows, and will not be sent. See the log of {{ $labels.job }}. `ladder timers run` adds a run.")
 }
 
-// notesDroppedRule fires if programs drop notes that they could not write to the journal stream.
+// notesDroppedRule fires if programs drop records that they could not write to the journal stream.
 func (r *alertRules) notesDroppedRule() alertRule {
 	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_journal_dropped_total"), promDuration(lookbackWindow)))
 	return r.newRule("LadderNotesDropped", "info", "1m", expr, "The journal lacks notes of {{ $labels.job }}",

@@ -27,6 +27,7 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	defer o.Close()
 	random := c.Random
 	if random == 0 {
+		// In CanaryConfig, 0 selects the default, and a negative number means none.
 		random = -1
 	}
 	report, err := o.Canary(ctx, ops.CanaryConfig{MaxDelay: time.Duration(c.MaxDelay), Random: random, Tolerance: c.Tolerance})
@@ -44,7 +45,7 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return err
 }
 
-// printUntestedLevels names the levels whose TTL exceeds the longest delay that was tested.
+// printUntestedLevels names the delay queues (levels) whose TTL exceeds the longest tested delay.
 func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) error {
 	longest := report.Probes[len(report.Probes)-1].Delay
 	for k := range l.Config().Levels {

@@ -22,7 +22,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// defaultConfig is the only configuration file that may be missing without an error.
+// defaultConfig is the default of --config. Unlike a file of any other name, it need not exist.
 const defaultConfig = "ladder.json"
 
 // A configFlag is the value of --config: the path of a JSON file that sets the general flags, which
@@ -43,7 +43,7 @@ func (r configCache) read(path string) (text []byte, err error) {
 	return text, err
 }
 
-// BeforeResolve reads the file, before kong sets flags that are not on the command line.
+// BeforeResolve is a kong hook. It loads the file, which then supplies flags that were not given.
 func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files configCache) error {
 	path := fmt.Sprint(ctx.FlagValue(trace.Flag))
 	text, err := files.read(path)
@@ -88,8 +88,8 @@ func (f configFile) Validate(app *kong.Application) error {
 	return nil
 }
 
-// Resolve returns the value of a flag. It returns nil if the file does not have the flag, or if the
-// environment overrides it.
+// Resolve returns the file's value for a flag. The value is nil if the file does not set the flag,
+// or if an environment variable overrides the file.
 func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 	for _, name := range flag.Envs {
 		if _, ok := os.LookupEnv(name); ok {
@@ -105,7 +105,8 @@ func (f configFile) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 			s.value = strconv.FormatFloat(number, 'f', -1, 64)
 		}
 	}
-	if s.value == nil || len(flag.Envs) == 0 { // only general flags have variables; Validate rejects the rest
+	// A flag without an environment variable is command-specific, and Validate rejects its key.
+	if s.value == nil || len(flag.Envs) == 0 {
 		return nil, nil //nolint:nilnil // as above
 	}
 	if err := checkSetting(flag, s.value); err != nil {

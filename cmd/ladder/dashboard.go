@@ -151,8 +151,7 @@ func legendOptions(show bool) map[string]any {
 	return map[string]any{"displayMode": "list", "placement": "bottom", "showLegend": show, "calcs": []string{}}
 }
 
-// statPanel returns a panel that shows one number. If red is positive, the number turns red when it
-// reaches that threshold.
+// statPanel returns a panel with one number, which turns red at redThreshold (never, if that is 0).
 func statPanel(title, unit string, red float64, description string, t target) panel {
 	steps := []threshold{{Color: "green"}}
 	if red > 0 {
@@ -196,8 +195,8 @@ func barPanel(title, unit, description string, t target) panel {
 	return p
 }
 
-// withLevelNames labels each level's series with the level's delay, such as "8s", instead of its
-// number.
+// withLevelNames names the series of each level (a delay queue) after the level's TTL, such as
+// "8s", instead of its number.
 func (q *queries) withLevelNames(p panel) panel {
 	for k := range q.ladder.Config().Levels {
 		p.FieldConfig.Overrides = append(p.FieldConfig.Overrides, override{
@@ -208,8 +207,8 @@ func (q *queries) withLevelNames(p panel) panel {
 	return p
 }
 
-// byLevel aggregates expr by level number, which it takes from the end of the given label's value.
-// It pads the number to two digits, so that levels sort correctly.
+// byLevel aggregates expr by level. The level's number is the digits at the end of the given label,
+// padded to two digits so that levels sort correctly.
 func byLevel(aggregate, label, expr string) target {
 	return newTarget("{{level}}", `%s by (level) (label_replace(label_replace(%s, "level", "$1", "%s", ".*?([0-9]+)"), "level", "0$1", "level", "([0-9])"))`, aggregate, expr, label)
 }

@@ -25,8 +25,8 @@ const (
 	exitFailed      = 4 // anything else went wrong
 )
 
-// errFindings ends a command with exit code 1, errUsage with 2. errReported means that the command
-// has printed the reason.
+// errFindings ends a command with exit code 1, and errUsage with exit code 2. errReported
+// suppresses the error message, because the command has already printed the reason.
 var (
 	errFindings = errors.New("there are findings")
 	errUsage    = errors.New("wrong usage")
@@ -102,15 +102,15 @@ func withMissingLadderHint(l *ladder.Ladder, err error) error {
 var (
 	credentialsInURL      = regexp.MustCompile(`\w://\S*@`)
 	credentialsInArgument = regexp.MustCompile(`(?s)[^\s:"]*:\S.*@|://[^\s"]+`)
-	// A shell splits an unquoted URL or connection string at spaces, and kong's error then quotes
-	// the leftover fragment.
+	// credentialsInFragment matches kong's error about a stray argument. That argument can be part
+	// of an unquoted URL or connection string that the shell has split at a space.
 	credentialsInFragment = regexp.MustCompile(`(?s)(unexpected argument |unknown flag ).*@`)
 	passwordInSetting     = regexp.MustCompile(`(?is)(?:password|pwd)\s*=.*`)
 )
 
-// redactPasswords removes the credentials of URLs from the text of an error. An error from parsing
-// the command line can quote a malformed URL, so with isParseError it removes everything that looks
-// like credentials.
+// redactPasswords removes the credentials of URLs from the text of an error. If isParseError is
+// true, it removes everything that looks like credentials, because an error from parsing the
+// command line can quote a malformed URL.
 func redactPasswords(text string, isParseError bool) string {
 	if isParseError {
 		for _, credentials := range []*regexp.Regexp{credentialsInFragment, credentialsInArgument, passwordInSetting} {

@@ -211,7 +211,6 @@ func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 	return err
 }
 
-// writeFile creates or replaces a file.
 func writeFile(path string, write func(io.Writer) error) error {
 	f, err := os.Create(path) //nolint:gosec // G304: the user says where
 	if err != nil {

@@ -169,8 +169,8 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
 }
 
-// configureReplay returns an operator that obeys the command's flags and describes them in the
-// journal. verb is "replayed", or "would replay" for a dry run.
+// configureReplay returns a copy of o with the command's flags applied. The copy also records the
+// flags in the journal (the audit log). verb is "replayed", or "would replay" for a dry run.
 func (c *failedReplayCommand) configureReplay(o *ops.Operator, flags *ladderFlags, stdio streams, selection filter) (_ *ops.Operator, verb string) {
 	var details []string
 	if c.To != nil {

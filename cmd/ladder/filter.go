@@ -12,9 +12,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// filterFlags select failed or parked messages. Even the flags that take one value are slices, so
-// that check can reject a repeated flag. Otherwise kong would silently keep the last value, and the
-// command would select the wrong messages.
+// filterFlags select failed or parked (unroutable) messages. Even the flags that take one value are
+// slices, so that [filterFlags.check] can reject a repeated flag. Otherwise kong would silently
+// keep the last value, and the command would select the wrong messages.
 type filterFlags struct {
 	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
 	Search    []string `sep:"none" help:"Only messages with this text in their body, headers, identifiers, destination or reason. Letter case does not matter." placeholder:"TEXT"`
@@ -60,7 +60,7 @@ func (f filter) withSearchErrors(result ops.Result) ops.Result {
 	return result
 }
 
-// check refuses flags that are blank, or given too often.
+// check rejects blank flags, and single-value flags that are repeated.
 func (f filterFlags) check() error {
 	for name, values := range map[string][]string{"message-id": f.MessageID, "search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
 		if len(values) > 1 && name != "message-id" && name != "except" {
@@ -94,10 +94,10 @@ func (f filterFlags) filter() (filter, error) {
 	return result, nil
 }
 
-// since returns the time of --since, or zero.
+// since returns the time of --since, or the zero time if the flag is not set.
 func (f filter) since() time.Time { return f.conditions[0].Since }
 
-// checkNotBlank refuses a flag without text. An unset shell variable must not select everything.
+// checkNotBlank rejects a blank flag, so that an unset shell variable does not select everything.
 func checkNotBlank(name string, value *string) error {
 	if value != nil && strings.TrimSpace(*value) == "" {
 		return fmt.Errorf("%w: --%s %q: must not be empty or only white space", errUsage, name, *value)

@@ -29,8 +29,9 @@ import (
 )
 
 // ladderFlags are the general flags, which all commands share. They can also be set in the
-// environment or in a file. Command-specific flags cannot, because a stray LADDER_YES must not skip
-// a confirmation. The only exceptions are the URLs in otherLadderFlags, which have variables.
+// environment or in a file. Command-specific flags must be on the command line, so that a stray
+// LADDER_YES cannot skip a confirmation. As an exception, the URLs in otherLadderFlags have
+// environment variables.
 type ladderFlags struct {
 	Format    string    `help:"The ladder's format: ${enum}. The last two are those of NServiceBus and Celery, with a fixed unit and number of levels." enum:"ladder,nservicebus-v2,celery" default:"ladder" env:"LADDER_FORMAT" group:"The ladder"`
 	Name      *string   `help:"The ladder's name. With --format celery it is a prefix, by default none." placeholder:"\"ladder\"" env:"LADDER_NAME" group:"The ladder"`
@@ -58,8 +59,8 @@ type ladderFlags struct {
 
 	invocation invocation `kong:"-"`
 
-	// configured holds the flags as the environment and the file alone set them. It is nil unless
-	// --format on the command line differs from the configured format.
+	// configured holds the values from the environment and the file, without the command line. It
+	// is set only if --format on the command line differs from the configured format.
 	configured *ladderFlags `kong:"-"`
 
 	connectionHook func(*ladder.Connection) *ladder.Connection // lets tests redirect connections
@@ -121,7 +122,7 @@ func valueOrZero[T any](flag *T) (value T) {
 	return value
 }
 
-// tlsConfig returns nil if no certificates are given.
+// tlsConfig loads --ca, --cert and --key. Without them, the configuration is nil.
 func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
 	if f.CA == "" && f.Cert == "" {
 		return nil, nil //nolint:nilnil // nil is the default configuration
@@ -154,7 +155,7 @@ func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
 
 func readPEM(flag, path string) ([]byte, error) {
 	text, err := readFile(path, maxPEMBytes)
-	// An unreadable --ca file is not a usage error, because scripts may rely on its exit code of 4.
+	// An unreadable file is a usage error, except for --ca, where scripts may rely on exit code 4.
 	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
 		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
 	}
@@ -187,12 +188,13 @@ func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *lad
 	return o.With(f.intent("", "")), l, nil
 }
 
-// logTo makes an operator log to out.
+// logTo returns an option for [ladderFlags.operator] that sends the logs to the given writer.
 func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
 }
 
-// obviousHostPattern matches a URL with a password whose host is localhost, or has a port or a dot.
+// obviousHostPattern matches a URL in which the text after "user:password@" is clearly a host: it
+// is localhost, or has a port or a dot.
 var obviousHostPattern = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
 
 // vhost returns the virtual host of --url, for commands that do not connect.
@@ -243,8 +245,8 @@ func (f *ladderFlags) brokerLocation() string {
 	return fmt.Sprintf("in virtual host %q of %s", vhost, strings.Join(hosts, ", "))
 }
 
-// managementRequiredError is returned by commands that would delete queues, but have no management
-// API to check that the queues are empty. missing names the setting that the user must add.
+// managementRequiredError says that the given setting is missing. Commands that delete queues need
+// the management API to check that the queues are empty.
 func managementRequiredError(missing string) error {
 	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are held, or due but stuck, and they would be deleted", errUsage, missing)
 }
@@ -282,9 +284,9 @@ type otherLadderFlags struct {
 	ManagementURL string    `help:"URL of the management API of the other broker." placeholder:"URL" env:"MANAGEMENT_URL"`
 }
 
-// withDefaults returns the complete flags of the second ladder. Flags that f does not set come from
-// first, except that a ladder of another format does not inherit first's name, unit, levels or
-// queue type.
+// withDefaults returns the complete flags of the second ladder. Flags that f does not set are
+// inherited from the first ladder. The name, unit, levels and queue type are inherited only if both
+// ladders have the same format.
 func (f *otherLadderFlags) withDefaults(first *ladderFlags) *ladderFlags {
 	other := *first
 	switch {
@@ -361,5 +363,5 @@ func (versionFlag) BeforeReset(app *kong.Kong) error {
 
 type versionCommand struct{}
 
-// BeforeReset does the same as --version.
+// BeforeReset makes "ladder version" behave like --version.
 func (versionCommand) BeforeReset(app *kong.Kong) error { return versionFlag(true).BeforeReset(app) }

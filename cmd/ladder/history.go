@@ -71,7 +71,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	return nil
 }
 
-// describeEvent returns the "what happened" cell for a journal note, such as "late by 3m".
+// describeEvent returns the "what happened" cell for a journal record, such as "late by 3m".
 func describeEvent(n ops.Note) string {
 	switch {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
@@ -86,9 +86,9 @@ func describeEvent(n ops.Note) string {
 	return string(n.Kind)
 }
 
-// formatElapsed formats the time between two instants. It rounds to seconds above one second.
+// formatElapsed formats the time between two instants, in whole seconds if it exceeds a second.
 func formatElapsed(from, to time.Time) string {
-	d := max(to.Sub(from), 0) // times in journal notes are not validated, so to can precede from
+	d := max(to.Sub(from), 0) // the journal's times are not validated, and can be out of order
 	if d > time.Second {
 		d = d.Round(time.Second)
 	}

@@ -13,9 +13,9 @@ const (
 	maxConfigBytes  = 1 << 20
 	maxSettingBytes = 32 << 10 // one string in the configuration; kong splits lists in quadratic time
 	maxPEMBytes     = 16 << 20
-	maxBodyBytes    = 16 << 20 // the default limit of a publisher
+	maxBodyBytes    = 16 << 20 // a publisher's default limit for a message
 	maxExportBytes  = 256 << 20
-	maxAnswerBytes  = 4 << 10 // the answer to a prompt; a terminal allows no longer line
+	maxAnswerBytes  = 4 << 10 // the answer to a prompt; terminals limit a line to this size
 )
 
 // A tooLargeError reports that an input is too large. Its value is the limit in bytes.
@@ -23,8 +23,8 @@ type tooLargeError int
 
 func (e tooLargeError) Error() string { return fmt.Sprintf("must have at most %d MiB", e>>20) }
 
-// readAll reads in to its end, and fails if there are more than limit bytes. It rejects an
-// oversized regular file without reading it.
+// readAll is like io.ReadAll, but fails if the input exceeds limit bytes. It rejects an oversized
+// regular file without reading it.
 func readAll(in io.Reader, limit int) ([]byte, error) {
 	const partSize = 64 << 10
 	next := partSize
@@ -36,7 +36,8 @@ func readAll(in io.Reader, limit int) ([]byte, error) {
 			next += int(info.Size()) // read the whole file into the first part, to avoid a copy
 		}
 	}
-	var parts [][]byte // io.ReadAll would use twice the memory before an oversized input is rejected
+	// Read in parts. io.ReadAll would use twice the memory before an oversized input is rejected.
+	var parts [][]byte
 	for size := 0; size <= limit; next = partSize {
 		part := make([]byte, next)
 		n, err := io.ReadFull(in, part)
@@ -64,7 +65,7 @@ func readFile(path string, limit int) ([]byte, error) {
 	return readAll(file, limit)
 }
 
-// readInput is like readFile, but the path "-" selects the reader in, which is the standard input.
+// readInput is like readFile, but reads the standard input if path is "-".
 func readInput(path string, in io.Reader, limit int) ([]byte, error) {
 	if path == "-" {
 		return readAll(in, limit)

@@ -129,8 +129,7 @@ func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio st
 	return nil //nolint:nilerr // the user ended it
 }
 
-// printReport prints a report as text. timers describes problems with timers, which are printed
-// last.
+// printReport prints a report as text, followed by any problems with timers.
 func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	fmt.Fprintf(out, "%s in %s, RabbitMQ %s, %s\n\n", r.Ladder, r.VHost, orUnknown(r.Broker.Version), r.Taken.Format(time.DateTime))
 	t := newTable(out, "  ")
@@ -231,9 +230,9 @@ func printWaiting(out io.Writer, r *ops.Report) error {
 	return err
 }
 
-// printSamples prints a sample of the ladder's parked (unroutable) messages. It then prints the
-// counts and a sample for each sibling, which is a ladder with the same name but another unit or
-// number of levels.
+// printSamples prints a sample of the ladder's parked (unroutable) messages, and then the counts
+// and a sample for each sibling. A sibling is a ladder with the same name, but a different time
+// unit or number of levels.
 func printSamples(out io.Writer, r *ops.Report) (err error) {
 	if len(r.Parking.Sample) > 0 {
 		err = printParked(out, r.Parking.Sample, "  ")
@@ -247,8 +246,7 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 	return err
 }
 
-// printJournalStream prints the length, retention and replicas of the journal's stream, if it
-// exists.
+// printJournalStream prints the length, retention and replicas of the journal stream, if any.
 func printJournalStream(out io.Writer, j *ops.JournalStream) error {
 	if j == nil {
 		return nil

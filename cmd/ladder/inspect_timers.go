@@ -23,7 +23,7 @@ type timersCheck struct {
 	Error string `json:"error,omitempty"`
 }
 
-// checkTimers returns nil if no database is configured.
+// checkTimers reads the status of the timers. It returns nil if no database is configured.
 func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
 	if f.Database == "" {
 		return nil
@@ -87,9 +87,9 @@ func (s parkedSchedule) problem() string {
 		"\n  Start a consumer for them. If no program needs the schedule any more, run " + escapeControls(commandline.For("timers end", s.Destination, s.Key), "") + "."
 }
 
-// parkedSchedules returns the schedules that have sent messages in the report's sample of parked
-// messages. If the database is usable and the bindings are known, it adds the other schedules whose
-// destination has no queue.
+// parkedSchedules finds the schedules whose destination has no queue. It looks for their messages
+// in the report's sample of parked messages. If the database works and the bindings are known, it
+// also searches the database.
 func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
 	isBound := func(destination string) bool {
 		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
@@ -104,7 +104,7 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 			add(parkedSchedule{p.PublishedFor, key})
 		}
 	}
-	// A binding that was made by hand, for example with wildcards, could match any destination.
+	// With a hand-made binding, such as one with wildcards, any destination might be bound.
 	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool {
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})

@@ -46,8 +46,8 @@ func newInvocation(parsed *kong.Context, warnings io.Writer) invocation {
 	return o
 }
 
-// intent returns the who, what and why that the journal records with an action. filter describes
-// the affected messages or timers in words.
+// intent returns what the journal records about an action: who took it, on what, and why. The
+// filter argument describes the affected messages or timers in words.
 func (f *ladderFlags) intent(filter, note string) ops.Intent {
 	return ops.Intent{By: f.operatorName(), Filter: filter, Note: cmp.Or(note, f.invocation.defaultNote), Unnoted: f.warnNotRecorded}
 }
@@ -69,8 +69,8 @@ func (f *ladderFlags) warnNotRecorded(err error) {
 	fmt.Fprintln(f.invocation.warnings, "ladder: warning:", redactPasswords(text, false))
 }
 
-// describeForJournal describes the selected messages. Unlike String, it lists their IDs. messages
-// begins the text, as in "all messages", and details such as a rate limit end it.
+// describeForJournal describes the selected messages. Unlike String, it lists their IDs. The text
+// begins with a phrase such as "all messages", and ends with the details, such as a rate limit.
 func (f filter) describeForJournal(messages string, details ...string) string {
 	const maxIDBytes = 600 // the journal keeps only 1 KiB of the whole text
 	var ids strings.Builder
@@ -107,9 +107,9 @@ func hasURL(parsed *kong.Context) bool {
 	return slices.ContainsFunc(parsed.Flags(), inEnvironment) || slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return isURL(p.Flag) })
 }
 
-// recordTimersAction records an action in the journal, unless it has changed nothing. The commands
-// for timers work without a broker, so it connects only if --url or --journal is set. A failure is
-// only a warning.
+// recordTimersAction records an action in the journal if the action has changed anything. It
+// connects only if --url or --journal is set, because the commands for timers must work without a
+// broker. If recording fails, it prints a warning.
 func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersAction) {
 	namesBroker := f.invocation.hasURL && len(f.URL) > 0
 	if action.count == 0 || !f.Journal && !namesBroker {
@@ -126,11 +126,11 @@ func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersActio
 	}
 }
 
-// detectJournal asks the broker whether the ladder has a journal, for use without --journal. It
-// warns if the broker is unreachable, because the commands for timers would not show that
-// otherwise.
+// detectJournal asks the broker whether the ladder has a journal. It is used if --journal is not
+// set. If the broker is unreachable, it warns, because the user would otherwise not notice that the
+// action went unrecorded.
 func (f *ladderFlags) detectJournal(ctx context.Context, o *ops.Operator) bool {
-	const timeout = 5 * time.Second // the same as package ops allows for this check
+	const timeout = 5 * time.Second // package ops uses the same timeout for this check
 	ctx, cancel := deadline.Within(deadline.Detach(ctx), timeout)
 	defer cancel()
 	exists, err := o.HasJournal(ctx)

@@ -50,7 +50,6 @@ type journalView struct {
 	limit int
 }
 
-// read checks the request and reads the journal.
 func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *kong.Context) (journalView, error) {
 	limit, err := rowLimit(r.Most, flags, parsed)
 	if err != nil {
@@ -68,9 +67,8 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		return journalView{}, err
 	}
 	defer o.Close()
-	// Start reading no later than now, even if --since is in the future. That suffices to find all
-	// consumers that currently hold back from their queue, because they repeat their note every
-	// minute.
+	// If --since is in the future, start reading at the current time instead. Consumers that are
+	// suspended by an outage write a note every minute, so they are still found.
 	since := slices.MinFunc([]time.Time{filter.since(), time.Now()}, time.Time.Compare)
 	if r.readFromStart {
 		since = time.Time{}
@@ -92,7 +90,7 @@ func (r journalRequest) emptyText(unfiltered, filtered string) string {
 	return unfiltered
 }
 
-// countOverdue counts the overdue retries that match the query.
+// countOverdue counts the matching retries that should have happened by now, but have no note.
 func (r journalView) countOverdue() (count int) {
 	for n := range r.Retries(r.query) {
 		if n.Next.After(r.At) {
@@ -131,8 +129,8 @@ func reportOmittedRows(out io.Writer, rows int, what string) {
 	}
 }
 
-// lastN returns the last limit values of list, and the number of earlier values. It iterates over
-// list twice, to avoid buffering the values.
+// lastN returns up to limit values from the end of the list, and how many values precede them. It
+// iterates twice, to avoid buffering the values.
 func lastN[T any](list iter.Seq[T], limit int) (_ iter.Seq[T], earlier int) {
 	if limit == math.MaxInt {
 		return list, 0

@@ -107,7 +107,8 @@ func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
 // buffer, a pager could block the scan for hours.
 const listBufferSize = 8 << 20
 
-// printList prints the values that read yields. After an error, it drops the buffered output.
+// printList streams values from the read function to the write function, and buffers the output.
+// After an error, it drops the buffered output.
 func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
 	buffer := bufio.NewWriterSize(unescaped(out), listBufferSize)
 	var readErr error
@@ -144,7 +145,7 @@ func (u abortableWriter) Write(b []byte) (int, error) {
 	return u.out.Write(b)
 }
 
-// writeJSONList is writeJSON for a list. It converts one value at a time, to save memory.
+// writeJSONList writes a list as a JSON array. It encodes one value at a time, to save memory.
 func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) Shown) error {
 	before, end := "[", "[]\n"
 	for value := range list {

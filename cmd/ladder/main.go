@@ -34,7 +34,6 @@ Keep passwords in the file or in variables. All users of a machine can see the a
 
 Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the database cannot be reached or --timeout is over, 4 any other error.`
 
-// generalFlags are the flags of all commands.
 type generalFlags struct {
 	Config  configFlag  `help:"Read general flags from this JSON file of up to 1 MiB. Default: ladder.json, if there is one." default:"ladder.json" placeholder:"FILE" env:"LADDER_CONFIG"`
 	Version versionFlag `help:"Print the version and exit."`
@@ -86,13 +85,12 @@ func main() {
 	os.Exit(line.run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr}))
 }
 
-// streams are the standard streams of a command.
 type streams struct {
 	in       io.Reader
 	out, err io.Writer
 }
 
-// run parses the arguments into line, runs the command and returns its exit code.
+// run parses the arguments, runs the selected command and returns its exit code.
 func (line *commandLine) run(ctx context.Context, arguments []string, stdio streams) (code int) {
 	stdio.out, stdio.err = escapingWriter{stdio.out}, escapingWriter{stdio.err}
 	files := configCache{}
@@ -107,8 +105,8 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		return exitFailed
 	}
 	defer func() {
-		// kong calls its exit function after --help and --version. The function that is set above
-		// panics, so that run can return the exit code instead of exiting.
+		// After --help and --version, kong calls the function passed to kong.Exit above, which
+		// panics. Turn that panic into the exit code.
 		switch value := recover().(type) {
 		case nil:
 		case exitPanic:
@@ -143,9 +141,9 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 	return code
 }
 
-// applyFormatOverride parses the environment and the configuration file again, without the
-// arguments. If the arguments select a different --format, the configured name, unit, levels and
-// queue type describe another ladder, and are dropped.
+// applyFormatOverride drops the configured name, unit, levels and queue type if the command line
+// selects a different --format, because they then describe another ladder. To find the configured
+// format, it parses the environment and the file again, without the arguments.
 func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configCache) error {
 	var configured generalFlags
 	parser, err := kong.New(&configured, kong.Bind(files), decimalInts)
@@ -159,7 +157,7 @@ func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configC
 	return nil
 }
 
-// An exitPanic carries an exit code from kong's exit function to run.
+// An exitPanic carries an exit code from kong's exit function to [commandLine.run].
 type exitPanic int
 
 func writeJSON(w io.Writer, value any) error {

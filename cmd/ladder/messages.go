@@ -58,7 +58,7 @@ type replayFlags struct {
 	noteFlag
 }
 
-// apply returns an operator that obeys --rate and --dry-run, and the verb for the summary line.
+// apply returns o with --rate and --dry-run applied, and the verb for the summary line.
 func (f replayFlags) apply(o *ops.Operator, stdio streams) (_ *ops.Operator, verb string) {
 	o = o.OnUnseen(func(line string) { fmt.Fprintln(stdio.err, "ladder:", escapeControls(line, "")) })
 	if f.Rate != nil {

@@ -89,9 +89,9 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	return prepareMigration(ctx, to, report, flags, stdio)
 }
 
-// declareJournal declares the journal stream of the new ladder. A failure is only a warning,
-// because the migration must also work without a journal, for example to a broker that has no
-// streams.
+// declareJournal declares the new ladder's journal, a stream that logs retries and operators'
+// actions. A failure is only a warning, because the migration must also work without a journal, for
+// example to a broker that has no streams.
 func declareJournal(ctx context.Context, to *ops.Operator, stdio streams) (declared bool) {
 	config := to.Ladder().Config()
 	config.Journal = true
@@ -147,8 +147,8 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 		if err := copyIsolation(ctx, to, old, report, stdio); err != nil {
 			return err
 		}
-		// Keep the test short, because operators run this command repeatedly. With the default
-		// delay, the canary would take half a minute.
+		// Keep the canary test short, because operators run this command repeatedly. With the
+		// default MaxDelay, its test messages would take half a minute.
 		short := max(to.Ladder().Config().Unit, min(10*time.Second, to.Ladder().Horizon()))
 		if canary, err = to.Canary(ctx, ops.CanaryConfig{MaxDelay: short}); err != nil {
 			return err
@@ -182,8 +182,8 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 	return err
 }
 
-// copyPauses copies the pauses of queues from the old ladder to the new one, because a consumer
-// sees only the pauses of the ladder that it is configured with.
+// copyPauses pauses the queues in the new ladder that are paused in the old one. Each ladder stores
+// its own pauses, and a consumer obeys only those of the ladder that it uses.
 func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
 	if old.Queues == nil {
 		fmt.Fprintf(stdio.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
@@ -232,10 +232,10 @@ func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 	}
 }
 
-// copyIsolation isolates those queues in the new ladder that are isolated in the old one. An
-// isolated queue gets its messages through a buffer queue (its entry queue), so that it cannot
-// block others. Isolation is optional, so unknown consumers or missing permissions cause only a
-// warning.
+// copyIsolation isolates the same queues in the new ladder as in the old one. An isolated queue
+// gets its messages through a buffer queue (its entry queue), so that it cannot block others.
+// Isolation is optional. If it is refused because of unknown consumers or missing permissions,
+// copyIsolation only warns.
 func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, stdio streams) error {
 	l, pending := to.Ladder(), map[string]bool{}
 	for _, d := range old.Destinations {
@@ -367,8 +367,8 @@ func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) err
 // part of such a ladder.
 func moveWithParked(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
 	result, err := moveAll(ctx, from, to, stdio)
-	// Messages that remain in holding queues also cause an error, but the parked messages can still
-	// be moved in that case.
+	// moveAll also fails if messages remain in holding queues (RabbitMQ 4.4's delay queues), which
+	// it cannot empty. The parked messages can still be moved in that case.
 	failed := err != nil && result.Holding == 0
 	if failed || from.Ladder().Config().Format != ladder.FormatLadder || to.Ladder().Config().Format != ladder.FormatLadder {
 		return result, err

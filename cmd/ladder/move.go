@@ -51,7 +51,6 @@ func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 	return reportResult(stdio, flags, "moved", result, err)
 }
 
-// moveAll moves all messages and shows the progress.
 func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
 	show, end := startProgress(stdio.err, "moved")
 	defer end()

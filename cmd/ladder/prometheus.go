@@ -80,11 +80,12 @@ func lastOverTime(series, within string) string {
 }
 
 // increase computes how much counters have risen within a period. PromQL's increase() is correct
-// only for series that had a value at the start of the period. A series can lack one in two cases:
-//   - The series is new, because programs create it at the first failure of a kind. The rise then
-//     counts from 0.
-//   - Scrapes were failing, in which case the program's ladder_connections is missing too. The rise
-//     then counts from the last value in the hour before the period.
+// only for series that had a value at the start of the period, so two cases need more work.
+//
+// A new series counts from 0. Programs create a series only at the first failure of its kind.
+//
+// A series whose scrapes were failing counts from its last value in the hour before the period. The
+// query recognizes this case because the program's metric ladder_connections is missing too.
 func (q *queries) increase(counter, within string) string {
 	const counterLabels = "error_type, ladder_held, ladder_level, ladder_outcome, le, messaging_destination_name, messaging_operation_name"
 	now := lastOverTime(counter, within)
@@ -118,9 +119,9 @@ func (q *queries) pendingDeadLetters(wrap func(series string) string) string {
 		wrap(q.totalMessages(q.levelsPattern(0))), wrap(q.readyMessages(q.levelsPattern(0))), wrap(q.queueMetric("queue_messages_unacked", "vhost", q.levelsPattern(0))))
 }
 
-// dueBytes is like pendingDeadLetters for holding queues, but measures bytes. RabbitMQ's message
-// counts do not distinguish due messages from delayed ones. Its byte counts do, because they
-// include delayed messages as ready.
+// dueBytes is like pendingDeadLetters, but for holding queues and in bytes. With message counts,
+// the subtraction would leave both the due messages and those that are still delayed. With bytes it
+// leaves only the due ones, because RabbitMQ counts the bytes of delayed messages as ready.
 func (q *queries) dueBytes(wrap func(series string) string) string {
 	of := func(metric string) string { return wrap(q.queueMetric(metric, "vhost", q.holdingPattern())) }
 	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)", of("queue_messages_bytes"), of("queue_messages_ready_bytes"), of("queue_messages_unacked_bytes"))
@@ -130,7 +131,7 @@ func (q *queries) dueBytes(wrap func(series string) string) string {
 // waits for its whole delay on RabbitMQ 4.4.
 func (q *queries) supportsHoldingQueues() bool { return len(q.ladder.HoldingQueues()) > 0 }
 
-// holdingPattern matches the names of the holding queues. It panics unless supportsHoldingQueues.
+// holdingPattern matches the names of the holding queues. It panics if the ladder supports none.
 func (q *queries) holdingPattern() string { return anyOf(q.ladder.HoldingQueues()...) }
 
 // waitingPattern matches the names of all queues in which messages wait for delivery.
@@ -152,14 +153,14 @@ func (q *queries) supportsEntryQueues() bool { return q.ladder.EntryQueue("any")
 func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String() + entry.Infix) }
 
 // entryBacklog counts the messages in each entry queue. It sets the label "queue" to the name of
-// the consumer's queue, unless the entry queue's name contains only a hash of that name. wrap is
-// applied to the series selector.
+// the consumer's queue, which is normally part of the entry queue's name. If that part is a hash,
+// the label stays unchanged. wrap is applied to the series selector.
 func (q *queries) entryBacklog(wrap func(series string) string) string {
 	return fmt.Sprintf(`max by (queue) (label_replace(%s, "queue", "$1", "queue", %q))`,
 		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`)
 }
 
-// levelsPattern matches the queue names of all levels whose number is at least from.
+// levelsPattern matches the names of the level queues, from the given level upwards.
 func (q *queries) levelsPattern(from int) string {
 	var names []string
 	for k := from; k < q.ladder.Config().Levels; k++ {
@@ -168,8 +169,8 @@ func (q *queries) levelsPattern(from int) string {
 	return anyOf(names...)
 }
 
-// anyOf returns a regular expression that matches these names. It factors out their common prefix
-// byte by byte. This cannot split a character, because a ladder's names differ only in ASCII.
+// anyOf returns a regular expression that matches these names, with their common prefix factored
+// out. The prefix never ends inside a UTF-8 character, because the names differ only in ASCII.
 func anyOf(names ...string) string {
 	common := names[0]
 	for _, name := range names {

@@ -67,8 +67,8 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return printRemoved(stdio.out, l, report, journal)
 }
 
-// hasJournal reports whether the ladder is known to have a journal stream. It ignores errors,
-// because a user who may not check for the stream cannot copy or delete it either.
+// hasJournal reports whether the ladder is known to have a journal stream. It ignores errors: a
+// user who lacks permission to check for the stream also lacks permission to copy or delete it.
 func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 	if report.Journal != nil {
 		return true
@@ -77,16 +77,16 @@ func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 	return exists
 }
 
-// isGone reports whether all queues of the ladder are deleted, including the optional holding
-// queues and entry queues. It ignores the journal stream.
+// isGone reports whether all queues of the ladder are deleted, including the optional kinds
+// (holding queues and entry queues). It ignores the journal stream.
 func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
 	if !hasFinding(report.Findings, ops.LadderMissing) {
 		return false, nil
 	}
 	left, err := o.HasHolding(ctx)
 	if err == nil && !left {
-		// Ignore the error: without the management API, entry queues can be neither listed nor
-		// removed.
+		// Ignore the error. If the management API cannot list the entry queues, this command could
+		// not remove them anyway.
 		left, _ = o.HasEntries(ctx)
 	}
 	return !left, err

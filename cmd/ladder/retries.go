@@ -20,7 +20,6 @@ type retriesCommands struct {
 	Holds retriesHoldsCommand `cmd:"" help:"List the queues whose consumers hold back, since when and why."`
 }
 
-// needsJournalHelp is part of the help of each command that reads the journal.
 const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
 journal keeps them for seven days by default. Times are in this machine's zone.`
 
@@ -88,8 +87,8 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 	return nil
 }
 
-// printRetriesTotal prints the total below the list. It also names the queues whose consumers hold
-// back, because a handler has reported an unavailable dependency.
+// printRetriesTotal prints the total below the list. It also names the queues whose consumers have
+// suspended work ("hold back") because a dependency is unavailable.
 func printRetriesTotal(out io.Writer, r journalView, total, overdue int) {
 	switch {
 	case overdue > 0:
@@ -152,9 +151,9 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	return nil
 }
 
-// latestPeriods cuts all down to at most limit rows by dropping whole periods, the oldest first. If
-// even the last period has too many rows, it keeps that period's first rows, which have the most
-// attempts.
+// latestPeriods shortens the list to at most limit rows by dropping whole periods, the oldest
+// first. If even the last period has too many rows, it keeps that period's first rows, which have
+// the most attempts.
 func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 	start := 0
 	for i := 1; i < len(all) && len(all)-start > limit; i++ {

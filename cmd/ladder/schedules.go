@@ -40,7 +40,6 @@ Examples:
   ladder timers schedules reports --prefix digest: -o csv > schedules.csv`
 }
 
-// A listedSchedule is a row of the list of schedules.
 type listedSchedule struct {
 	Destination string `json:"destination"`
 	timer.ScheduleEntry
@@ -116,7 +115,8 @@ func (s listedSchedule) csvRecord() []string {
 	return record
 }
 
-// tableRow names the zone with each time, because daylight saving time can change between two runs.
+// tableRow shows the zone next to each time, because daylight saving time can begin or end between
+// them.
 func (s listedSchedule) tableRow() []any {
 	layout := "2006-01-02 15:04 MST"
 	if slices.ContainsFunc(s.Next, func(at time.Time) bool { return at.Second() != 0 }) {
@@ -134,9 +134,9 @@ func (s listedSchedule) tableRow() []any {
 	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, runs[0], commandline.FromNow(time.Until(s.Next[0])), then, errorCell(s.Error)}
 }
 
-// printSchedulesHint prints a hint if schedules match options, because the commands for single
-// timers ignore schedules. It ignores errors, because those commands must also work in a database
-// without the table of schedules.
+// printSchedulesHint tells the user if recurring schedules also match the selection, because the
+// commands for single timers leave schedules out. It ignores errors, because those commands must
+// also work in a database without the table of schedules.
 func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, destination string, options timer.ListOptions) {
 	options.Limit = 1
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
@@ -273,7 +273,7 @@ Examples:
   ladder timers explain '30 2 * * *' --zone Europe/Berlin --after 2027-03-27`
 }
 
-// An explainedSchedule has the next runs of an expression.
+// An explainedSchedule lists the next times at which a cron expression fires.
 type explainedSchedule struct {
 	Cron string      `json:"cron"`
 	Zone string      `json:"zone"`

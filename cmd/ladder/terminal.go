@@ -21,7 +21,8 @@ import (
 type escapingWriter struct{ out io.Writer }
 
 func (s escapingWriter) Write(text []byte) (int, error) {
-	const limit = 64 << 10 // escapeControls copies its input, and text can have hundreds of megabytes
+	// Work in chunks: escapeControls copies its input, which can have hundreds of megabytes.
+	const limit = 64 << 10
 	for rest := text; len(rest) > 0; {
 		size := min(len(rest), limit)
 		for size < len(rest) && !utf8.RuneStart(rest[size]) {
@@ -35,9 +36,9 @@ func (s escapingWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// escapeControls escapes control characters, except those in allowed. It replaces invalid bytes by
-// U+FFFD: some terminals treat \x9b as a control character, and package tabwriter treats \xff as an
-// escape.
+// escapeControls escapes all control characters but the allowed ones. It also replaces invalid
+// UTF-8 by U+FFFD, because some terminals treat the byte \x9b as a control character, and package
+// tabwriter treats \xff as an escape.
 func escapeControls(text, allowed string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -67,7 +68,7 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// A table aligns its columns. A cell cannot contain a tab or a line break.
+// A table aligns its columns. Tabs and line breaks in a cell are escaped.
 type table struct {
 	*tabwriter.Writer
 	indent string

@@ -67,8 +67,8 @@ func (f *ladderFlags) databaseConfig() (*pgx.ConnConfig, error) {
 	return pool.ConnConfig, nil
 }
 
-// isMisparsed reports whether pgx has misread a URL. For example, pgx parses a URL that has quotes
-// around it or an unknown scheme as a key=value setting, and would connect to its default server.
+// isMisparsed reports whether pgx has misread a URL. For example, if a URL is in quotes or has an
+// unknown scheme, pgx takes it for a key=value setting, and would connect to its default server.
 func isMisparsed(c *pgx.ConnConfig) bool {
 	hosts := []string{c.Host}
 	for _, fallback := range c.Fallbacks {
@@ -81,7 +81,7 @@ func (f *ladderFlags) timersLocation(in *pgx.ConnConfig) string {
 	return fmt.Sprintf("in schema %q of database %q of %s", f.Schema, in.Database, net.JoinHostPort(in.Host, strconv.Itoa(int(in.Port))))
 }
 
-// withTimers connects to the database and calls do.
+// withTimers runs the callback on a new database connection, within --timeout.
 func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *timer.Timers, *pgx.Conn) error) error {
 	timers, err := timer.New(timer.Config{Schema: f.Schema})
 	if err != nil {
@@ -98,7 +98,7 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 		defer func() { _ = conn.Close(ctx) }()
 		err = do(ctx, timers, conn)
 	}
-	// The socket can notice the deadline before ctx does.
+	// Check the clock instead of ctx.Err, because the socket can time out before ctx does.
 	if end, _ := ctx.Deadline(); err != nil && !time.Now().Before(end) {
 		return fmt.Errorf("%w: %s", errDatabaseUnreachable, f.describeTimeout(err))
 	}
@@ -120,9 +120,9 @@ func (f *ladderFlags) withTimers(ctx context.Context, do func(context.Context, *
 	return err
 }
 
-// changeTimers calls do in a transaction. Without the transaction, a statement that waits for a
-// lock could still take effect after the command has exited. The text of an error says whether the
-// change may have been committed.
+// changeTimers runs the callback in a transaction. Without the transaction, a statement that waits
+// for a lock could still take effect after the command has exited. The text of an error says
+// whether the change may have been committed.
 func (f *ladderFlags) changeTimers(ctx context.Context, do func(context.Context, *timer.Timers, timer.DB) error) error {
 	var committing bool
 	err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, conn *pgx.Conn) error {
@@ -146,7 +146,7 @@ func withNothingChanged(err error) error {
 	return fmt.Errorf("%w: nothing has changed", err)
 }
 
-// askAboutTimers is like ask, but the prompt names the database instead of the broker.
+// askAboutTimers is like [confirmPrompt.ask], but names the database instead of the broker.
 func (q confirmPrompt) askAboutTimers(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	database, err := flags.databaseConfig()
 	if err != nil {

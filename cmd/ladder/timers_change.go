@@ -53,14 +53,15 @@ func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (st
 }
 
 // listByKey returns all timers with the key. At most one of them is still waiting. The others are
-// older timers that are being sent, or are unsendable because the relays have given up on them.
+// older timers that are being sent, or that are unsendable: sending failed and is no longer
+// retried.
 func (s *timerSelection) listByKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
 	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
 }
 
-// countUnsendable counts the unsendable timers with the prefix. retried is how many of them had
-// more than one attempt, so that an earlier attempt may have delivered the message.
+// countUnsendable counts the unsendable timers with the prefix. The second result counts those with
+// several attempts, whose message an earlier attempt may have delivered.
 func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
 	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPageSize}
 	for {
@@ -80,8 +81,8 @@ func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Time
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// reportVerdict prints the outcome of changing one timer, with done as the text for success. It
-// returns an error if the timer was not changed.
+// reportVerdict prints the outcome of changing one timer. It returns an error if the timer was not
+// changed.
 func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, done string) error {
 	outcome := timersOutcome{text: done, json: map[string]any{"verdict": verdict}}
 	switch verdict {
@@ -95,7 +96,9 @@ func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, 
 	return outcome.print(flags, stdio)
 }
 
-// unsendableVerdictJSON returns the JSON output for an unsendable timer whose change was too late.
+// unsendableVerdictJSON returns the JSON output for an unsendable timer with the verdict TooLate.
+// After Move, that verdict means that the timer is unchanged. After Cancel, it means that the timer
+// is deleted, but an earlier attempt may have delivered its message.
 func unsendableVerdictJSON() map[string]any {
 	return map[string]any{"verdict": timer.TooLate, "unsendable": true}
 }

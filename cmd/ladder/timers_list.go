@@ -40,13 +40,12 @@ Examples:
   ladder timers list --unsendable`
 }
 
-// A listedTimer is a row of the list of timers.
 type listedTimer struct {
 	Destination string `json:"destination"`
 	timer.Entry
 }
 
-// unsendableHint says what to do about the unsendable timers of some destinations.
+// unsendableHint says what to do about timers whose sending has failed for good.
 func unsendableHint(destinations []string) string {
 	resend := commandline.For("timers resend", destinations[0])
 	if len(destinations) > 1 {

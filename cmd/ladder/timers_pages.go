@@ -13,8 +13,8 @@ import (
 
 const (
 	timersPageSize = 10_000
-	// destinationsPerPage limits how many queries, one per destination, must fit into one
-	// --timeout.
+	// destinationsPerPage limits the destinations in one page. Each needs its own query, and the
+	// whole page must be read within --timeout.
 	destinationsPerPage = 50
 	// maxDestinations is the largest number of results that timer.Timers.Destinations returns.
 	maxDestinations = 1000
@@ -49,7 +49,7 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, stdio st
 	return l.show(stdio, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
 }
 
-// show prints the rows that read yields, and says if there are more.
+// show prints the rows from the read function, and tells the user if --most has cut the list.
 func (l pagedList[E, Row]) show(stdio streams, read func(yield func(Row) bool) (more bool, err error)) error {
 	var more bool
 	err := printList(stdio.out, l.print, func(yield func(Row) bool) (err error) {
@@ -100,7 +100,7 @@ type destinationEntry[E any] struct {
 	entry       E
 }
 
-// nextPage reads one destination after another until it has size entries, and advances the cursor.
+// nextPage reads a page of the given size, one destination after another, and advances the cursor.
 func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, cursor *listCursor, size int) (page []destinationEntry[E], err error) {
 	options := l.options
 	for _, destination := range cursor.destinations[:min(len(cursor.destinations), destinationsPerPage)] {
@@ -133,7 +133,6 @@ func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (
 	return destinations, err
 }
 
-// errorCell formats an error text for a table.
 func errorCell(failure string) string {
 	if failure == "" {
 		return "-"

@@ -55,14 +55,13 @@ var (
 	// kubernetesVariablePattern matches the variables that Kubernetes sets in each pod for a
 	// service. They begin with LADDER_ if the service is called ladder or ladder-ui.
 	kubernetesVariablePattern = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)$`)
-	// quotedOrPaddedPattern matches a value or a list item that has quotes or white space around
-	// it.
+	// quotedOrPaddedPattern matches quotes or white space around a value or a list item.
 	quotedOrPaddedPattern = regexp.MustCompile(`(^|,)[\s"'“”]|[\s"'“”](,|$)`)
 )
 
 const quotedOrPaddedWarning = "has quotes or white space around a value, which count as part of it"
 
-// isQuotedOrPadded is always false for --database, where password='a b' is valid.
+// isQuotedOrPadded detects stray quotes or spaces. It exempts --database: password='a b' is valid.
 func isQuotedOrPadded(flag, value string) bool {
 	return flag != "database" && quotedOrPaddedPattern.MatchString(value)
 }
@@ -113,7 +112,8 @@ func flagWarnings(parsed *kong.Context) (all []string) {
 	for _, flag := range parsed.Flags() {
 		first := slices.Index(explicit, flag)
 		switch {
-		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero(): // the library replaces zero with the same default
+		// The library treats zero as its default, which equals the flag's default.
+		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero():
 			all = append(all, fmt.Sprintf("--%s is empty or zero, so it has its default, %s", flag.Name, flag.Default))
 		case first < 0 || slices.Contains(parsed.Model.Flags, flag):
 		case isEmpty(flag) && !flag.HasDefault && !flag.Required:
@@ -135,7 +135,6 @@ func explicitFlags(parsed *kong.Context) (all []*kong.Flag) {
 	return all
 }
 
-// isEmpty reports whether the flag's value is an empty string or an empty list.
 func isEmpty(flag *kong.Flag) bool {
 	kind := flag.Target.Kind()
 	return (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0

@@ -29,13 +29,13 @@ func PerCall(ctx context.Context, limit time.Duration) context.Context {
 // [PerCall] applies to it.
 func Detach(ctx context.Context) context.Context { return PerCall(context.WithoutCancel(ctx), 0) }
 
-// Limit returns the limit of [PerCall], or 0.
+// Limit returns the timeout that [PerCall] has stored in ctx, or 0 if there is none.
 func Limit(ctx context.Context) time.Duration {
 	limit, _ := ctx.Value(callLimitKey{}).(time.Duration)
 	return limit
 }
 
-// ForCall returns the context for one call, which ends after the limit of [PerCall] if ctx has one.
+// ForCall returns the context for one call. It applies the timeout from [PerCall], if any.
 func ForCall(ctx context.Context) (context.Context, context.CancelFunc) {
 	if limit := Limit(ctx); limit > 0 {
 		return Within(ctx, limit)

@@ -1,9 +1,9 @@
 // Package management is a client of RabbitMQ's management HTTP API. It has only the endpoints that
 // this module needs.
 //
-// The API needs the plugin rabbitmq_management and a user with the tag management. Some requests
-// need more; their errors say what. Statistics such as queue depths are some seconds old. They are
-// nil if the broker collects none.
+// The API needs the plugin rabbitmq_management and a user with the tag "management". Some requests
+// need another tag, which their errors name. Statistics such as queue depths are some seconds old.
+// They are nil if the broker collects none.
 package management
 
 import (
@@ -30,20 +30,20 @@ type Config struct {
 	// URL is the http or https URL of the API, with user and password, and with a path if the API
 	// has a prefix. Percent-encode special characters in user and password. It is required.
 	URL string
-	// TLS configures https. It is an error with an http URL. Defaults to the system's certificates.
+	// TLS configures https. It must be nil for an http URL. Defaults to the system's certificates.
 	TLS *tls.Config
 	// Timeout limits each request, including the time to read the answer. Defaults to 10 seconds.
 	Timeout time.Duration
-	// Accept, if not nil, decides whether the client may use this cluster. It is called before each
-	// request until it has returned nil once, and its error fails the request. The client that is
-	// passed to Accept skips this check.
+	// Accept, if not nil, checks before a request that the client may use this cluster. If it
+	// returns an error, the request fails. Once it has succeeded, it is not called again. Accept
+	// can make its own requests through the client that it receives, which skips the check.
 	Accept func(context.Context, *Client) error
 }
 
 // A Client calls the API. It is safe for concurrent use.
 type Client struct {
 	baseURL        string // without a slash at the end
-	redactURL      bool   // baseURL may contain a part of the password
+	redactURL      bool   // hide baseURL, because it might contain a part of the password
 	user, password string
 	timeout        time.Duration
 	http           *http.Client
@@ -54,7 +54,7 @@ type Client struct {
 
 	lastTimeout *atomic.Pointer[cachedTimeout]
 
-	mustListExchanges atomic.Bool // the broker fails on a GET of a single exchange
+	mustListExchanges atomic.Bool // set once a GET of a single exchange has failed with status 500
 }
 
 // A cachedTimeout is the error of a request that timed out. For a while, other requests fail at
@@ -169,8 +169,8 @@ func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 	return answer, err
 }
 
-// do runs the check of Config.Accept and then makes a request. It encodes the parameter in as the
-// JSON body, and decodes the response into out. Both may be nil.
+// do runs the check of Config.Accept and then makes a request. It sends payload as JSON, and
+// decodes the response into result. Both may be nil.
 func (c *Client) do(ctx context.Context, method, path, needs string, in, out any) error {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return err

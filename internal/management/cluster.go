@@ -74,7 +74,7 @@ func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
 }
 
 // Connections returns the names of a user's connections to a virtual host, on all nodes. A name has
-// the form "client:port -> broker:port". The list is current, and needs no statistics.
+// the form "client:port -> broker:port". The list is up to date, even if statistics are off.
 func (c *Client) Connections(ctx context.Context, vhost, user string) (names []string, err error) {
 	type connection struct {
 		Name  string `json:"name"`
@@ -95,7 +95,7 @@ type Alarm struct {
 	Resource string `json:"resource"`
 }
 
-// Alarms lists the alarms of the cluster. It needs no statistics, and is current.
+// Alarms lists the alarms of the cluster. The list is up to date, even if statistics are off.
 func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	err := c.do(ctx, http.MethodGet, "/api/health/checks/alarms", needsManagement, nil, nil)
 	var answer struct {

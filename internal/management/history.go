@@ -16,9 +16,9 @@ type Sample struct {
 }
 
 // Repeats reports whether two samples are copies of one measurement. RabbitMQ fills the gaps
-// between measurements with copies, which callers must not count as new evidence. With the sample
-// retention of RabbitMQ's example configuration, counting them caused false alarms in 24 of 86
-// inspections.
+// between measurements with copies, which can make a busy queue look stuck. Treating copies as
+// measurements caused false alarms in 24 of 86 inspections, on a broker with the sample retention
+// of RabbitMQ's example configuration.
 func (s Sample) Repeats(other Sample) bool {
 	s.At = other.At
 	return s == other && s.Reductions != 0
@@ -28,7 +28,7 @@ type series struct {
 	Samples []struct{ Timestamp, Sample int64 } `json:"samples"`
 }
 
-// at returns the value of the newest sample that is not later than instant, or 0.
+// at returns the value of the last sample at or before the instant, or 0 if there is none.
 func (s series) at(instant int64) int64 {
 	for _, sample := range s.Samples {
 		if sample.Timestamp <= instant {
@@ -40,7 +40,7 @@ func (s series) at(instant int64) int64 {
 
 // History returns a queue and its samples, newest first. The newest sample's time can be up to one
 // step in the future. By default, RabbitMQ keeps ten minutes in steps of five seconds, and an hour
-// in steps of a minute. All samples have the resolution that applies to the oldest one.
+// in steps of a minute. If age reaches into the coarser range, all samples are that coarse.
 func (c *Client) History(ctx context.Context, vhost, queue string, age, step time.Duration) (Queue, []Sample, error) {
 	path, err := objectPath("queues", vhost, queue)
 	if err != nil {
@@ -64,7 +64,7 @@ func (c *Client) History(ctx context.Context, vhost, queue string, age, step tim
 }
 
 // A Course is the history of a queue as time series, oldest first. The last point of a series
-// covers only a part of a step.
+// belongs to a sampling interval that has not ended yet.
 type Course struct {
 	Name string
 	// Messages is the queue's length over time. Settled is the running total of messages that were

@@ -31,7 +31,7 @@ func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[s
 	return queues, err
 }
 
-// Names lists the "queues" or "exchanges" of a virtual host whose names match a pattern.
+// Names lists the names in a virtual host that match a pattern. kind is "queues" or "exchanges".
 func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.Regexp) (names []string, err error) {
 	all, err := listMatching[Queue](ctx, c, "/api/"+kind+"/"+url.PathEscape(vhost), pattern.String(), "columns=name")
 	for _, found := range all {
@@ -61,7 +61,7 @@ const (
 	maxPages = 4
 )
 
-// listMatching lists objects whose names match a regular expression. options is an encoded query.
+// listMatching lists objects whose names match a regular expression. options is a URL query string.
 func listMatching[T interface{ name() string }](ctx context.Context, c *Client, path, names, options string) (all []T, err error) {
 	pattern, err := regexp.Compile(names)
 	if err != nil {

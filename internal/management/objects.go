@@ -40,8 +40,8 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// A Queue is a queue with its statistics. Pointers are nil if the broker reports no value: for some
-// seconds after a declaration, and if statistics are off.
+// A Queue is a queue with its statistics. Pointer fields are nil if the broker reports no value.
+// That happens for some seconds after a declaration, and if statistics are off.
 type Queue struct {
 	Name       string     `json:"name"`
 	Type       string     `json:"type"`
@@ -86,8 +86,8 @@ type Queue struct {
 	Head *json.Number `json:"head_message_timestamp"`
 }
 
-// Oldest returns the timestamp that the publisher gave to the next message, or false if the queue
-// reports none.
+// Oldest returns the Timestamp property of the message at the head of the queue. The second result
+// is false if the queue reports no timestamp.
 func (q Queue) Oldest() (time.Time, bool) {
 	if q.Head == nil {
 		return time.Time{}, false
@@ -190,8 +190,7 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 	return found[0], nil
 }
 
-// ExchangeArguments returns the arguments of the exchanges whose names match a regular expression,
-// by name.
+// ExchangeArguments maps each exchange whose name matches a regular expression to its arguments.
 func (c *Client) ExchangeArguments(ctx context.Context, vhost, pattern string) (map[string]Definition, error) {
 	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), pattern, "columns=name,arguments")
 	arguments := make(map[string]Definition, len(found))
@@ -211,7 +210,7 @@ type Binding struct {
 	Arguments       Definition `json:"arguments"`
 }
 
-// BindingsFrom lists the bindings whose source is an exchange.
+// BindingsFrom lists the bindings whose source is the given exchange.
 func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Binding, error) {
 	path, err := objectPath("exchanges", vhost, exchange)
 	if err != nil {
@@ -236,7 +235,7 @@ type Policy struct {
 	// "quorum_queues", "classic_queues", "streams" or "exchanges".
 	Pattern string `json:"pattern"`
 	ApplyTo string `json:"apply-to"`
-	// Priority decides if several policies match: the highest applies.
+	// If several policies match an object, the one with the highest Priority applies.
 	Priority   int        `json:"priority"`
 	Definition Definition `json:"definition"`
 }
@@ -260,7 +259,7 @@ func (c *Client) PutPolicy(ctx context.Context, vhost string, p Policy) error {
 	return c.do(ctx, http.MethodPut, path, needsPolicymaker, p, nil)
 }
 
-// DeletePolicy deletes a policy. The error wraps [ErrNotFound] if it does not exist.
+// DeletePolicy deletes a policy. If there is no such policy, the error wraps [ErrNotFound].
 func (c *Client) DeletePolicy(ctx context.Context, vhost, name string) error {
 	path, err := objectPath("policies", vhost, name)
 	if err != nil {

@@ -65,12 +65,13 @@ func countWords(pattern string) (plain, stars, hashes int) {
 	return plain, stars, hashes
 }
 
-// BypassesLadder reports whether a routing key matches none of a ladder's bindings, from the given
-// level down to the delivery exchange, which is level -1.
+// BypassesLadder reports whether a ladder's bindings ignore a routing key. A ladder is a chain of
+// topic exchanges, called levels, that ends in the delivery exchange (level -1). Only the given
+// level and those below it are considered.
 //
 // A ladder's own keys have one word for each level, "0" or "1", highest level first, and then the
-// destination. A key therefore matches nothing if it is too short to have a destination, and has no
-// "0" or "1" in the words of this level and the lower levels.
+// destination. A key is therefore ignored if it meets two conditions: it is too short to have a
+// destination, and its words for the considered levels are neither "0" nor "1".
 //
 // The result is always false for a key with the word "*", because such keys are slow to route.
 // RabbitMQ matches that word twice against each "*" of a binding. On 3.10.8, a key with 17 such
@@ -84,8 +85,8 @@ func BypassesLadder(key string, levels, level int) bool {
 	return len(words) <= levels && !slices.ContainsFunc(watched, func(word string) bool { return word == "0" || word == "1" })
 }
 
-// BypassesLadderUpToHour reports whether BypassesLadder is true for all levels that delays of up to
-// an hour use. That covers the usual retries.
+// BypassesLadderUpToHour is BypassesLadder for a message with a delay of up to an hour, which
+// covers the usual retries. unit is the delay of level 0, and each higher level doubles it.
 func BypassesLadderUpToHour(key string, levels int, unit time.Duration) bool {
 	return BypassesLadder(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1)
 }

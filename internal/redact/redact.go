@@ -24,7 +24,7 @@ var (
 	// credentials matches text that looks like user:password@host or password=. A lone @ does not
 	// match, because names can contain one.
 	credentials = regexp.MustCompile(`(?s):.*@|@.*[:/]|` + passwordSetting)
-	// credentialsInUserName replaces credentials for user names, where IAM:me@example.com is valid.
+	// credentialsInUserName is a narrower pattern, because IAM:me@example.com is a valid user name.
 	credentialsInUserName = regexp.MustCompile(`:/|` + passwordSetting)
 	atSignInQueryKey      = regexp.MustCompile(`(^|&)[^=]*@`)
 	hostName              = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
@@ -63,8 +63,8 @@ func afterHost(text string) string {
 	return ""
 }
 
-// MangledDatabase reports whether the parts that pgx has found in a URL, or in a list of settings,
-// seem to contain a password.
+// MangledDatabase reports whether a password seems to have ended up in the wrong field when pgx
+// parsed a connection string. The arguments are the parsed fields.
 func MangledDatabase(user, database string, hosts []string, settings map[string]string) bool {
 	for name, value := range settings {
 		if !settingName.MatchString(name) || credentials.MatchString(value) && credentialsInUserName.MatchString(value) ||
@@ -81,9 +81,9 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 	return credentialsInUserName.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
 }
 
-// Error wraps a connection error so that its text reveals no address. The new text is only the
-// cause: a DNS, system or context error, or one of known. For any other cause it is "cannot
-// connect".
+// Error wraps a connection error so that its text reveals no address. The new text names only the
+// cause, if that is a DNS, system or context error, or one of the errors passed as known. For any
+// other cause, the text is "cannot connect".
 func Error(err error, known ...error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
 		return redactedError{lookup.Err, err}

@@ -22,7 +22,7 @@ func AtLeast(version string, major, minor, patch int) bool {
 	return known && slices.Compare(numbers[:], []int{major, minor, patch}) >= 0
 }
 
-// SupportsDeliveryTime reports whether a version's quorum queues can hold a message until a time.
+// SupportsDeliveryTime reports whether a version's quorum queues can delay individual messages.
 func SupportsDeliveryTime(version string) bool { return AtLeast(version, 4, 4, 0) }
 
 // NackSkipsDeliveryLimit reports whether the quorum queues of a version requeue a message after
