@@ -152,10 +152,10 @@ func legendOptions(show bool) map[string]any {
 }
 
 // statPanel returns a panel with one number, which turns red at redThreshold (never, if that is 0).
-func statPanel(title, unit string, red float64, description string, t target) panel {
+func statPanel(title, unit string, redThreshold float64, description string, t target) panel {
 	steps := []threshold{{Color: "green"}}
-	if red > 0 {
-		steps = append(steps, threshold{"red", &red})
+	if redThreshold > 0 {
+		steps = append(steps, threshold{"red", &redThreshold})
 	}
 	p := panel{Type: "stat", Title: title, Description: description, Targets: []target{t}}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"thresholds"}, Thresholds: &thresholds{"absolute", steps}}

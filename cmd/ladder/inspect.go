@@ -130,7 +130,7 @@ func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio st
 }
 
 // printReport prints a report as text, followed by any problems with timers.
-func printReport(out io.Writer, r *ops.Report, timers ...string) error {
+func printReport(out io.Writer, r *ops.Report, timerProblems ...string) error {
 	fmt.Fprintf(out, "%s in %s, RabbitMQ %s, %s\n\n", r.Ladder, r.VHost, orUnknown(r.Broker.Version), r.Taken.Format(time.DateTime))
 	t := newTable(out, "  ")
 	t.row("level", "waits", "ready", "dead-lettering", "oldest", "leader")
@@ -180,7 +180,7 @@ func printReport(out io.Writer, r *ops.Report, timers ...string) error {
 	for _, note := range r.Notes {
 		fmt.Fprintf(out, "\nNOTE: %s\n", escapeControls(note, ""))
 	}
-	printFindings(out, r, timers...)
+	printFindings(out, r, timerProblems...)
 	return nil
 }
 
@@ -273,12 +273,12 @@ func formatLevelWait(level ops.Level) string {
 	return formatDuration(level.Wait)
 }
 
-func printFindings(out io.Writer, r *ops.Report, timers ...string) {
+func printFindings(out io.Writer, r *ops.Report, timerProblems ...string) {
 	printProblems(out, r.Findings, r.Unseen)
-	for _, problem := range timers {
+	for _, problem := range timerProblems {
 		fmt.Fprintf(out, "\n%s\n", problem)
 	}
-	if len(r.Findings) == 0 && len(r.Unseen) == 0 && len(timers) == 0 {
+	if len(r.Findings) == 0 && len(r.Unseen) == 0 && len(timerProblems) == 0 {
 		fmt.Fprintln(out, "\nAll is well.")
 	}
 }

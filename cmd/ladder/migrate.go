@@ -70,7 +70,7 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 		return err
 	}
 	defer to.Close()
-	switch missing, err := isGone(ctx, from, report); {
+	switch missing, err := allQueuesDeleted(ctx, from, report); {
 	case err != nil:
 		return err
 	case missing && c.Switched && !journal:
@@ -323,7 +323,7 @@ func (c *migrateCommand) finish(
 	if journal { // the old ladder's journal may have been added after prepareMigration
 		declareJournal(ctx, to, stdio)
 	}
-	result, err := moveWithParked(ctx, from, to, stdio)
+	result, err := moveWaitingAndParked(ctx, from, to, stdio)
 	err = reportResult(stdio, otherLadder, "moved", result, err)
 	// Copy the journal even after an incomplete move, because some of the retries that it describes
 	// are now in the new ladder.
@@ -362,10 +362,10 @@ func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) err
 	return nil
 }
 
-// moveWithParked moves the waiting messages, then the parked (unroutable) ones. If either ladder
-// has the format of NServiceBus or Celery, parked messages stay, because the parking queue is not
-// part of such a ladder.
-func moveWithParked(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
+// moveWaitingAndParked moves the waiting messages, then the parked (unroutable) ones. If either
+// ladder has the format of NServiceBus or Celery, parked messages stay, because the parking queue
+// is not part of such a ladder.
+func moveWaitingAndParked(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
 	result, err := moveAll(ctx, from, to, stdio)
 	// moveAll also fails if messages remain in holding queues (RabbitMQ 4.4's delay queues), which
 	// it cannot empty. The parked messages can still be moved in that case.

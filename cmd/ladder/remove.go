@@ -47,7 +47,7 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 		return err
 	}
 	journal := hasJournal(ctx, o, report)
-	if gone, err := isGone(ctx, o, report); err != nil {
+	if gone, err := allQueuesDeleted(ctx, o, report); err != nil {
 		return err
 	} else if gone && !journal {
 		printProblems(stdio.err, report.Findings, nil)
@@ -77,9 +77,9 @@ func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 	return exists
 }
 
-// isGone reports whether all queues of the ladder are deleted, including the optional kinds
-// (holding queues and entry queues). It ignores the journal stream.
-func isGone(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
+// allQueuesDeleted reports whether all queues of the ladder are deleted, including the optional
+// kinds (holding queues and entry queues). It ignores the journal stream.
+func allQueuesDeleted(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
 	if !hasFinding(report.Findings, ops.LadderMissing) {
 		return false, nil
 	}

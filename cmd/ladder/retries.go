@@ -23,9 +23,9 @@ type retriesCommands struct {
 const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
 journal keeps them for seven days by default. Times are in this machine's zone.`
 
-const retriesAreFixedHelp = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
+const retriesCannotChangeHelp = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
 
-func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retriesAreFixedHelp }
+func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retriesCannotChangeHelp }
 
 type optionalQueueArgument struct {
 	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer. Default: all queues."`
@@ -39,7 +39,7 @@ type retriesListCommand struct {
 
 func (retriesListCommand) Help() string {
 	return `Lists the last attempt of each message that waits, with the next retry first. The filters apply to the note of that attempt.
-A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesAreFixedHelp + `
+A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesCannotChangeHelp + `
 
 ` + needsJournalHelp + `
 

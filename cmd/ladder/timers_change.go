@@ -83,8 +83,8 @@ func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
 // reportVerdict prints the outcome of changing one timer. It returns an error if the timer was not
 // changed.
-func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, done string) error {
-	outcome := timersOutcome{text: done, json: map[string]any{"verdict": verdict}}
+func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, successText string) error {
+	outcome := timersOutcome{text: successText, json: map[string]any{"verdict": verdict}}
 	switch verdict {
 	case timer.TooLate:
 		outcome.text, outcome.failed = "It is too late. The message is being sent, or has already arrived.", true

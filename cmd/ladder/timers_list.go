@@ -87,7 +87,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	}
 	if c.hasPeriod() || flags.wantsCSV() {
 		err = list.show(stdio, func(yield func(listedTimer) bool) (bool, error) {
-			return readDue(ctx, flags, filter, limit, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
+			return readByDueTime(ctx, flags, filter, limit, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
 		})
 	} else {
 		err = list.run(ctx, flags, stdio)
@@ -165,9 +165,9 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 	return filter, nil
 }
 
-// readDue yields up to limit timers in order of due time, and reports whether there are more. Each
-// page has its own connection and --timeout.
-func readDue(ctx context.Context, flags *ladderFlags, filter timer.Filter, limit int, yield func(timer.DueEntry) bool) (more bool, err error) {
+// readByDueTime yields up to limit timers in order of due time, and reports whether there are more.
+// Each page has its own connection and --timeout.
+func readByDueTime(ctx context.Context, flags *ladderFlags, filter timer.Filter, limit int, yield func(timer.DueEntry) bool) (more bool, err error) {
 	var options timer.DueOptions
 	for left := limit; ; {
 		var page []timer.DueEntry

@@ -171,11 +171,11 @@ func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 
 // do runs the check of Config.Accept and then makes a request. It sends payload as JSON, and
 // decodes the response into result. Both may be nil.
-func (c *Client) do(ctx context.Context, method, path, needs string, in, out any) error {
+func (c *Client) do(ctx context.Context, method, path, needs string, payload, result any) error {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return err
 	}
-	_, err := c.request(ctx, method, path, needs, in, out)
+	_, err := c.request(ctx, method, path, needs, payload, result)
 	return err
 }
 
@@ -194,7 +194,7 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 }
 
 // request makes a request without the check of Config.Accept. It returns the header of the answer.
-func (c *Client) request(ctx context.Context, method, path, needs string, in, out any) (http.Header, error) {
+func (c *Client) request(ctx context.Context, method, path, needs string, payload, result any) (http.Header, error) {
 	if s := c.lastTimeout.Load(); s != nil && ctx.Err() == nil && time.Now().Before(s.until) {
 		return nil, s.err
 	}
@@ -203,8 +203,8 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 	defer cancel()
 	what := method + " " + c.String() + path
 	var body io.Reader = http.NoBody
-	if in != nil {
-		text, err := json.Marshal(in)
+	if payload != nil {
+		text, err := json.Marshal(payload)
 		if err != nil {
 			return nil, fmt.Errorf("management API: %s %s: %w", method, path, err)
 		}
@@ -240,10 +240,10 @@ func (c *Client) request(ctx context.Context, method, path, needs string, in, ou
 		}
 		return nil, e
 	}
-	if out == nil {
+	if result == nil {
 		return response.Header, nil
 	}
-	if err := json.Unmarshal(text, out); err != nil {
+	if err := json.Unmarshal(text, result); err != nil {
 		return nil, fmt.Errorf("%w: %s: the answer is not RabbitMQ's: %w", ErrUnreachable, what, err)
 	}
 	return response.Header, nil
