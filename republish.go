@@ -20,9 +20,9 @@ import (
 
 // This file republishes messages: into the ladder for another attempt, or to the failed queue.
 
-// republish sends a message where v says, and returns v with the actual outcome. A retry that is
+// store sends a message where v says, and returns v with the actual outcome. A retry that is
 // invalid for the ladder goes to the failed queue. After an error, the outcome is OutcomeRequeued.
-func (w *worker) republish(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, endedAt time.Time) (_ decision, err error) {
+func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, endedAt time.Time) (_ decision, err error) {
 	ctx, d := lifetimes.Sending, r.delivery
 	if v.outcome == OutcomeRetried {
 		err = w.sendWithRetry(ctx, d, func() error {

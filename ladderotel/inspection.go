@@ -175,8 +175,8 @@ func (i *Inspection) collect(ctx context.Context, o metric.Observer) error {
 	return nil
 }
 
-// startIfDue starts an inspection if MinInterval has passed. It returns a channel that is closed at the
-// end of the running inspection, or nil if none is running.
+// startIfDue starts an inspection if MinInterval has passed. It returns a channel that is closed at
+// the end of the running inspection, or nil if none is running.
 func (i *Inspection) startIfDue() <-chan struct{} {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -151,8 +151,8 @@ func closestName(typed string, names []string) (found string) {
 	return found
 }
 
-// editDistance counts the letters that must be added, removed, replaced or swapped with their neighbor
-// to turn a into b.
+// editDistance counts the letters that must be added, removed, replaced or swapped with their
+// neighbor to turn a into b.
 func editDistance(a, b []rune) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {

@@ -56,8 +56,8 @@ const clockSkewMargin = 10 * time.Minute
 // forgets those that the stream has deleted. Consumers send their notes within five seconds.
 //
 // The user needs read permission for [ladder.Ladder.JournalStream], and nothing else. In a cluster,
-// one of the URLs must lead to a node with a replica of the stream. The error wraps [ErrNoJournal] if
-// the stream does not exist.
+// one of the URLs must lead to a node with a replica of the stream. The error wraps [ErrNoJournal]
+// if the stream does not exist.
 func (r *JournalReader) Read(ctx context.Context) (*Journal, error) {
 	select {
 	case r.lock <- struct{}{}:

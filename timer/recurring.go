@@ -325,9 +325,9 @@ type Synced struct {
 // database, and the error names its index and key. The limits are those of [Timers.ScheduleMany]:
 // [MaxBatch] schedules and 64 MiB.
 //
-// Each replica can call it at each start. Calls with the same prefix wait for each other, and cannot
-// deadlock. The last call wins, also if an old replica makes it. If two calls overlap, schedules
-// that only the first one has added can stay until the next call.
+// Each replica can call it at each start. Calls with the same prefix wait for each other, and
+// cannot deadlock. The last call wins, also if an old replica makes it. If two calls overlap,
+// schedules that only the first one has added can stay until the next call.
 func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedules []Recurring) (Synced, error) {
 	records, err := t.checkSync(prefix, schedules)
 	if err != nil {

@@ -72,10 +72,10 @@ func (r run) headersJSON(schedule string) string {
 	return jsonUnescaper.Replace(string(object))
 }
 
-// Span returns the time that a run of a schedule covers, in the schedule's zone. It begins where the
-// previous span has ended, and ends when the next run is due. So spans have no overlaps, and no gaps
-// unless SkipLate drops runs. After an outage, the span includes all runs that were missed. ok is
-// false if the message is not a run.
+// Span returns the time that a run of a schedule covers, in the schedule's zone. It begins where
+// the previous span has ended, and ends when the next run is due. So spans have no overlaps, and no
+// gaps unless SkipLate drops runs. After an outage, the span includes all runs that were missed. ok
+// is false if the message is not a run.
 //
 // The span normally begins at the run's due time. After a change of Cron or Zone, it can begin
 // earlier or later, so use [DueTime] if you need the due time.
@@ -94,8 +94,8 @@ func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	return from, until, true
 }
 
-// DueTime returns when a run of a schedule was due, in the schedule's zone. After an outage, that is
-// the time of the first run that was missed. Unlike [ladder.Delivery.FirstDue], it is exact, and
+// DueTime returns when a run of a schedule was due, in the schedule's zone. After an outage, that
+// is the time of the first run that was missed. Unlike [ladder.Delivery.FirstDue], it is exact, and
 // stays the same when the run is replayed. ok is false if the message is not a run.
 func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {

@@ -50,7 +50,8 @@ func Mangled(text string) bool {
 }
 
 // Ambiguous reports whether a URL has an @ after its host. amqp://user:a@b/c@d can mean the virtual
-// host c@d on b, or the password a@b/c on d. Such a URL is valid, but errors must not name its parts.
+// host c@d on b, or the password a@b/c on d. Such a URL is valid, but errors must not name its
+// parts.
 func Ambiguous(text string) bool { return strings.Contains(afterHost(text), "@") }
 
 // afterHost returns the path, query and fragment of a URL as they are written.

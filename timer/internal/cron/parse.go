@@ -29,8 +29,8 @@ var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, 
 // Parse returns the schedule of an expression in a zone. If zone is empty, Parse uses the
 // expression's CRON_TZ prefix, or else UTC.
 //
-// It reads crontab(5), and what robfig/cron and Spring add to it. An expression beyond crontab(5) is
-// refused if well-known programs read it in different ways.
+// It reads crontab(5), and what robfig/cron and Spring add to it. An expression beyond crontab(5)
+// is refused if well-known programs read it in different ways.
 //
 // Relays of all versions read the stored expressions. So once a release has accepted an expression,
 // its meaning must never change.
