@@ -14,10 +14,10 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// Schedule a reminder, and cancel it by its key.
+// Schedule a reminder, and cancel it by its key. Timers are sent only while a [timer.Relay] runs.
 func Example() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	pool, err := pgxpool.New(ctx, os.Getenv("LADDER_DATABASE"))
 	if err != nil {
 		panic(err)
 	}
@@ -48,7 +48,7 @@ func Example() {
 // An order and its timer commit together, or not at all. The table "orders" is your own.
 func ExampleTimers_Schedule_transaction() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	pool, err := pgxpool.New(ctx, os.Getenv("LADDER_DATABASE"))
 	if err != nil {
 		panic(err)
 	}
@@ -79,7 +79,7 @@ func ExampleTimers_Schedule_transaction() {
 // SIGINT or SIGTERM.
 func ExampleRelay() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	pool, err := pgxpool.New(ctx, os.Getenv("LADDER_DATABASE"))
 	if err != nil {
 		panic(err)
 	}
@@ -96,7 +96,7 @@ func ExampleRelay() {
 	if err != nil {
 		panic(err)
 	}
-	rabbit := &ladder.Connection{URLs: []string{os.Getenv("AMQP_URL")}}
+	rabbit := &ladder.Connection{URLs: []string{os.Getenv("LADDER_AMQP_URL")}}
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
 		panic(err)
@@ -126,7 +126,7 @@ func ExampleRelay() {
 // because storing the same schedule again changes nothing.
 func ExampleTimers_Repeat() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	pool, err := pgxpool.New(ctx, os.Getenv("LADDER_DATABASE"))
 	if err != nil {
 		panic(err)
 	}
