@@ -96,7 +96,7 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 // which must then exist from the start. AMQP does not show policies. If the failed queue's name
 // suggests that several queues share it, we assume that a dead-letter policy points to it.
 func (c *Consumer) mayDeadLetterToFailed(info declare.QueueInfo) bool {
-	shared := !c.program.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
+	shared := !c.hints.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
 	return shared || info.Arguments == nil || info.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
 

@@ -63,7 +63,7 @@ type journalRecorder struct {
 
 // newJournalRecorder starts a recorder. config.Connection must have been validated.
 func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
-	c, name, program := config.Connection, l.JournalStream(), l.consumerProgram(config)
+	c, name, hints := config.Connection, l.JournalStream(), l.consumerHints(config)
 	logger, observer := c.loggerAndObserver()
 	connection, _ := c.sessionConfig("journal")
 	connection.Quota = nil
@@ -79,7 +79,7 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 				logger.Info("ladder: writing to the journal works again", "stream", name)
 				return
 			}
-			logger.Warn("ladder: cannot write to the journal, messages are not affected", program.Attributes(err, "stream", name, "error", err)...)
+			logger.Warn("ladder: cannot write to the journal, messages are not affected", hints.Attributes(err, "stream", name, "error", err)...)
 		},
 		OnDrop: func(notes int, cause error) {
 			logger.Warn("ladder: notes for the journal were dropped", "stream", name, "notes", notes, "error", cause, suggest.Key, l.inspectCommand())

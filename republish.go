@@ -185,7 +185,7 @@ func (w *worker) sendWithRetry(ctx context.Context, d *Delivery, send func() err
 		}
 		w.republishErrs.Store(d, err)
 		w.logger.Error("ladder: republishing a message failed, retrying",
-			w.program.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", delay.String())...)
+			w.hints.Attributes(err, "queue", d.Queue, "message_id", d.MessageId, "error", err, "pause", delay.String())...)
 		if await.Sleep(ctx, delay) != nil {
 			return err
 		}
@@ -307,6 +307,6 @@ func (w *worker) warnDeadLetterKeys(reason string) {
 	w.deadLetterKeyWarning.Do(func() {
 		w.logger.Warn("ladder: queue dead-letters by routing key, so retries that expire or overflow in it are lost unless its "+
 			"dead-letter exchange routes every key; give the queue a policy with dead-letter-routing-key",
-			"queue", w.config.Queue, "reason", reason, suggest.Key, w.program.Command("verify"))
+			"queue", w.config.Queue, "reason", reason, suggest.Key, w.hints.Command("verify"))
 	})
 }

@@ -264,7 +264,7 @@ func (b *Binder) SetBindErr(err error) {
 	b.mu.Unlock()
 	if isFirst {
 		b.logger.Error("ladder: binding the queue failed, messages without a binding are parked",
-			b.program.Attributes(err, "queue", b.queue, "error", err)...)
+			b.hints.Attributes(err, "queue", b.queue, "error", err)...)
 	}
 }
 

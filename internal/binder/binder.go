@@ -43,7 +43,7 @@ type Binder struct {
 	names            entry.Names
 	entryDestination string // routes retries through the entry queue
 	logger           *slog.Logger
-	program          suggest.Program
+	hints            suggest.Program
 
 	declareEntry func(context.Context, *session.Session) error
 
@@ -63,11 +63,11 @@ type Binder struct {
 }
 
 // New returns the Binder of a queue. declareEntry is nil if the ladder has no entry queues.
-func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, program suggest.Program, logger *slog.Logger) *Binder {
+func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, hints suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
 	return &Binder{
 		ladder: l, queue: queue, group: group, names: names, entryDestination: names.Address(), declareEntry: declareEntry,
-		logger: logger, program: program, renewInterval: defaultRenewInterval,
+		logger: logger, hints: hints, renewInterval: defaultRenewInterval,
 	}
 }
 
@@ -175,7 +175,7 @@ func (b *Binder) DetectDuplicateRetry(exchange, key string) {
 func (b *Binder) warnNoEntry(reason error) {
 	b.warnNoEntryOnce.Do(func() {
 		b.logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
-			b.program.Attributes(reason, "queue", b.queue, "reason", suggest.WithRemedy(reason))...)
+			b.hints.Attributes(reason, "queue", b.queue, "reason", suggest.WithRemedy(reason))...)
 	})
 }
 
@@ -206,7 +206,7 @@ func (b *Binder) WarnIfNotIsolated(info declare.QueueInfo) {
 	if b.ladderHasEntries() && info.Temporary && RejectsWhenFull(info.Arguments) && !b.isolated.Load() {
 		b.warnNotIsolatedOnce.Do(func() {
 			b.logger.Warn("ladder: temporary queue is not isolated, and delays all others while it is full: remove reject-publish, or isolate it",
-				"queue", b.queue, suggest.Key, b.program.Command("isolate", b.queue))
+				"queue", b.queue, suggest.Key, b.hints.Command("isolate", b.queue))
 		})
 	}
 }

@@ -57,7 +57,7 @@ type pauseWatcher struct {
 func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
 		queue: config.Queue, names: config.Names, passive: config.Passive,
-		hintInFlight: make(chan struct{}, 1), interval: pausePollInterval, maxAckDelay: defaultMaxAckDelay, logger: config.Logger, program: config.Program,
+		hintInFlight: make(chan struct{}, 1), interval: pausePollInterval, maxAckDelay: defaultMaxAckDelay, logger: config.Logger, program: config.Hints,
 	}
 }
 

@@ -177,7 +177,7 @@ func (p *peerCounter) setHealthErr(err error) {
 	p.mu.Unlock()
 	if isFirst {
 		p.config.Logger.Warn("ladder: consumer does not know its share of the RateLimit, and waits until it does",
-			p.config.Program.Attributes(err, "queue", p.config.Queue, "error", err)...)
+			p.config.Hints.Attributes(err, "queue", p.config.Queue, "error", err)...)
 	}
 }
 

@@ -28,7 +28,7 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 			continue
 		}
 		seen[r] = true
-		if arguments, ours := internalArguments(r.Name); ours && r.kind == ladder.ToExchange {
+		if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
 			timer, isMark := entry.TimerOfMark(r.Name)
 			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
@@ -48,9 +48,9 @@ var (
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
-// internalArguments reports whether a name is that of a ladder's internal fanout exchange, and
+// argumentsOfInternalExchange reports whether a name is that of a ladder's internal fanout exchange, and
 // returns the arguments of that exchange.
-func internalArguments(name string) (arguments map[string]any, ours bool) {
+func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bool) {
 	for _, at := range ownObject.FindAllStringIndex(name, -1) {
 		l := name[:at[1]-1]
 		unroutable := l + ".unroutable"
