@@ -17,7 +17,8 @@ import (
 
 // declare declares the missing queues, binds the consumer's queue, and returns its properties.
 func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.QueueInfo, error) {
-	// Connect the journal only now, so that it cannot use up a connection that the consumer needs.
+	// Start the journal's recorder only after the consumer has connected. If the broker limits
+	// connections, the recorder could otherwise take one that the consumer needs.
 	if c.ladder.config.Journal && c.recorder.Load() == nil {
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
 		c.recorder.Store(c.worker.recorder)
@@ -59,9 +60,9 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 	return info, err
 }
 
-// setUpRoutes binds the consumer's queue. It also declares the failed queue and the entry queue,
-// which buffers messages in front of the consumer's queue. For a temporary queue, these two are
-// usually declared only when a message first needs them.
+// setUpRoutes binds the consumer's queue. It also declares the failed queue and the entry queue.
+// The entry queue buffers messages in front of the consumer's queue. If the consumer's queue is
+// temporary, the other two are usually declared only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info declare.QueueInfo) error {
 	err := c.binder.DeferEntry(ctx, on, info.Temporary)
 	if err == nil && (!info.Temporary || c.mayDeadLetterToFailed(info)) {
@@ -73,7 +74,7 @@ func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info de
 	return c.bind(ctx, on)
 }
 
-// bind binds the consumer's queue. If the ladder is missing, bind declares it again.
+// bind binds the consumer's queue, and declares the ladder again if the ladder is missing.
 func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	began := time.Now()
 	err := c.binder.Bind(ctx, on, c.config.Destinations)
@@ -93,15 +94,16 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 }
 
 // mayDeadLetterToFailed reports whether the broker might dead-letter messages to the failed queue,
-// which must then exist from the start. AMQP does not show policies. If the failed queue's name
-// suggests that several queues share it, we assume that a dead-letter policy points to it.
+// which must then exist from the start. AMQP does not show dead-letter policies, so we assume such
+// a policy if the failed queue's name suggests that the queue is shared.
 func (c *Consumer) mayDeadLetterToFailed(info declare.QueueInfo) bool {
 	shared := !c.hints.UsualFailedQueue && !strings.Contains(c.config.FailedQueue, c.config.Queue)
 	return shared || info.Arguments == nil || info.Arguments["x-dead-letter-routing-key"] == c.config.FailedQueue
 }
 
-// checkType returns an error if the queue is a stream, because RabbitMQ closes the connection when
-// a message is requeued to one. Other problems with the queue surface in later calls.
+// checkType reports whether the queue is classic. It returns an error only for a stream, because
+// RabbitMQ closes the connection when a message is requeued to a stream. Other problems with the
+// queue surface in later calls to the broker.
 func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic bool, err error) {
 	stream, classic := declare.TypeOf(ctx, on, c.config.Queue)
 	if stream {
@@ -115,8 +117,9 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
 }
 
-// respectsIsolation reports whether the consumer can keep its queue isolated. An isolated queue
-// gets its messages through its entry queue, so binding it directly would deliver each one twice.
+// respectsIsolation reports whether the consumer would avoid binding its queue directly if the
+// queue were isolated. An isolated queue gets its messages through its entry queue, so a direct
+// binding would deliver each message twice.
 func (c *Consumer) respectsIsolation() bool {
 	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
 }
@@ -124,7 +127,7 @@ func (c *Consumer) respectsIsolation() bool {
 // maxArgumentsBytes keeps a queue's arguments within the smallest possible frame_max, 4 KiB.
 const maxArgumentsBytes = 3 << 10
 
-// queueArguments returns a copy of a queue's arguments with the defaults.
+// queueArguments validates the given arguments, and returns a copy with the defaults added.
 func queueArguments(defaultType QueueType, given map[string]any) (amqp.Table, error) {
 	arguments := make(amqp.Table, len(given))
 	var copier table.Copier

@@ -29,34 +29,35 @@
 // delivered at least once and never early. After an error, [SafeToRetry] reports whether the
 // message can be published again without a duplicate.
 //
-// When a [Handler] returns nil, the message is acknowledged. After an error it comes back to this
-// queue as the [RetryPolicy] says, and after the last attempt it goes to a failed queue.
-// [RetryAfter] chooses the delay for one message, and [ConsumerConfig] has a rate limit and a
-// maximum age. With Config.Journal, operators can list the retries that wait.
+// When a [Handler] returns nil, the message is acknowledged. After an error the message comes back
+// to the same queue as the [RetryPolicy] says, and after the last attempt it goes to a failed
+// queue. [RetryAfter] chooses the delay for one message, and [ConsumerConfig] has a rate limit and
+// a maximum age. With Config.Journal, operators can list the pending retries.
 //
-// A message that no queue is bound for when it is due goes to a parking queue. So bind
+// If no queue is bound to its destination, a due message goes to a parking queue. So bind
 // destinations, or start their consumers, before the first message is due.
 //
 // # How a message waits
 //
-// A ladder has one queue for each power of two: queue k holds a message for 2^k units. The delay is
-// written in binary at the front of the routing key, and RabbitMQ passes the message through the
-// queues whose bit is 1. With six levels, 42 seconds to the destination email.delivery are
+// A ladder has one queue, or level, for each power of two: queue k holds a message for 2^k units.
+// The delay is written in binary at the front of the routing key, and RabbitMQ passes the message
+// through the queues whose bit is 1. With six levels, the key for a delay of 42 seconds and the
+// destination email.delivery is
 //
 //	1.0.1.0.1.0.email.delivery
 //	32 + 8 + 2
 //
 // From the last of these queues the message goes to the delivery exchange, which the queues of
 // consumers are bound to. The number of queues depends on the levels alone, not on the number of
-// messages or delays. Policies with a message TTL, an expiry or a length limit must not match these
-// queues. They would make messages early, or delete them.
+// messages or delays. Policies with a message TTL, an expiry or a length limit must not match the
+// ladder's queues. Such policies would make messages early, or delete them.
 //
 // On RabbitMQ 4.4 and later, a message waits in one of the [Ladder.HoldingQueues] instead, and its
 // delay is not rounded. Publishers and consumers first test that these queues work on the broker.
 //
 // # Words
 //
-//   - The unit is the resolution of the levels, one second by default. They round delays up to it.
+//   - The unit is the resolution of the levels, one second by default. Delays are rounded up to it.
 //   - A level is a queue for one power of two, and the exchange in front of it.
 //   - A hop is the wait in one queue.
 //   - The horizon is the longest delay. A longer one is a [*DelayTooLongError].
@@ -66,8 +67,8 @@
 // # More
 //
 // A [Mux] has a handler for each destination. Programs with their own consumer use [Ladder.Bind]
-// and [Ladder.ParseDelivery]. [NServiceBusV2] and [Celery] return ladders that are shared with
-// these programs.
+// and [Ladder.ParseDelivery]. [NServiceBusV2] and [Celery] return the ladders that NServiceBus and
+// Celery use, so that Go programs can share them.
 //
 // Package laddertest runs handlers without a broker, and package ops inspects and repairs a ladder.
 // The module timer has messages that can be cancelled.

@@ -18,11 +18,11 @@ type Route struct {
 	// Key is the routing key: one word of 0 or 1 for each level, the highest first, then the
 	// destination.
 	Key string
-	// Units is the delay in units, rounded up. It can be larger if Config.Slack saves hops.
+	// Units is the delay in units, rounded up. It includes any time that Config.Slack adds.
 	Units uint64
 }
 
-// Hops returns the number of queues the message waits in: the 1 bits of Units.
+// Hops returns the number of queues the message waits in, one for each 1 bit of Units.
 func (r Route) Hops() int { return bits.OnesCount64(r.Units) }
 
 // Units returns d in whole units, rounded up, so that a message is late by less than a unit rather
@@ -43,9 +43,9 @@ func (l *Ladder) Units(d time.Duration) (uint64, error) {
 // whole units. In a tie, the shortest delay wins. For 1023 s with 1 s of slack it returns 1024
 // units of 1 s, which take one hop. [Ladder.Units] returns 1023, which take ten.
 //
-// The result is never less than that of Units. It is the same if slack is zero or negative, or if
-// the window contains no whole unit. The window ends at the horizon, however large slack is. The
-// error is the same as that of Units. Config.Slack is ignored.
+// The result is never less than Units(d). The two are equal if slack is zero or negative, or if no
+// multiple of the unit lies between d and d + slack. The result never exceeds the horizon, however
+// large slack is. UnitsWithin returns the same error as Units, and ignores Config.Slack.
 func (l *Ladder) UnitsWithin(d, slack time.Duration) (uint64, error) {
 	units, err := l.Units(d)
 	if units == 0 || slack <= 0 {
@@ -69,7 +69,7 @@ func fewestBits(lo, hi uint64) uint64 {
 	return lo - suffix + 1<<bits.Len64(suffix)
 }
 
-// slack returns how much Config.Slack may add to d. It can overflow if d is beyond the horizon.
+// slack returns how much Config.Slack may add to d. Beyond the horizon, the result can overflow.
 func (l *Ladder) slack(d time.Duration) time.Duration {
 	if l.config.Slack == 0 {
 		return 0
@@ -84,7 +84,7 @@ func (l *Ladder) maxUnits() uint64 { return 1<<l.config.Levels - 1 }
 // wraps [ErrInvalidDestination].
 //
 // A destination is what consumers bind a queue to: any UTF-8 string of 1 to [Ladder.MaxDestination]
-// bytes. Dots separate words, which may be empty, but none may be exactly "*" or "#".
+// bytes. Dots separate words. A word may be empty, but must not be exactly "*" or "#".
 func (l *Ladder) Route(d time.Duration, destination string) (Route, error) {
 	slack, err := l.checkRoute(d, destination)
 	if err != nil {
@@ -94,7 +94,7 @@ func (l *Ladder) Route(d time.Duration, destination string) (Route, error) {
 	return l.route(units, destination), err
 }
 
-// checkRoute returns the slack for a delay, or an error if Route would return one.
+// checkRoute validates the arguments of Route, and returns the slack for d.
 func (l *Ladder) checkRoute(d time.Duration, destination string) (slack time.Duration, err error) {
 	if _, err := l.Units(d); err != nil {
 		return 0, err
@@ -119,9 +119,9 @@ func (l *Ladder) firstExchange(units uint64) string {
 	return l.levels[bits.Len64(units)-1]
 }
 
-// AppendKey appends the routing key for a delay in units and a destination to dst, and returns the
-// extended buffer. It is the encoder behind [Ladder.Route], and does not check the destination. It
-// panics if units is beyond the horizon, which [Ladder.Units] never returns.
+// AppendKey encodes units and destination as a routing key, appends the key to dst, and returns the
+// extended buffer. Unlike [Ladder.Route], it does not check the destination. It panics if units is
+// beyond the horizon. [Ladder.Units] never returns such a value.
 func (l *Ladder) AppendKey(dst []byte, units uint64, destination string) []byte {
 	if units > l.maxUnits() {
 		panic(fmt.Sprintf("ladder: AppendKey: %d units are beyond the horizon of %d", units, l.maxUnits()))
@@ -148,9 +148,9 @@ var fourBits = func() (words [16][8]byte) {
 }()
 
 // ParseKey is the inverse of [Ladder.Route]: it splits a routing key into the delay in units and
-// the destination. It splits after the ladder's number of bits, so the destination can contain dots
-// and digits. For a key that this ladder does not produce, the error wraps [ErrInvalidKey], and
-// also [ErrInvalidDestination] if that is the reason.
+// the destination. It reads exactly one bit per level, so the destination can contain dots and
+// digits. For a key that this ladder does not produce, the error wraps [ErrInvalidKey]. If the
+// destination is at fault, the error also wraps [ErrInvalidDestination].
 func (l *Ladder) ParseKey(key string) (units uint64, destination string, err error) {
 	n := 2 * l.config.Levels
 	if len(key) < n {
@@ -173,8 +173,8 @@ func (l *Ladder) ParseKey(key string) (units uint64, destination string, err err
 	return units, destination, nil
 }
 
-// Waits iterates over the levels that a message with this delay waits in, the highest first, with
-// the time it spends in each queue. The durations sum to units times Config.Unit. Like
+// Waits iterates over the levels that a message with this delay waits in, the highest first. It
+// yields each level and the time spent there. The durations add up to units * Config.Unit. Like
 // [Ladder.AppendKey], Waits panics if units is beyond the horizon.
 func (l *Ladder) Waits(units uint64) iter.Seq2[int, time.Duration] {
 	if units > l.maxUnits() {
@@ -214,8 +214,8 @@ func (l *Ladder) checkDestination(destination string) error {
 // isPlain is a fast check for the usual destination, which is ASCII and has no wildcards.
 func isPlain(destination string) bool {
 	for i := range len(destination) {
-		// '*' and '#' differ in two bits, so one comparison finds both. It also matches '"' and
-		// '+', which only sends such a destination to the slow path.
+		// '*' and '#' differ in only two bits. With those bits set, one comparison finds both
+		// characters. '"' and '+' match too, but the caller's full check then accepts them.
 		if c := destination[i]; c >= utf8.RuneSelf || c|('*'^'#') == '*'|'#' {
 			return false
 		}

@@ -19,9 +19,9 @@ import (
 // A [Publisher] adds the headers that NServiceBus expects, unless the message has them; see
 // [NServiceBusMessage].
 //
-// The ladder has no parking queue. A message whose destination has no binding when it is due stays
-// in the last level that it waited in, and 32 of them block that level for everyone. Package ops
-// finds such messages, and can add a parking queue.
+// This ladder has no parking queue for unroutable messages. If a due message's destination has no
+// binding, the message stays in its last level. With 32 such messages, that level is blocked for
+// everyone. Package ops finds such messages, and can add a parking queue.
 //
 // To use slack, call [New] with Config.Format and Config.Slack, or publish with [WithSlack].
 func NServiceBusV2() *Ladder {
@@ -47,9 +47,9 @@ type CeleryConfig struct {
 // receive what Python programs send with a countdown or an eta. The destination is the routing key
 // that a worker's queue is bound with. An error wraps [ErrInvalidConfig].
 //
-// Celery rounds delays down to whole seconds, and its workers wait for the rest. So messages from
-// Celery can be early by up to a second; AwaitDue in package middleware waits for the rest as well.
-// Messages from this library are never early.
+// Celery rounds delays down to whole seconds, and its workers wait out the remaining fraction. So
+// messages from Celery can arrive up to a second early. Use middleware.AwaitDue to make a Go
+// handler wait too. Messages from this library are never early.
 //
 // As with [NServiceBusV2], there is no parking queue, and messages without a binding can block the
 // ladder. To use slack, call [New] with Config.Slack, or publish with [WithSlack].
@@ -65,9 +65,9 @@ const (
 	nsbContentType   = "NServiceBus.ContentType"
 )
 
-// NServiceBusMessage returns a message that an NServiceBus endpoint understands: enclosedTypes
-// lists the full names of its type and the interfaces that it implements, separated by semicolons,
-// such as "Sales.OrderPlaced, Sales". contentType is the type of body, such as "application/json".
+// NServiceBusMessage returns a message for an NServiceBus endpoint. enclosedTypes lists the full
+// .NET names of the message's type and interfaces, separated by semicolons. A full name looks like
+// "Sales.OrderPlaced, Sales". contentType is the body's MIME type, such as "application/json".
 //
 // A [Publisher] fills in the rest: the required message ID and, with the ladder of [NServiceBusV2],
 // TimeSent and the delay in seconds. Set ReplyTo to get replies, and add other NServiceBus headers
@@ -80,9 +80,9 @@ func NServiceBusMessage(enclosedTypes, contentType string, body []byte) amqp.Pub
 	}
 }
 
-// stampNServiceBus sets DelayInSeconds so that TimeSent plus the delay is not before due.
-// NServiceBus's tools and this library read that sum as the due time. An existing TimeSent is kept.
-// The time of an earlier retry is deleted, or [dueOfNServiceBus] would count from there.
+// stampNServiceBus sets DelayInSeconds so that TimeSent plus the delay is at or after the due time.
+// NServiceBus's tools and this library read that sum as the due time. A usable TimeSent is kept. An
+// earlier retry's timestamp is deleted, because [dueOfNServiceBus] would prefer it to TimeSent.
 func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 	delete(headers, nsbRetriedAt)
 	// TimeSent has only microseconds. Leftover nanoseconds would round a delay of 42 s up to 43 s.
@@ -104,7 +104,7 @@ func dueOfNServiceBus(headers amqp.Table) (time.Time, bool) {
 		return time.Time{}, false
 	}
 	var latest time.Time
-	for _, key := range []string{nsbTimeSent, nsbRetriedAt} { // a retry keeps TimeSent
+	for _, key := range []string{nsbTimeSent, nsbRetriedAt} { // a retry's delay counts from the retry
 		text, _ := headers[key].(string)
 		if at, ok := parseNServiceBusTime(text); ok && at.After(latest) {
 			latest = at
@@ -124,8 +124,8 @@ func dueOfCelery(headers amqp.Table) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// trimDelayBits removes delay bits, such as "0.1.", that begin a destination. Some versions of
-// Kombu leave the previous delay's bits in the routing key when they retry a task (kombu#2556).
+// trimDelayBits removes whole sets of 28 delay bits from the start of a destination. Some versions
+// of Kombu leave the previous delay's bits in the routing key when they retry a task (kombu#2556).
 func trimDelayBits(destination string) string {
 	const n = 2 * foreignLevels
 	for len(destination) > n && strings.Count(destination[:n], "0.")+strings.Count(destination[:n], "1.") == foreignLevels {

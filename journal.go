@@ -19,13 +19,13 @@ import (
 
 // The journal is a RabbitMQ stream of records, called notes, about retries, failures and outages.
 
-// JournalStream returns the name of the journal's stream, which is also the name of its exchange.
-// It does not depend on Config.Journal.
+// JournalStream returns the name that the journal's stream and exchange share. It returns the name
+// even if Config.Journal is off.
 func (l *Ladder) JournalStream() string { return l.prefix + ".journal" }
 
-// Journal returns the objects that Config.Journal adds to [Ladder.Topology]. The stream keeps its
-// notes for seven days, and up to 300 MiB of them. A policy with max-age or max-length-bytes
-// overrides that. The caller may modify the result.
+// Journal returns the objects that Config.Journal adds to [Ladder.Topology]. The stream keeps up to
+// 300 MiB of records, for seven days. A policy with max-age or max-length-bytes overrides these
+// limits. The caller may modify the result.
 func (l *Ladder) Journal() Topology {
 	name := l.JournalStream()
 	return Topology{
@@ -38,7 +38,7 @@ func (l *Ladder) Journal() Topology {
 	}
 }
 
-// declareJournal declares the journal. It accepts a stream with other arguments.
+// declareJournal declares the journal. An existing stream is accepted even if its arguments differ.
 func (l *Ladder) declareJournal(ctx context.Context, on *session.Session) error {
 	t := l.Journal()
 	run := func(ch *amqp.Channel) error { return declare.Run(ctx, declareSteps(ch, t)) }
@@ -50,7 +50,7 @@ func (l *Ladder) declareJournal(ctx context.Context, on *session.Session) error 
 	return err
 }
 
-// A journalRecorder writes a consumer's notes. Its methods do nothing if it is nil.
+// A journalRecorder writes a consumer's notes. A nil recorder does nothing.
 type journalRecorder struct {
 	queue         string
 	writer        *journal.Writer
@@ -100,7 +100,8 @@ func (s *journalRecorder) close(ctx context.Context) {
 	}
 }
 
-// recordAttempt records the result of an attempt, unless it is a success at the first try.
+// recordAttempt records that a message was retried or sent to the failed queue. A success is
+// recorded only if it follows a retry or a replay.
 func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, endedAt time.Time) {
 	if s == nil {
 		return
@@ -144,8 +145,8 @@ func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	}
 }
 
-// recordHoldBack records that the consumer has stopped for an outage. It repeats the note as a
-// heartbeat until recordHoldBackEnd, because a consumer that is killed cannot record the end.
+// recordHoldBack records that the consumer has stopped for an outage. The note is repeated until
+// recordHoldBackEnd, so that readers can tell a long outage from a consumer that was killed.
 func (s *journalRecorder) recordHoldBack(cause error) {
 	if s == nil {
 		return

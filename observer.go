@@ -9,24 +9,24 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// An Observer is notified of what a [Publisher] or [Consumer] does, for metrics and traces. Its
-// methods are called by the goroutine that does the work, without locks held, and must return
-// quickly. Embed [NopObserver] to implement only some of them.
+// An Observer is notified of what a [Publisher] or [Consumer] does, for metrics and traces. The
+// Observer's methods must return quickly, because they run on the goroutine that does the work. No
+// locks are held during a call. Embed [NopObserver] to implement only some of the methods.
 //
-// Observer gets no new methods. New events come as optional interfaces that an Observer can also
-// implement.
+// Future versions will add no methods to Observer. New events come as optional interfaces that an
+// Observer can also implement.
 type Observer interface {
-	// Publishing is called once for each message that has passed the checks, before the first
-	// attempt to send it. ctx is the caller's. Publishing may add to m.Headers. The context that it
-	// returns is passed to Published and not used otherwise; nil means ctx.
+	// Publishing is called once for each valid message, before the first attempt to send it. ctx is
+	// the context of the publish call. Publishing may add to m.Headers. The returned context is
+	// only passed on to Published. If Publishing returns nil, Published gets ctx.
 	//
-	// Publishing is not called for a message that a consumer republishes, which keeps its headers.
+	// Publishing is not called when a consumer republishes a message, so the headers are kept.
 	Publishing(ctx context.Context, m OutgoingMessage) context.Context
 	// Published is called once for each message when its outcome is known. ctx is what Publishing
 	// returned, or the caller's if Publishing was not called.
 	Published(ctx context.Context, e PublishEvent)
-	// Handled is called once for each message after its handler has returned and it was settled.
-	// ctx is the handler's, and may have ended.
+	// Handled is called once for each message, after the consumer has tried to acknowledge or
+	// requeue it. ctx is the handler's context, and may have ended.
 	Handled(ctx context.Context, e HandleEvent)
 	// ConnectionUp is called when a connection is ready for use.
 	ConnectionUp(ConnectionEvent)
@@ -43,8 +43,9 @@ type Observer interface {
 	Unblocked(ConnectionEvent)
 }
 
-// A HoldBackObserver is an [Observer] that is also notified when a consumer holds back: it stops
-// handling messages while a dependency is [Unavailable]. The calls for one consumer come in order.
+// A HoldBackObserver is an [Observer] that is also notified when a consumer holds back. To hold
+// back means to stop handling messages while a dependency is [Unavailable], except for an
+// occasional trial message. The calls for one consumer come in order.
 type HoldBackObserver interface {
 	// HoldBackBegan is called when a consumer begins to hold back.
 	HoldBackBegan(HoldBackEvent)
@@ -66,8 +67,8 @@ type HoldBackEvent struct {
 // A JournalObserver is an [Observer] that is also notified when notes are lost. Notes are the
 // records that consumers write to the journal's stream; see Config.Journal.
 type JournalObserver interface {
-	// NotesDropped is called when consumers drop notes that the stream has not accepted. They drop
-	// the oldest when their buffer of 8 MiB is full, and all at the end of Run.
+	// NotesDropped is called when consumers drop notes that the stream has not accepted. Consumers
+	// drop the oldest notes when the 8 MiB buffer is full, and any that remain at the end of Run.
 	NotesDropped(JournalEvent)
 }
 
@@ -110,24 +111,24 @@ func (NopObserver) Unblocked(ConnectionEvent) {}
 
 // An OutgoingMessage is a message that is about to be sent.
 type OutgoingMessage struct {
-	// Destination and MessageID are the message's. If the caller left MessageId empty, the
+	// Destination and MessageID identify the message. If the caller left MessageId empty, the
 	// publisher has generated one.
 	Destination, MessageID string
 	// NotBefore is the instant at which the message is due.
 	NotBefore time.Time
-	// BodyBytes is the size of its body in bytes.
+	// BodyBytes is the size of the message's body.
 	BodyBytes int
-	// Headers is the publisher's copy of the message's headers, without the ladder's. Headers that
-	// are added here are sent; the caller's table stays unchanged. They must pass the same checks
-	// for types, number and size, or the message fails with [ErrInvalidMessage]. Names that start
-	// with "ladder-" are dropped.
+	// Headers is a copy of the caller's headers. It does not include the ladder's own headers.
+	// Headers that an Observer adds here are sent, unless their names start with "ladder-". Added
+	// headers are checked for type, number and size like the caller's. If a check fails, the
+	// publish fails with [ErrInvalidMessage].
 	Headers amqp.Table
 }
 
 // A PublishEvent is the outcome of one message.
 type PublishEvent struct {
-	// Destination and MessageID are the message's. Use them in traces and logs, but not as metric
-	// labels: there are too many values.
+	// Destination and MessageID identify the message. Use them in traces and logs, but not as
+	// metric labels, because they have too many distinct values.
 	Destination, MessageID string
 	// Level is the level, counted from 0, that the last attempt was published to. It is -1 if the
 	// message went to the delivery exchange or a holding queue, or was never sent.
@@ -138,7 +139,7 @@ type PublishEvent struct {
 	Held bool
 	// Attempts is the number of times the message was handed to a connection.
 	Attempts int
-	// Duration is the time from the call to the outcome.
+	// Duration is the time from the publish call to the outcome.
 	Duration time.Duration
 	// Err is what the publish returned, nil if the message is confirmed.
 	Err error
@@ -149,11 +150,11 @@ type PublishEvent struct {
 type HandleEvent struct {
 	// Queue is the consumer's queue.
 	Queue string
-	// Destination and MessageID are the message's, as in a PublishEvent.
+	// Destination and MessageID identify the message, as in a PublishEvent.
 	Destination, MessageID string
 	// Attempt is the message's Delivery.Attempt.
 	Attempt int
-	// NotBefore is the message's Delivery.NotBefore: zero if it does not say when it was due.
+	// NotBefore is the message's Delivery.NotBefore, which is zero if the due time is unknown.
 	NotBefore time.Time
 	// Lateness is the message's Delivery.Lateness.
 	Lateness time.Duration
@@ -171,8 +172,8 @@ type HandleEvent struct {
 	Err error
 	// SendErr is why the message could not be republished for a retry or to the failed queue.
 	SendErr error
-	// SettleErr is why the message could not be acknowledged or requeued. The broker delivers it
-	// again. The error wraps [ErrConnectionLost].
+	// SettleErr is why the message could not be acknowledged or requeued, and wraps
+	// [ErrConnectionLost]. After such an error the broker delivers the message again.
 	SettleErr error
 }
 
