@@ -20,8 +20,9 @@ import (
 
 // This file republishes messages: into the ladder for another attempt, or to the failed queue.
 
-// store sends a message where v says, and returns v with the actual outcome. A retry that is
-// invalid for the ladder goes to the failed queue. After an error, the outcome is OutcomeRequeued.
+// store republishes a message according to v.outcome, and returns v with the actual outcome. If the
+// ladder cannot carry a retry, the message goes to the failed queue instead. If store returns an
+// error, the outcome is OutcomeRequeued.
 func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, endedAt time.Time) (_ decision, err error) {
 	ctx, d := lifetimes.Sending, r.delivery
 	if v.outcome == OutcomeRetried {
@@ -56,9 +57,9 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 	}
 	w.addOrigin(r, headers)
 	if v.failedProbe && (w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority) {
-		// The consumer used this message to test whether an outage is over. Drop its priority, or
-		// it would overtake all others and be used for the next test too. The handler still sees
-		// the priority, because addOrigin has saved it in a header.
+		// The consumer used this message to test whether an outage is over. Drop the priority, or
+		// the message would overtake all others and be used for the next test too. The handler
+		// still sees the priority, because addOrigin has saved it in a header.
 		d.Priority = 0
 	}
 	return w.sendToLadder(ctx, d, attempt, headers, endedAt.Add(v.delay), v.slack)
@@ -90,7 +91,7 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 }
 
 // fail sends a message to the failed queue. If that queue keeps refusing, for example because it is
-// full, the message waits in the ladder for another try, so that it does not use up the prefetch.
+// full, the message waits in the ladder for another try, which frees its prefetch slot.
 func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers amqp.Table) error {
 	ctx, d := lifetimes.Sending, r.delivery
 	headers[HeaderAttempt] = int64(d.Attempt)
@@ -104,8 +105,8 @@ func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers a
 	}
 	err := w.sendToFailedQueue(ctx, d, headers)
 	if cannotBeSent(err) {
-		// The ladder's headers don't fit beside the message's own. Store the message without them,
-		// or it would be redelivered forever. The reason for its failure is then only in the log.
+		// The ladder's headers don't fit beside the message's own. Store the message with only its
+		// own, or it would be redelivered forever. The failure reason is then only in the log.
 		err = w.sendToFailedQueue(ctx, d, nil)
 	}
 	if err == nil {
@@ -240,7 +241,7 @@ func (r *recentError) get() error {
 	return r.err
 }
 
-// failureHeaders returns the ladder's headers of a message after another failed attempt.
+// failureHeaders returns the headers that record a failed attempt of d.
 func failureHeaders(d *Delivery, reason string, now time.Time) amqp.Table {
 	first := now
 	if d.Failure != nil && !d.Failure.First.IsZero() {
@@ -285,8 +286,8 @@ func addAge(d *Delivery, headers amqp.Table) {
 }
 
 // checkDeadLetterKeys warns if the queue dead-letters messages with their own routing keys, and
-// retries are likely to lose those keys. It sees only the queue's arguments. `ladder inspect` also
-// sees policies, and the bindings of the dead-letter exchange.
+// retries are likely to lose those keys. This check sees only the queue's arguments, whereas
+// `ladder inspect` also sees policies and the bindings of the dead-letter exchange.
 func (w *worker) checkDeadLetterKeys(info declare.QueueInfo) {
 	keyed := info.Arguments["x-dead-letter-exchange"] != nil && info.Arguments["x-dead-letter-routing-key"] == nil
 	w.deadLettersByKey.Store(keyed)

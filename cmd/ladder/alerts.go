@@ -132,13 +132,13 @@ func escapeTemplate(name string) string { return strings.ReplaceAll(name, "{{", 
 // node, which starts a new series.
 const lookbackWindow = 5 * time.Minute
 
-// lastInWindow selects the last value of each series in the lookback window. Without it, each
-// failed scrape would restart the "for" period of an alert.
+// lastInWindow selects the last value of each series in the lookback window. With a plain selector,
+// each failed scrape would restart the "for" period of an alert.
 func lastInWindow(series string) string { return lastOverTime(series, promDuration(lookbackWindow)) }
 
-// levelStalledRule fires if messages wait too long in level k. Metrics can show this only while no
-// new messages arrive: no program publishes to this level or a higher one, and no higher level
-// passes messages on.
+// levelStalledRule fires if messages wait too long in level k. Metrics don't show a message's age,
+// so the rule works only while no new messages arrive. That is, no program publishes to this level
+// or a higher one, and no higher level passes messages on.
 func (r *alertRules) levelStalledRule(k int) alertRule {
 	above := r.levelsPattern(k)
 	conditions := []string{
@@ -219,8 +219,8 @@ func (r *alertRules) backlogOverOneSecond(backlog string) string {
 }
 
 // entryStuckRule fires if messages pile up in an entry queue, which buffers due messages in front
-// of a consumer's queue. They pile up when the consumer's queue rejects them all, or accepts only a
-// few each time RabbitMQ retries.
+// of a consumer's queue. Messages pile up when the consumer's queue rejects them all, or accepts
+// only a few each time RabbitMQ retries.
 func (r *alertRules) entryStuckRule() alertRule {
 	backlog := r.entryBacklog(lastInWindow)
 	return r.newRule("LadderEntryStuck", "critical", "5m", neverFalls(backlog)+"\nor "+r.backlogOverOneSecond(backlog), "{{ $labels.queue }} does not take its messages",
@@ -233,9 +233,9 @@ func neverFalls(expr string) string {
 	return fmt.Sprintf("%s > 0\nunless resets((%s)[%s:15s]) > 0", expr, expr, promDuration(lookbackWindow))
 }
 
-// holdingBlockedRule fires if the number of ready messages in a holding queue never falls, as it
-// does now and then in a healthy but busy queue. Holding queues are an alternative to the levels on
-// RabbitMQ 4.4: a message waits in one of them for its whole delay.
+// holdingBlockedRule fires if the number of ready messages in a holding queue never falls. In a
+// healthy queue, even a busy one, the number falls now and then. Holding queues are an alternative
+// to the levels on RabbitMQ 4.4: a message waits in a single holding queue for its whole delay.
 func (r *alertRules) holdingBlockedRule() alertRule {
 	expr := neverFalls(fmt.Sprintf("max by (queue) (%s)", lastInWindow(r.readyMessages(r.holdingPattern()))))
 	return r.newRule("LadderHoldingBlocked", "critical", "5m", expr, "{{ $labels.queue }} stands still",
@@ -285,9 +285,8 @@ func (r *alertRules) consumersHoldingBack() string {
 	return fmt.Sprintf("sum by (messaging_destination_name) (%s) > 0", lastInWindow(r.programMetric("ladder_holding_back")))
 }
 
-// holdsBackRule fires if consumers stay suspended because a dependency is down. Even after a short
-// outage, a consumer with an empty queue stays suspended for five minutes, so the rule waits
-// longer.
+// holdsBackRule fires if consumers stay suspended because a dependency is down. The rule waits 15
+// minutes, because even a short outage suspends a consumer for five minutes if its queue is empty.
 func (r *alertRules) holdsBackRule() alertRule {
 	return r.newRule("LadderConsumerHoldsBack", "warning", "15m", r.consumersHoldingBack(), "Consumers of {{ $labels.messaging_destination_name }} hold back",
 		"A handler has said for 15 minutes that its dependency is unavailable. Messages wait in {{ $labels.messaging_destination_name }} meanwhile. "+
@@ -298,7 +297,7 @@ func (r *alertRules) holdsBackRule() alertRule {
 // due. Unless --late is the bound of a histogram bucket, the result is an estimate.
 //
 // The rule ignores a queue while its consumers are suspended, because holdsBackRule covers that
-// case. It applies again as soon as they resume. With a grace period, a queue with many short
+// case. There is no grace period after the consumers resume. Otherwise a queue with many short
 // outages could fall behind without any alert.
 func (r *alertRules) lateRule() alertRule {
 	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
@@ -325,9 +324,9 @@ func (r *alertRules) inspectionFailsRule() alertRule {
 
 func maxByJob(series string) string { return fmt.Sprintf("max by (job) (%s)", series) }
 
-// relayGauge selects one value per job from a gauge of the relays, which publish due timers. All
-// relays of a job report the same value. Older samples are used only while no relay reports,
-// because they could come from a relay that has since been replaced.
+// relayGauge selects one value of a gauge per Prometheus job. The gauge comes from relays, which
+// publish due timers, and all relays of a job report the same value. Older samples could come from
+// a relay that has since been replaced, so they are used only while no relay reports.
 func relayGauge(gauge string) string {
 	return fmt.Sprintf("(%s or %s)", maxByJob(gauge), maxByJob(lastInWindow(gauge)))
 }

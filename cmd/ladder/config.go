@@ -22,15 +22,15 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// defaultConfig is the default of --config. Unlike a file of any other name, it need not exist.
+// defaultConfig is the default of --config. If this file is missing, that is not an error.
 const defaultConfig = "ladder.json"
 
 // A configFlag is the value of --config: the path of a JSON file that sets the general flags, which
 // all commands share.
 type configFlag string
 
-// A configCache holds the contents of configuration files by path. --config is resolved more than
-// once, but it can name a pipe, which can be read only once.
+// A configCache holds the contents of configuration files by path. It is needed because --config is
+// resolved more than once, and a pipe can be read only once.
 type configCache map[string][]byte
 
 func (r configCache) read(path string) (text []byte, err error) {
@@ -164,8 +164,8 @@ const (
 	backslashHint = `write a backslash as \\, or use / in a path`
 )
 
-// parseConfig returns the settings of a file by key. An error names the line and the cause. It
-// quotes no value, because that can be a password.
+// parseConfig returns the settings of a file by key. An error names the line and the cause, but
+// never quotes a value, which could be a password.
 func parseConfig(file []byte) (map[string]setting, error) {
 	text, err := textfile.Decode(file)
 	if err != nil {

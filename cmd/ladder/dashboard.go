@@ -151,7 +151,7 @@ func legendOptions(show bool) map[string]any {
 	return map[string]any{"displayMode": "list", "placement": "bottom", "showLegend": show, "calcs": []string{}}
 }
 
-// statPanel returns a panel with one number, which turns red at redThreshold (never, if that is 0).
+// statPanel returns a panel with one number, which turns red at redThreshold. Pass 0 for never.
 func statPanel(title, unit string, redThreshold float64, description string, t target) panel {
 	steps := []threshold{{Color: "green"}}
 	if redThreshold > 0 {

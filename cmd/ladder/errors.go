@@ -50,7 +50,7 @@ func exitCode(err error) int {
 }
 
 // withSuggestedCommand adds a command that can fix err, such as `ladder declare`, unless err
-// already suggests one. It does so only for errors about the ladder's own queues and exchanges,
+// already suggests one. Only errors about the ladder's own queues and exchanges get a suggestion,
 // because the suggested commands do not affect other objects.
 func (f *ladderFlags) withSuggestedCommand(err error) error {
 	l, invalid := f.ladder()
@@ -61,7 +61,7 @@ func (f *ladderFlags) withSuggestedCommand(err error) error {
 }
 
 // isTimeout reports whether err is any kind of timeout. A context, a dial and a socket can share a
-// deadline, and the error depends on which of them notices it first.
+// deadline. Each has its own error, and any of the three can expire first.
 func isTimeout(err error) bool {
 	return errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
@@ -127,8 +127,7 @@ func redactPasswords(text string, isParseError bool) string {
 	})
 }
 
-// shortenLongLines drops the middle of very long lines. They occur when an error quotes a huge
-// argument.
+// shortenLongLines drops the middle of very long lines, such as errors that quote a huge argument.
 func shortenLongLines(text string) string {
 	const maxLength, edgeLength = 2000, 300
 	lines := strings.Split(text, "\n")

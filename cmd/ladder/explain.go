@@ -105,8 +105,7 @@ func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	return printDelayPath(stdio.out, chosen, exact, slack)
 }
 
-// parseSlack parses --slack, which is a percentage of delay such as "1%", or a duration such as
-// "5m".
+// parseSlack parses --slack: a percentage of the delay, such as "1%", or a duration, such as "5m".
 func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 	if text == "" {
 		return 0, nil

@@ -59,8 +59,8 @@ type ladderFlags struct {
 
 	invocation invocation `kong:"-"`
 
-	// configured holds the values from the environment and the file, without the command line. It
-	// is set only if --format on the command line differs from the configured format.
+	// configured holds the values that the environment and the file alone would give. The field is
+	// nil unless --format on the command line differs from the format in those sources.
 	configured *ladderFlags `kong:"-"`
 
 	connectionHook func(*ladder.Connection) *ladder.Connection // lets tests redirect connections
@@ -71,9 +71,9 @@ func (f *ladderFlags) copyLadderFlags(of ladderFlags) {
 	f.Format, f.Name, f.Unit, f.Levels, f.QueueType = of.Format, of.Name, of.Unit, of.Levels, of.QueueType
 }
 
-// dropInheritedFlags handles a --format on the command line that differs from the format in the
-// environment or the file. The name, unit, levels and queue type from those sources then describe a
-// different ladder, so f keeps only the values that the command line sets.
+// dropInheritedFlags resets the name, unit, levels and queue type that f took from the environment
+// or the file. It does so only if the command line overrides --format, because those values then
+// describe a different ladder.
 func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladderFlags) {
 	if f.Format == configured.Format {
 		return
@@ -155,7 +155,8 @@ func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
 
 func readPEM(flag, path string) ([]byte, error) {
 	text, err := readFile(path, maxPEMBytes)
-	// An unreadable file is a usage error, except for --ca, where scripts may rely on exit code 4.
+	// An unreadable file is a usage error (exit code 2). An unreadable --ca keeps exit code 4,
+	// because existing scripts may rely on that code.
 	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
 		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
 	}
@@ -204,7 +205,7 @@ func (f *ladderFlags) vhost() (string, error) {
 	}
 	uri, err := amqp.ParseURI(f.URL[0])
 	// A URL with a second @ is ambiguous: the apparent virtual host could be part of the password.
-	// There is no connection attempt to reveal that mistake, so require an obvious host name.
+	// Connecting would reveal that mistake. We don't connect, so require an obvious host name.
 	if err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled) ||
 		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !obviousHostPattern.MatchString(f.URL[0]) {
 		return "", fmt.Errorf("%w: --url is not an AMQP URL: put commas between URLs, and percent-encode special characters in the password and the virtual host", errUsage)
@@ -230,8 +231,8 @@ func (f *ladderFlags) connection() (*ladder.Connection, error) {
 	return c, nil
 }
 
-// brokerLocation names the virtual host and the hosts of --url, for output. Call f.operator first,
-// which validates the URLs.
+// brokerLocation describes the virtual host and the hosts of --url, for output. The URLs must be
+// valid, which f.operator checks.
 func (f *ladderFlags) brokerLocation() string {
 	if slices.ContainsFunc(f.URL, redact.Ambiguous) {
 		return "at " + redact.Address

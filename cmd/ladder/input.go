@@ -10,8 +10,9 @@ import (
 
 // Size limits of the command's inputs.
 const (
-	maxConfigBytes  = 1 << 20
-	maxSettingBytes = 32 << 10 // one string in the configuration; kong splits lists in quadratic time
+	maxConfigBytes = 1 << 20
+	// maxSettingBytes limits each configuration string, as kong splits lists in quadratic time.
+	maxSettingBytes = 32 << 10
 	maxPEMBytes     = 16 << 20
 	maxBodyBytes    = 16 << 20 // a publisher's default limit for a message
 	maxExportBytes  = 256 << 20

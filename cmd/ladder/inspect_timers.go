@@ -88,8 +88,8 @@ func (s parkedSchedule) problem() string {
 }
 
 // parkedSchedules finds the schedules whose destination has no queue. It looks for their messages
-// in the report's sample of parked messages. If the database works and the bindings are known, it
-// also searches the database.
+// in the report's sample of parked messages. It also searches the database, provided that messages
+// are parked, the database works and the bindings are known.
 func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
 	isBound := func(destination string) bool {
 		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
@@ -104,7 +104,7 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 			add(parkedSchedule{p.PublishedFor, key})
 		}
 	}
-	// With a hand-made binding, such as one with wildcards, any destination might be bound.
+	// A hand-made binding, such as one with wildcards, can match destinations that isBound misses.
 	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool {
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})

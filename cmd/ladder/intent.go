@@ -27,12 +27,11 @@ type noteFlag struct {
 	Note string `help:"Why you do this, for the journal, which keeps the first 1 KiB." placeholder:"TEXT"`
 }
 
-// An invocation holds the facts about this run of the program that are needed to record its
-// actions.
+// An invocation holds what this process needs to record its actions in the journal.
 type invocation struct {
 	warnings io.Writer
-	// defaultNote is recorded for actions that are side effects of a command, such as the pauses
-	// that "ladder migrate" copies.
+	// defaultNote stands in for --note when an action is a side effect of a command. For example,
+	// "ladder migrate" pauses a queue in the new ladder if the queue was paused in the old one.
 	defaultNote string
 	// hasURL is true if the user has set --url.
 	hasURL bool
@@ -60,7 +59,7 @@ func (f *ladderFlags) operatorName() string {
 	if current, err := user.Current(); err == nil {
 		return current.Username
 	}
-	return fmt.Sprintf("user %d", os.Getuid()) // a container's user can have no name
+	return fmt.Sprintf("user %d", os.Getuid()) // in a container, the user may lack a name
 }
 
 // warnNotRecorded warns that an action could not be recorded in the journal.
@@ -69,8 +68,8 @@ func (f *ladderFlags) warnNotRecorded(err error) {
 	fmt.Fprintln(f.invocation.warnings, "ladder: warning:", redactPasswords(text, false))
 }
 
-// describeForJournal describes the selected messages. Unlike String, it lists their IDs. The text
-// begins with a phrase such as "all messages", and ends with the details, such as a rate limit.
+// describeForJournal describes the selected messages. Unlike String, it lists their IDs. The first
+// argument, such as "all messages", begins the text. The details, such as a rate limit, end it.
 func (f filter) describeForJournal(messages string, details ...string) string {
 	const maxIDBytes = 600 // the journal keeps only 1 KiB of the whole text
 	var ids strings.Builder
@@ -126,9 +125,9 @@ func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersActio
 	}
 }
 
-// detectJournal asks the broker whether the ladder has a journal. It is used if --journal is not
-// set. If the broker is unreachable, it warns, because the user would otherwise not notice that the
-// action went unrecorded.
+// detectJournal asks the broker whether the ladder has a journal, for when --journal is not set. An
+// unreachable broker causes a warning, because the user would otherwise not notice that the action
+// went unrecorded.
 func (f *ladderFlags) detectJournal(ctx context.Context, o *ops.Operator) bool {
 	const timeout = 5 * time.Second // package ops uses the same timeout for this check
 	ctx, cancel := deadline.Within(deadline.Detach(ctx), timeout)

@@ -67,8 +67,8 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		return journalView{}, err
 	}
 	defer o.Close()
-	// If --since is in the future, start reading at the current time instead. Consumers that are
-	// suspended by an outage write a note every minute, so they are still found.
+	// If --since is in the future, start reading at the current time instead. We then still find
+	// the consumers that an outage has suspended, because they write a note every minute.
 	since := slices.MinFunc([]time.Time{filter.since(), time.Now()}, time.Time.Compare)
 	if r.readFromStart {
 		since = time.Time{}

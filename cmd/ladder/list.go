@@ -102,9 +102,9 @@ func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
 	}
 }
 
-// listBufferSize is how many bytes of output are buffered while a queue is scanned. Scanned
-// messages stay unacknowledged, and so hidden from other readers, until the scan ends. Without the
-// buffer, a pager could block the scan for hours.
+// listBufferSize is how many bytes of output are buffered while a queue is scanned. Without the
+// buffer, a pager could block the scan for hours. All that time, the scanned messages would stay
+// unacknowledged, and so hidden from other readers.
 const listBufferSize = 8 << 20
 
 // printList streams values from the read function to the write function, and buffers the output.
@@ -130,8 +130,8 @@ func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, r
 	return err
 }
 
-// An abortableWriter fails all writes once *err is set, so that a list that was only partly read is
-// not printed as if it were complete. It also hides the underlying bufio.Writer, which encoding/csv
+// An abortableWriter fails all writes once *err is set, so that a partly read list is not printed
+// as if it were complete. The wrapper also hides the underlying bufio.Writer, which encoding/csv
 // would otherwise use directly and flush too early.
 type abortableWriter struct {
 	out io.Writer

@@ -40,8 +40,8 @@ type generalFlags struct {
 	ladderFlags
 }
 
-// A commandLine is the grammar of the command line, for kong. kong calls the Run method of the
-// selected command, and adds the result of its Help method to the output of --help.
+// A commandLine describes the commands and flags to the parser, kong. The parser calls the selected
+// command's Run method. For --help, it prints the result of the command's Help method too.
 type commandLine struct {
 	generalFlags
 
@@ -142,8 +142,8 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 }
 
 // applyFormatOverride drops the configured name, unit, levels and queue type if the command line
-// selects a different --format, because they then describe another ladder. To find the configured
-// format, it parses the environment and the file again, without the arguments.
+// selects a different --format, because those values then describe another ladder. The configured
+// format is found by parsing the environment and the file again, without the arguments.
 func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configCache) error {
 	var configured generalFlags
 	parser, err := kong.New(&configured, kong.Bind(files), decimalInts)

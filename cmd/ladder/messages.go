@@ -20,7 +20,7 @@ func isPrintable(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// bodyPreview returns the first 80 characters of a decoded body in quotes, or "" if it is not text.
+// bodyPreview decodes a body and quotes its first 80 characters. It returns "" for a binary body.
 func bodyPreview(contentType, encoding string, body []byte) string {
 	const limit = 80
 	body, err := content.Text(contentType, encoding, body)

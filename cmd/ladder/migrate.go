@@ -182,8 +182,8 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 	return err
 }
 
-// copyPauses pauses the queues in the new ladder that are paused in the old one. Each ladder stores
-// its own pauses, and a consumer obeys only those of the ladder that it uses.
+// copyPauses copies each queue's pause from the old ladder to the new one. Each ladder stores its
+// own pauses, and a consumer obeys only the pauses of the ladder that it uses.
 func copyPauses(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
 	if old.Queues == nil {
 		fmt.Fprintf(stdio.err, "Pauses in %s are not carried over: finding them needs the management API.\n", old.Ladder)
@@ -233,9 +233,8 @@ func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 }
 
 // copyIsolation isolates the same queues in the new ladder as in the old one. An isolated queue
-// gets its messages through a buffer queue (its entry queue), so that it cannot block others.
-// Isolation is optional. If it is refused because of unknown consumers or missing permissions,
-// copyIsolation only warns.
+// gets its messages through a buffer queue, and so cannot block other queues. Isolation is
+// optional, so copyIsolation only warns if unknown consumers or missing permissions prevent it.
 func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, stdio streams) error {
 	l, pending := to.Ladder(), map[string]bool{}
 	for _, d := range old.Destinations {
@@ -285,7 +284,7 @@ func isolateEach(ctx context.Context, to *ops.Operator, queues []string, old str
 	return isolateEach(ctx, to, queues[len(queues)/2:], old, stdio)
 }
 
-// finish empties and removes the old ladder.
+// finish is the step with --switched. It empties and removes the old ladder.
 func (c *migrateCommand) finish(
 	ctx context.Context, from, to *ops.Operator, report *ops.Report, journal bool, otherLadder *ladderFlags, stdio streams,
 ) error {
@@ -315,8 +314,8 @@ func (c *migrateCommand) finish(
 		return err
 	}
 	warnOfOldPauses(report, now, stdio)
-	// Declare the old ladder again. Move needs all its level queues, and an interrupted run of this
-	// command may have deleted some.
+	// Declare the old ladder again. Moving the messages needs all level queues, and an interrupted
+	// run of this command may have deleted some.
 	if err := from.Declare(ctx); err != nil {
 		return err
 	}
@@ -325,8 +324,8 @@ func (c *migrateCommand) finish(
 	}
 	result, err := moveWaitingAndParked(ctx, from, to, stdio)
 	err = reportResult(stdio, otherLadder, "moved", result, err)
-	// Copy the journal even after an incomplete move, because some of the retries that it describes
-	// are now in the new ladder.
+	// Copy the journal even after an incomplete move, because the journal describes retries that
+	// may now be in the new ladder.
 	if journal && ctx.Err() == nil {
 		if failure := copyJournal(ctx, from, to, stdio); failure != nil {
 			return failure

@@ -24,8 +24,8 @@ type parkingCommands struct {
 	Policy parkingPolicyCommand `cmd:"" help:"Add a parking queue to a ladder of NServiceBus or Celery."`
 }
 
-// A parkedSelection has the flags that select parked messages. A message is parked if no queue is
-// bound to its destination when it is due.
+// A parkedSelection has the flags that select parked messages. A due message is parked if no queue
+// is bound to its destination.
 type parkedSelection struct {
 	Destination string `help:"Only messages for this destination."`
 	filterFlags
@@ -151,8 +151,8 @@ type parkingDropCommand struct {
 	dropFlags
 }
 
-// Validate rejects an empty --destination, so that an unset shell variable does not delete all
-// messages. kong calls it after parsing.
+// Validate is a kong hook. It rejects an empty --destination, so that an unset shell variable does
+// not delete all messages.
 func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
 	if c.Destination == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
 		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)

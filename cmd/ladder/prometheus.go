@@ -82,10 +82,10 @@ func lastOverTime(series, within string) string {
 // increase computes how much counters have risen within a period. PromQL's increase() is correct
 // only for series that had a value at the start of the period, so two cases need more work.
 //
-// A new series counts from 0. Programs create a series only at the first failure of its kind.
+// A new series counts from 0, because a series appears only with the first event that it counts.
 //
-// A series whose scrapes were failing counts from its last value in the hour before the period. The
-// query recognizes this case because the program's metric ladder_connections is missing too.
+// If scrapes were failing at the start of the period, a series counts from its last value in the
+// hour before. The sign of failing scrapes is that the metric ladder_connections was missing too.
 func (q *queries) increase(counter, within string) string {
 	const counterLabels = "error_type, ladder_held, ladder_level, ladder_outcome, le, messaging_destination_name, messaging_operation_name"
 	now := lastOverTime(counter, within)
@@ -112,8 +112,8 @@ func (q *queries) readyMessages(queues string) string {
 }
 
 // pendingDeadLetters counts, for each level queue, the expired messages that the next queue has not
-// confirmed. RabbitMQ includes them in the total, but neither as ready nor as unacknowledged. wrap
-// is applied to each series selector.
+// confirmed. RabbitMQ includes them in the total, but neither as ready nor as unacknowledged. The
+// wrap function is applied to each series selector.
 func (q *queries) pendingDeadLetters(wrap func(series string) string) string {
 	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)",
 		wrap(q.totalMessages(q.levelsPattern(0))), wrap(q.readyMessages(q.levelsPattern(0))), wrap(q.queueMetric("queue_messages_unacked", "vhost", q.levelsPattern(0))))
@@ -153,8 +153,8 @@ func (q *queries) supportsEntryQueues() bool { return q.ladder.EntryQueue("any")
 func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String() + entry.Infix) }
 
 // entryBacklog counts the messages in each entry queue. It sets the label "queue" to the name of
-// the consumer's queue, which is normally part of the entry queue's name. If that part is a hash,
-// the label stays unchanged. wrap is applied to the series selector.
+// the consumer's queue, which it takes from the entry queue's name. An entry queue that is named
+// with a hash instead keeps its label. The wrap function is applied to the series selector.
 func (q *queries) entryBacklog(wrap func(series string) string) string {
 	return fmt.Sprintf(`max by (queue) (label_replace(%s, "queue", "$1", "queue", %q))`,
 		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`)

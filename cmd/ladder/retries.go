@@ -152,8 +152,8 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 }
 
 // latestPeriods shortens the list to at most limit rows by dropping whole periods, the oldest
-// first. If even the last period has too many rows, it keeps that period's first rows, which have
-// the most attempts.
+// first. If the last period alone has too many rows, the result is that period's first rows, which
+// have the most attempts.
 func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 	start := 0
 	for i := 1; i < len(all) && len(all)-start > limit; i++ {

@@ -115,8 +115,8 @@ func (s listedSchedule) csvRecord() []string {
 	return record
 }
 
-// tableRow shows the zone next to each time, because daylight saving time can begin or end between
-// them.
+// tableRow returns the schedule's row in the table. Each time has its own zone abbreviation,
+// because daylight saving time can begin or end between two runs.
 func (s listedSchedule) tableRow() []any {
 	layout := "2006-01-02 15:04 MST"
 	if slices.ContainsFunc(s.Next, func(at time.Time) bool { return at.Second() != 0 }) {
@@ -135,7 +135,7 @@ func (s listedSchedule) tableRow() []any {
 }
 
 // printSchedulesHint tells the user if recurring schedules also match the selection, because the
-// commands for single timers leave schedules out. It ignores errors, because those commands must
+// commands for single timers leave schedules out. Errors are ignored, because those commands must
 // also work in a database without the table of schedules.
 func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, destination string, options timer.ListOptions) {
 	options.Limit = 1

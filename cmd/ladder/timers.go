@@ -55,7 +55,7 @@ const (
 	duplicateStatement    = "42P05"
 )
 
-// databaseConfig parses --database. Its errors do not contain the URL, which has a password.
+// databaseConfig parses --database. Errors never quote the URL, which can contain a password.
 func (f *ladderFlags) databaseConfig() (*pgx.ConnConfig, error) {
 	if strings.TrimSpace(f.Database) == "" {
 		return nil, fmt.Errorf("%w: set LADDER_DATABASE, or --database, to the URL of the database with the timers, such as postgres://user:password@host/database", errUsage)

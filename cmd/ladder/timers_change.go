@@ -53,15 +53,15 @@ func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (st
 }
 
 // listByKey returns all timers with the key. At most one of them is still waiting. The others are
-// older timers that are being sent, or that are unsendable: sending failed and is no longer
-// retried.
+// older, and are either being sent or unsendable. A timer is unsendable if sending has failed and
+// is no longer retried.
 func (s *timerSelection) listByKey(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
 	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
 }
 
-// countUnsendable counts the unsendable timers with the prefix. The second result counts those with
-// several attempts, whose message an earlier attempt may have delivered.
+// countUnsendable counts the unsendable timers with the prefix. The second result says how many of
+// them had several attempts. For such a timer, an earlier attempt may have delivered the message.
 func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
 	options := timer.ListOptions{Prefix: *s.Prefix, Unsendable: true, Limit: timersPageSize}
 	for {
@@ -81,8 +81,8 @@ func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Time
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 
-// reportVerdict prints the outcome of changing one timer. It returns an error if the timer was not
-// changed.
+// reportVerdict prints the outcome of changing one timer. It returns an error if the verdict is
+// TooLate or Absent.
 func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, stdio streams, verdict timer.Verdict, successText string) error {
 	outcome := timersOutcome{text: successText, json: map[string]any{"verdict": verdict}}
 	switch verdict {
@@ -171,8 +171,8 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if err != nil {
 		return err
 	}
-	// Several timers can share the key. Even if the verdict is TooLate, Cancel has deleted those
-	// that were waiting or unsendable, so the journal must record the action.
+	// Several timers can share the key. Even if the verdict is TooLate, Cancel has deleted the
+	// waiting and the unsendable timers, so the journal (the audit log) must record the action.
 	hadIdleTimer := slices.ContainsFunc(before, func(e timer.Entry) bool { return e.Attempts == 0 || e.Unsendable })
 	if verdict == timer.Cancelled || verdict == timer.TooLate && hadIdleTimer {
 		defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describeKey(), c.Note, 1})

@@ -171,7 +171,7 @@ func readByDueTime(ctx context.Context, flags *ladderFlags, filter timer.Filter,
 	var options timer.DueOptions
 	for left := limit; ; {
 		var page []timer.DueEntry
-		options.Limit = min(left, timersPageSize-1) + 1 // one more than is shown, to see whether there are more
+		options.Limit = min(left, timersPageSize-1) + 1 // one extra row reveals whether the list goes on
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
 			page, err = timers.ListDue(ctx, db, filter, options)
 			return err

@@ -13,8 +13,8 @@ import (
 
 const (
 	timersPageSize = 10_000
-	// destinationsPerPage limits the destinations in one page. Each needs its own query, and the
-	// whole page must be read within --timeout.
+	// destinationsPerPage limits the destinations in one page. Each destination needs its own
+	// query, and the whole page must be read within --timeout.
 	destinationsPerPage = 50
 	// maxDestinations is the largest number of results that timer.Timers.Destinations returns.
 	maxDestinations = 1000
@@ -73,7 +73,7 @@ func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destina
 	for len(cursor.destinations) > 0 {
 		var page []destinationEntry[E]
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			page, err = l.nextPage(ctx, timers, db, cursor, min(left, timersPageSize-1)+1) // one more than is shown, to see whether there are more
+			page, err = l.nextPage(ctx, timers, db, cursor, min(left, timersPageSize-1)+1) // one extra row reveals whether the list goes on
 			return err
 		})
 		if err != nil {

@@ -97,9 +97,9 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, stdio)
 }
 
-// warnOfNewDestination warns of a possible typo if the destination has no schedules. The caller has
-// already found that it had no timers. Errors are ignored, because the new timers are already
-// stored.
+// warnOfNewDestination is called for a destination that had no timers. If the destination has no
+// schedules either, the function warns of a possible typo. Errors are ignored, because the new
+// timers are already stored.
 func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags *ladderFlags, stdio streams) {
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})

@@ -12,7 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// This file finds flags, variables and settings that have no effect, or a surprising one. They
+// This file finds flags, variables and settings that have no effect or a surprising effect. They
 // cause warnings instead of errors, so that existing scripts keep working. No warning quotes the
 // value of a flag, because the value can be a password.
 
@@ -61,7 +61,8 @@ var (
 
 const quotedOrPaddedWarning = "has quotes or white space around a value, which count as part of it"
 
-// isQuotedOrPadded detects stray quotes or spaces. It exempts --database: password='a b' is valid.
+// isQuotedOrPadded detects stray quotes or spaces. It exempts --database, where quotes can be
+// valid, as in password='a b'.
 func isQuotedOrPadded(flag, value string) bool {
 	return flag != "database" && quotedOrPaddedPattern.MatchString(value)
 }
@@ -112,7 +113,7 @@ func flagWarnings(parsed *kong.Context) (all []string) {
 	for _, flag := range parsed.Flags() {
 		first := slices.Index(explicit, flag)
 		switch {
-		// The library treats zero as its default, which equals the flag's default.
+		// The library replaces a zero value with its own default, which equals the flag's default.
 		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero():
 			all = append(all, fmt.Sprintf("--%s is empty or zero, so it has its default, %s", flag.Name, flag.Default))
 		case first < 0 || slices.Contains(parsed.Model.Flags, flag):

@@ -14,8 +14,8 @@ func (b Backoff) Next(previous time.Duration) time.Duration {
 	return min(max(2*previous, b.Initial), b.Max)
 }
 
-// Jittered computes the delay for this many consecutive failures, and returns a random part of it,
-// so that clients which failed together do not retry together. It returns 0 if nothing has failed.
+// Jittered returns a random time between 0 and the delay for this many consecutive failures, so
+// that clients which failed together do not retry together. It returns 0 if nothing has failed.
 func (b Backoff) Jittered(failures int) time.Duration {
 	var delay time.Duration
 	for ; failures > 0 && delay < b.Max; failures-- {

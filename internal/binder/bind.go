@@ -17,9 +17,10 @@ import (
 	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
-// Bind routes the destinations, and the consumer's own retries, to the consumer's queue. It also
-// declares the entry queue, a buffer in front of that queue, unless DeferEntry has postponed that.
-// If the queue is isolated, the destinations are bound to its entry queue instead.
+// Bind routes the destinations, and the consumer's own retries, to the consumer's queue. Unless
+// DeferEntry has postponed this step, Bind also declares the entry queue, a buffer in front of the
+// consumer's queue. An "isolated" queue gets all its messages through that buffer, so its
+// destinations are bound to the entry queue instead.
 func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
 	return b.bind(ctx, on, destinations, b.bindEntry)
 }
@@ -41,8 +42,8 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	return errors.Join(err, b.bindDestinations(ctx, on, movable))
 }
 
-// splitDestinations separates the destinations that are always bound to the consumer's queue from
-// those that `ladder isolate` can move to the entry queue.
+// splitDestinations divides the destinations into two groups. Direct destinations are always bound
+// to the consumer's queue. `ladder isolate` can rebind the movable ones to the entry queue.
 func (b *Binder) splitDestinations(destinations []string) (direct, movable []string) {
 	direct = []string{b.ladder.RetryDestination(b.queue)}
 	for _, destination := range destinations {
@@ -67,10 +68,12 @@ func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	return b.recordEntryResult(err)
 }
 
-// bindDestinations binds destinations to the entry queue if the consumer's queue is isolated, and
-// otherwise to the queue itself. If `ladder isolate` changes the isolation meanwhile,
-// bindDestinations moves its new bindings. That is the only case in which it unbinds, because an
-// unbind that reaches the broker late, after such a change, could remove the only binding.
+// bindDestinations binds destinations to the consumer's queue, or to the entry queue if the
+// consumer's queue is isolated. If `ladder isolate` changes the isolation meanwhile, the new
+// bindings are moved to the other queue.
+//
+// Otherwise nothing is unbound. An unbind could reach the broker late, after the isolation has
+// changed, and would then remove the only binding.
 func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
@@ -130,11 +133,11 @@ func (b *Binder) Unbind(ctx context.Context, on *session.Session, destinations [
 	return cmp.Or(from(b.queue, destinations), err)
 }
 
-// ErrSwitching means that destinations were not bound, because an operator is moving them.
+// ErrSwitching means that bindings cannot change now, because `ladder isolate` is moving them.
 var ErrSwitching = errors.New("`ladder isolate` is running: if it was interrupted, run it again")
 
 // isIsolated reports whether the destinations must be bound to the entry queue. If `ladder isolate`
-// is moving the bindings, isIsolated waits up to ten seconds for it to finish.
+// is moving the bindings, isIsolated waits up to ten seconds for that command to finish.
 func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, error) {
 	maxWait := 10 * time.Second
 	if deadline, ok := ctx.Deadline(); ok {
@@ -156,9 +159,9 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 	b.isolated.Store(isolated)
 	b.isolatedKnown.Store(true)
 	if isolated && (b.entryRefused.Load() || b.entryDeferred.Load()) {
-		// The exchange that marks the queue as isolated is stale if there is no entry queue, so
-		// remove it. This happens because the marker is set before the entry queue is declared,
-		// which can fail, and because it survives the deletion of the consumer's queue.
+		// A marker exchange says that the queue is isolated. If there is no entry queue, the marker
+		// is stale and must go. This has two causes: declaring the entry queue can fail after the
+		// marker was set, and the marker survives the deletion of the consumer's queue.
 		if err = b.CheckEntryExists(ctx, on); errors.Is(err, session.ErrMissing) {
 			return false, b.names.Isolated().Clear(ctx, on)
 		}
@@ -166,8 +169,9 @@ func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, err
 	return isolated, err
 }
 
-// readMarks checks the two marker exchanges that say whether `ladder isolate` is moving the
-// bindings, and whether the queue is isolated. It takes one round trip if nothing has changed.
+// readMarks checks whether two marker exchanges exist. One means that `ladder isolate` is moving
+// the bindings, the other that the queue is isolated. If nothing has changed since the last check,
+// readMarks takes one round trip.
 func (b *Binder) readMarks(ctx context.Context, on *session.Session) (switching, isolated bool, err error) {
 	expected := b.isolated.Load()
 	switch err = on.Pipeline(ctx, b.names.Switching().Is(false), b.names.Isolated().Is(expected)); {
@@ -212,8 +216,7 @@ const (
 func (b *Binder) SetRenewInterval(d time.Duration) { b.renewInterval = d }
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
-// deleted. It does not declare the ladder, because that would restore one that was removed on
-// purpose.
+// deleted. It never declares the ladder, which an operator may have removed on purpose.
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
 	slot := b.group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
@@ -245,7 +248,7 @@ func (b *Binder) renewalCalls(destinations []string) int {
 	return calls
 }
 
-// renewEntry renews the entry queue's bindings. It declares the queue only if it may be missing.
+// renewEntry renews the entry queue's bindings, and declares that queue if it might be missing.
 func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
 	if !b.entryExists.Load() {
 		return b.bindEntry(ctx, on)

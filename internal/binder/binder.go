@@ -1,8 +1,9 @@
 // Package binder binds a consumer's queue to a ladder, and keeps it bound.
 //
-// An entry queue sits in front of the consumer's queue, and buffers its messages while it is full
-// or down, so that they do not block the ladder. Retries pass through the entry queue. Other
-// messages do so only if the queue is isolated, which a marker exchange on the broker records.
+// An entry queue sits in front of the consumer's queue. While the consumer's queue is full or down,
+// messages wait in the entry queue instead of blocking the ladder. Retries pass through the entry
+// queue. Other messages do so only if the consumer's queue is "isolated". The broker stores this
+// setting as a marker: an exchange whose existence means yes.
 package binder
 
 import (
@@ -34,7 +35,7 @@ type Ladder interface {
 }
 
 // A Binder manages the bindings of one queue. Queues are not isolated by default, because earlier
-// versions of this library always bind a queue directly. If its entry queue were bound too, each
+// versions of this library always bind a queue directly. If the entry queue were bound too, each
 // message would arrive twice.
 type Binder struct {
 	ladder           Ladder
@@ -88,23 +89,23 @@ func (b *Binder) ladderHasEntries() bool { return b.declareEntry != nil }
 // ForgetRefusal makes Bind try again to declare an entry queue that the broker has refused.
 func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
 
-// IsolateIfNew marks a queue as isolated if it does not exist yet, and either its arguments make it
-// reject messages when full or `ladder isolate --all` has been run. Other queues stay unmarked, so
-// that earlier versions of this library can share them.
+// IsolateIfNew isolates a queue that does not exist yet, in two cases: the queue will reject
+// messages when full, or `ladder isolate --all` has been run. Other queues are left alone, so that
+// earlier versions of this library can share them.
 //
-// Call it before declaring the queue, so that no program finds the queue without its marker.
+// Call IsolateIfNew before declaring the queue, so that the queue never exists without its marker.
 func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, arguments map[string]any) error {
-	// Never isolate a queue that expires, because the bindings of its entry queue would outlive it.
+	// Never isolate a queue that expires, because the entry queue's bindings would stay behind.
 	if !b.ladderHasEntries() || arguments["x-expires"] != nil {
 		return nil
 	}
 	all, err := b.group.allIsolated(ctx, on, b.names.Ladder)
 	if all || RejectsWhenFull(arguments) {
 		if !b.isolatedKnown.Load() {
-			b.isolated.Store(true) // guess "isolated", because the broker logs an error if the next check guesses wrong
+			b.isolated.Store(true) // the next check tests this guess; see markState
 		}
-		// If the entry queue exists, the queue has existed before, and an operator may have turned
-		// its isolation off on purpose.
+		// If the entry queue exists, the consumer's queue has existed before, and an operator may
+		// have turned its isolation off on purpose.
 		if b.isQueueMissing(ctx, on) && errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {
 			err = b.names.Isolated().Set(ctx, on)
 		}
@@ -132,7 +133,7 @@ func (b *Binder) CheckEntryExists(ctx context.Context, on *session.Session) erro
 	}))
 }
 
-// UseExistingEntry starts using the entry queue if it exists. It is for passive consumers.
+// UseExistingEntry starts using the entry queue if it exists, for consumers that declare nothing.
 func (b *Binder) UseExistingEntry(ctx context.Context, on *session.Session) error {
 	if !b.ladderHasEntries() {
 		return nil
@@ -164,8 +165,8 @@ func (b *Binder) AvoidEntry(reason error) {
 }
 
 // DetectDuplicateRetry checks whether a retry addressed to the entry queue has reached the
-// consumer's queue directly, which means that a wildcard binding has copied it. Further retries
-// then bypass the entry queue, because the copies would otherwise double with each attempt.
+// consumer's queue directly. If so, a wildcard binding has copied the retry. Further retries then
+// bypass the entry queue, because the copies would otherwise double with each attempt.
 func (b *Binder) DetectDuplicateRetry(exchange, key string) {
 	if strings.HasSuffix(key, b.entryDestination) && exchange != b.names.Queue() {
 		b.AvoidEntry(errors.New("a binding of the queue with a wildcard doubles them"))
@@ -199,9 +200,9 @@ func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary 
 	return err
 }
 
-// WarnIfNotIsolated warns about a temporary queue that blocks the whole ladder when it is full.
-// Consumers do not isolate such a queue, because the entry queue's bindings would outlive it and
-// collect undeliverable messages. Call WarnIfNotIsolated after Bind.
+// WarnIfNotIsolated warns about a temporary queue that, when full, blocks the whole ladder.
+// Consumers do not isolate a temporary queue, because the entry queue would stay bound after the
+// queue is gone, and collect undeliverable messages. Call WarnIfNotIsolated after Bind.
 func (b *Binder) WarnIfNotIsolated(info declare.QueueInfo) {
 	if b.ladderHasEntries() && info.Temporary && RejectsWhenFull(info.Arguments) && !b.isolated.Load() {
 		b.warnNotIsolatedOnce.Do(func() {
@@ -249,9 +250,9 @@ type Group struct {
 	marks map[string]*markState
 }
 
-// A markState remembers whether a marker exchange existed at the last check. AMQP can only test a
-// guess about that, and the broker logs an error for a wrong guess. Concurrent checks therefore
-// wait for the first check, and use its result as their guess.
+// A markState remembers whether a marker exchange existed at the last check. Each check must guess
+// "exists" or "is missing", and the broker refuses a wrong guess and logs an error. Concurrent
+// checks therefore wait for the first check, and use its result as their guess.
 type markState struct {
 	firstCheck sync.Once
 	exists     atomic.Bool

@@ -22,8 +22,8 @@ type Config struct {
 	Events  session.Events
 }
 
-// A Client sends messages to a broker. Several publishers can share a Client, each with its own
-// Setup, which declares the exchanges and queues that it needs.
+// A Client sends messages to a broker. Several publishers can share a Client. Each publisher has
+// its own Setup, which declares that publisher's exchanges and queues.
 type Client struct {
 	config      Config
 	reconnector *session.Reconnector
@@ -69,7 +69,7 @@ func (c *Client) connectionFor(s *session.Session) *connection {
 		return c.current
 	}
 	fresh := newConnection(s, c.config)
-	// Do not replace the connection of a newer session: s may already have ended.
+	// s may be an old session that has ended. Keep c.current if its session is newer.
 	if c.current == nil || c.current.session.Generation < s.Generation {
 		c.current = fresh
 	}
@@ -118,8 +118,8 @@ func withSentinel(err error) error {
 	return session.NotConnected(err)
 }
 
-// sendWithReauth sends a message. If the broker refuses it for lack of permission, it may be sent
-// once more on a new connection, in case the credentials of s have expired.
+// sendWithReauth sends a message. If the broker denies permission, the credentials of s might have
+// expired, so the message may be sent once more on a new connection.
 func (c *Client) sendWithReauth(ctx context.Context, s *session.Session, m *Message) (retry bool, err error) {
 	failed := s.WithReauth(ctx, func(s *session.Session) error {
 		conn := c.connectionFor(s)
@@ -148,8 +148,8 @@ type nackBackoff struct {
 
 const minNackDelay, maxNackDelay = 300 * time.Millisecond, time.Minute
 
-// next returns the time until the next attempt. One attempt comes shortly before the deadline, in
-// case the queue has room by then.
+// next returns the time until the next attempt. It schedules one attempt shortly before ctx's
+// deadline, in case the rejecting queue has room by then.
 func (b *nackBackoff) next(ctx context.Context) time.Duration {
 	b.delay = min(max(3*b.delay, minNackDelay), maxNackDelay)
 	wait := b.delay/2 + rand.N(b.delay)

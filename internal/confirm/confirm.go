@@ -41,9 +41,9 @@ type Message struct {
 	// refusal affects no other message. Send sets OwnChannel if the message may have caused the
 	// broker to close a channel.
 	OwnChannel bool
-	// Enqueued, if not nil, receives one value when the message is queued for writing. A caller
-	// that waits for the value before it sends the next message keeps both in order. The channel
-	// must have room for the value.
+	// Enqueued, if not nil, receives one value when the message is queued for writing. To keep
+	// messages in order, wait for that value before sending the next message. Enqueued must have
+	// room for the value.
 	Enqueued chan<- struct{}
 
 	// Send sets the following fields.
@@ -52,7 +52,7 @@ type Message struct {
 	Exchange, Key string
 	// Attempts is the number of times the message was handed to a connection.
 	Attempts int
-	// MaybeSent is true if the broker may have the message although it did not confirm it.
+	// MaybeSent is true if the message may have reached the broker, although no confirm arrived.
 	MaybeSent bool
 	// Nacked is true if the broker has answered with basic.nack.
 	Nacked bool
@@ -63,8 +63,8 @@ type Message struct {
 	returnedBefore     bool
 }
 
-// SignalEnqueued notifies m.Enqueued. Further calls do nothing. Only the goroutine that sends m may
-// call it.
+// SignalEnqueued notifies m.Enqueued. Further calls do nothing. The caller must be the goroutine
+// that sends m.
 func (m *Message) SignalEnqueued() {
 	if m.Enqueued != nil {
 		m.Enqueued <- struct{}{}
@@ -84,8 +84,8 @@ type Path interface {
 	// Message.Exchange. Send calls Stamp right before the write. Stamp must have no side effects.
 	Stamp() amqp.Publishing
 	// Avoid asks the Path to choose another route, because the exchange has refused the message or
-	// does not answer. It is called only if Exchange.Optional is true. The call can come from
-	// another goroutine, and after Send has returned.
+	// does not answer. Avoid is called only if Exchange.Optional is true. The call can come from
+	// another goroutine, even after Send has returned.
 	Avoid(reason error)
 }
 
@@ -104,8 +104,8 @@ type Exchange struct {
 	Bound bool
 	// MultiQueue is true if the exchange routes messages to several queues by their destination.
 	MultiQueue bool
-	// Optional is true if messages have a fallback route. A message takes the fallback if the
-	// broker refuses it or does not confirm it within ten seconds, even during a resource alarm.
+	// Optional is true if messages have a fallback route. The fallback is used if the broker
+	// refuses a message, or does not confirm it within ten seconds, even during a resource alarm.
 	Optional bool
 }
 
@@ -122,15 +122,16 @@ type Peer struct {
 	Generation uint64
 }
 
-// A Sender sends messages until they are confirmed. Client implements it with a broker, and package
-// laddertest without one.
+// A Sender sends messages until they are confirmed. Client is the real implementation, and package
+// laddertest has a fake that needs no broker.
 type Sender interface {
 	// Send returns nil when the broker has confirmed m. It retries until ctx ends, unless a retry
 	// cannot help. The caller may change the message's body as soon as Send has returned.
 	Send(ctx context.Context, m *Message) error
-	// Ready waits for a connection, and until the setup has run. If the broker blocks the
-	// connection, Ready returns nil without waiting for the setup. It fails at once if the broker
-	// refuses the connection or the setup. If ctx ends first, the error says what was in the way.
+	// Ready waits until there is a connection and the setup has run. If the broker blocks the
+	// connection, Ready returns nil without waiting for the setup. Ready fails at once if the
+	// broker refuses the connection or the setup. If ctx ends first, the error says what was in the
+	// way.
 	Ready(ctx context.Context, setup Setup) error
 	// Ping is like Ready, but also waits while the broker blocks the connection.
 	Ping(ctx context.Context, setup Setup) error
