@@ -46,7 +46,7 @@ func newConnection(s *session.Session, config Config) *connection {
 var errTooManyChannels = errors.New("the broker allows fewer channels, connecting again")
 
 // drainAndDrop waits up to stallTimeout for all outstanding confirms, and then drops the session.
-// It is called when the channel limit is lowered, so that a new session opens fewer channels.
+// Call drainAndDrop when the channel limit is lowered: the next session will obey the new limit.
 func (c *connection) drainAndDrop() {
 	c.mu.Lock()
 	channels := slices.Collect(maps.Values(c.channels))
@@ -132,7 +132,6 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	return c.blockedErr()
 }
 
-// channelFor returns the publish channel for a message, and opens it if necessary.
 func (c *connection) channelFor(m *Message) *publishChannel {
 	key := channelKey{exchange: m.Exchange, isolated: m.OwnChannel || c.limits.wasRefused(m.Destination)}
 	if m.Setup.Exchange(m.Exchange).MultiQueue {
@@ -154,9 +153,9 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 	return pc
 }
 
-// maxDedicatedChannels returns how many channels may be dedicated to one exchange each. The rest of
-// maxChannels is reserved for overflow channels, which further exchanges share, and for one
-// quarantine channel, which sends messages one at a time if the broker is likely to refuse them.
+// maxDedicatedChannels returns how many channels may be dedicated to one exchange each. One more
+// channel is the quarantine channel, which has only one message in flight and takes the messages
+// that the broker is likely to refuse. The rest are overflow channels, shared by further exchanges.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
 // overflowKey maps key to a shared channel, for use when all dedicated channels are taken.
@@ -176,9 +175,9 @@ func (c *connection) blockedErr() error {
 	return nil
 }
 
-// awaitWritable waits until the message's Setup has run and the connection is not blocked. It
-// returns false if ctx ends first or the Setup fails. The message must not be written then, because
-// its exchange may lack bindings, and would send it to the parking queue for unroutable messages.
+// awaitWritable waits until m.Setup has run and the connection is not blocked. It returns false if
+// ctx ends first or the Setup fails. Do not write m in that case: the exchange may still lack its
+// bindings, so m could end up in the parking queue for unroutable messages.
 func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
 	for {
 		if c.session.SetUp(ctx, m.Setup) != nil {
@@ -194,8 +193,8 @@ func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
 	}
 }
 
-// handleReturn handles a message that the broker has returned as unroutable. If the message's setup
-// binds the exchange, the setup runs again and the message gets one retry.
+// handleReturn handles a message that the broker has returned as unroutable. If m.Setup creates
+// bindings for the exchange, the Setup runs again and the message gets one retry.
 func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, err error) {
 	err = fmt.Errorf("%w: exchange %q, routing key %q", ErrUnroutable, m.Exchange, m.Key)
 	if m.returnedBefore || !m.Setup.Exchange(m.Exchange).Bound {
@@ -227,7 +226,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 		m.MaybeSent = m.MaybeSent || !isCause
 		return c.setUpAgain(ctx, m, session.Explain(refused))
 	case isCause && refused.Code == amqp.AccessRefused:
-		c.limits.recordRefused(m.Destination) // later messages will be refused too
+		c.limits.recordRefused(m.Destination) // expect refusals for this destination from now on
 		return false, session.Explain(refused)
 	case isCause && refused.Code == amqp.NotFound:
 		return false, session.Explain(refused)
@@ -236,7 +235,8 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
 		m.OwnChannel = true
 	default:
-		// Another message was the cause. If that happens again, m gets a channel to itself.
+		// Another message was the cause. If that happens again, m moves to a channel that has only
+		// one message in flight.
 		m.interruptedByOther = true
 	}
 	m.MaybeSent = true

@@ -21,8 +21,8 @@ const (
 	// whole connection.
 	maxInFlight = 200
 
-	// Messages to an exchange with several queues are spread by destination over a fixed number of
-	// channels, destinationGroups.
+	// destinationGroups is the number of channels for an exchange that routes to several queues. A
+	// hash of the message's destination selects the channel.
 	destinationGroups = 16
 	// maxInFlightShared replaces maxInFlight on a channel that serves several queues. If more than
 	// 32 messages wait for one queue, RabbitMQ at first keeps reading messages for the other
@@ -35,8 +35,8 @@ const (
 	stallTimeout = 10 * time.Second
 
 	// channelStallTimeout is how long one channel may wait for a confirm while other channels still
-	// get theirs. That happens, for example, if its queue has no leader. After this time the
-	// session is dropped, in case the confirm was lost.
+	// get confirms. That happens, for example, if the target queue has no leader. After this time
+	// the session is dropped, in case the confirm was lost.
 	channelStallTimeout = 30 * stallTimeout
 )
 
@@ -68,8 +68,8 @@ type publishChannel struct {
 type channelKey struct {
 	exchange string
 	group    int // the destination group, from 1; 0 if the channel serves all destinations
-	// overflow numbers, from 1, the channels that exchanges must share when the broker allows too
-	// few channels. It is 0 for all other channels.
+	// overflow is the number of an overflow channel, from 1, or 0 for any other channel. Exchanges
+	// share the overflow channels when the broker allows too few channels.
 	overflow int
 	// isolated allows only one message in flight, so a refusal must be about that message.
 	isolated bool
@@ -174,8 +174,8 @@ type attempt struct {
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
 
-	// claimed settles a race. The attempt sets it right before the write, and the caller sets it
-	// when giving up. If the caller is first, the message is not written.
+	// claimed is set by the attempt right before the write, or by the caller of send when that
+	// caller gives up. If the caller is first, the message is not written.
 	claimed    atomic.Bool
 	done       chan struct{} // closed when the fields below are set
 	routingKey string
@@ -246,9 +246,9 @@ func (pc *publishChannel) cancelWait(a *attempt, waiter *list.Element) bool {
 	return !isClosed(a.slotGranted)
 }
 
-// releaseSlot hands a slot to the attempt that has waited longest, or frees the slot. It also fixes
-// that attempt's position in the write order, because goroutines do not run in the order in which
-// they are woken.
+// releaseSlot hands a slot to the attempt that has waited longest, or frees the slot. The attempt
+// gets its position in the write order here, before its goroutine wakes, because goroutines do not
+// run in the order in which they are woken.
 func (pc *publishChannel) releaseSlot() {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
@@ -261,9 +261,9 @@ func (pc *publishChannel) releaseSlot() {
 	close(a.slotGranted)
 }
 
-// run writes the message and waits for the confirm, even after the caller has given up. The message
-// keeps its slot until then, because the broker may still return it, and the buffer for returns has
-// one place for each slot.
+// run writes the message and waits for the confirm, even after the caller has given up. The slot
+// stays taken until the confirm arrives, because the broker may still return the message, and the
+// NotifyReturn buffer has room for only one return per slot.
 func (a *attempt) run(ctx context.Context) {
 	pc := a.channel
 	defer func() {

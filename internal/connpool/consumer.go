@@ -23,8 +23,8 @@ const (
 	rejoinTimeout = 30 * time.Second
 )
 
-// A Consumer chooses the connection for one consumer. All consumers normally share a connection.
-// After a fault that this consumer may have caused, it uses its own connection for a while. The
+// A Consumer chooses the connection for one consumer. All consumers normally share a connection. A
+// consumer that may have broken the shared connection uses its own connection for a while. The
 // methods must not be called concurrently.
 type Consumer struct {
 	open           func() *session.Reconnector
@@ -56,11 +56,12 @@ func (c *Consumer) Reconnector() *session.Reconnector {
 	return c.shared
 }
 
-// MoveToOwnConnection leaves the shared connection if err is a fault that would break it again. It
-// reports whether the consumer has moved.
+// MoveToOwnConnection leaves the shared connection if err is a fault that could break that
+// connection again. It reports whether the consumer has moved.
 //
-// If the broker closes a connection, all its consumers get the same error. They therefore move only
-// at the second such fault. Otherwise one transient fault would open a connection per consumer.
+// If the broker itself closed the connection, the consumer moves only at the second fault within
+// faultTTL. All consumers on the connection get the broker's error, so one transient fault would
+// otherwise open a connection per consumer.
 func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
 	if !session.BreaksSession(err) {
 		return false

@@ -126,8 +126,8 @@ func (c *Subscriber) mayAutoDelete(ep *epoch) bool {
 }
 
 // runEpoch waits until the start channel is closed, and then handles messages or waits out a pause.
-// It returns the last subscription, if there is one. The error is errRejoinDue if untilRejoin ends,
-// which means that the consumer should move back to the connection that consumers share.
+// It returns the last subscription, if there is one. The context untilRejoin ends when the consumer
+// should move back to the connection that consumers share; runEpoch then returns errRejoinDue.
 func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	epochCtx, end := context.WithCancel(ctx)
 	defer end()
@@ -145,17 +145,17 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
 }
 
-// replaceTransientRefusal replaces two errors of the broker that only another program can resolve:
-// the queue has an exclusive consumer, or its owner has yet to declare it. The new errors wrap
-// nothing, so the Subscriber keeps retrying and its log suggests no repair. Other errors are
-// returned unchanged.
+// replaceTransientRefusal replaces two broker errors that only another application can resolve: the
+// queue has an exclusive consumer, or the queue's owner has yet to declare it. The new errors do
+// not wrap the broker's error, so the Subscriber treats them as temporary: it keeps retrying, and
+// logs no suggested fix. Other errors are returned unchanged.
 func (c *Subscriber) replaceTransientRefusal(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
 	case !ok:
 		return err
 	// Detect an exclusive consumer by the start of the text, because the broker may cut off the
-	// final "in exclusive use". The error for a missing permission has "access to" before "queue".
+	// final "in exclusive use". A permission error does not match: it says "access to queue".
 	case refused.Code == amqp.AccessRefused && strings.HasPrefix(refused.Reason, "ACCESS_REFUSED - queue '"):
 		c.closeBound()
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)

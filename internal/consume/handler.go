@@ -9,8 +9,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/gate"
 )
 
-// A Handler handles one message, and acks or nacks it. It calls free() when the next handler may
-// start. Given the zero Permit, a Handler only republishes the message to the end of its queue.
+// A Handler handles one message, and acks or nacks it. The Handler calls free() when the next
+// handler may start. If permit is zero, the Handler does not call the user's code, and only
+// republishes the message to the end of the queue.
 type Handler func(contexts Lifetimes, raw amqp.Delivery, permit gate.Permit, free func())
 
 // Lifetimes are the contexts that limit the work on a message.

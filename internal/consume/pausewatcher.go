@@ -15,9 +15,10 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// Two exchanges exist while a queue is paused: the mark and the hint. The mark is authoritative,
-// but the broker logs an error for each check that does not find it. An unpaused consumer therefore
-// polls the hint. Checking the hint logs no error, but needs configure permission.
+// A pause is stored on the broker as two exchanges, called the mark and the hint. The queue is
+// paused as long as the mark exists, but the broker logs an error for each check that finds no
+// mark. An unpaused consumer therefore polls the hint first. Checking the hint logs no error, but
+// needs configure permission.
 
 const (
 	pausePollInterval = 5 * time.Second
@@ -72,7 +73,7 @@ func (w *pauseWatcher) setPaused(paused bool) {
 }
 
 // refresh asks the broker whether the queue is paused, and stores the answer. If access is refused,
-// a running consumer assumes that there is no pause. A paused consumer gets the error instead, so
+// an unpaused consumer assumes that there is no pause. A paused consumer gets the error instead, so
 // that losing a permission cannot end a pause.
 func (w *pauseWatcher) refresh(ctx context.Context, on *session.Session) (paused bool, err error) {
 	if !w.names.CanPause(on.VHost()) {
@@ -116,8 +117,8 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 	if !w.names.CanPause(on.VHost()) {
 		return context.WithCancel(ctx)
 	}
-	// The elapsed variable sums the poll intervals so far. The hint is checked again when the sum
-	// reaches nextHint, and the mark when it reaches nextMark.
+	// The elapsed variable is the sum of the poll intervals so far. The variables nextHint and
+	// nextMark are the sums at which the hint and the mark are due to be checked again.
 	var elapsed, nextHint, nextMark time.Duration
 	var length time.Duration // the length of the current poll interval
 	wait := func(ctx context.Context) (ok bool) {
@@ -169,12 +170,12 @@ func (w *pauseWatcher) isPausedNow(ctx context.Context, on *session.Session) boo
 
 var errHintUnavailable = errors.New("the publishing connection does not answer")
 
-// hintExists checks for the hint exchange. It fails while an alarm blocks publishers.
+// hintExists checks for the hint exchange. The check fails while an alarm blocks publishers.
 //
 // The check is a write to the broker's metadata. If the cluster has no majority, RabbitMQ 4.3.6
 // closes the connection 59 s after such a write. hintExists therefore uses the publishing
-// connection, which cannot reach quorum queues without a majority anyway. This spares the consuming
-// connection, which can still serve a classic queue.
+// connection. Losing that connection costs little, because quorum queues accept nothing without a
+// majority. The consuming connection stays open, and can still serve a classic queue.
 func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	defer cancel()
@@ -200,8 +201,8 @@ func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
 	return hinted.Load(), err
 }
 
-// untilResumed returns a context that ends when the queue is resumed. If untilRefused is true, it
-// also ends on ACCESS_REFUSED, so that the consumer's next call of refresh reports the error.
+// untilResumed returns a context that ends when the queue is resumed. If untilRefused is true, the
+// context also ends on ACCESS_REFUSED, so that the next call of refresh reports the error.
 func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, untilRefused bool) (context.Context, context.CancelFunc) {
 	return w.pollUntil(ctx, func(ctx context.Context) bool {
 		paused, err := w.names.Paused().Peek(ctx, on, true)

@@ -16,16 +16,18 @@ import (
 const (
 	countInterval = time.Second
 	// countTTL is how long a count of the consumers stays valid. A new consumer waits this long
-	// before it uses its share of the rate limit, so that all counts from before it joined expire.
+	// before it uses its share of the rate limit, because the other consumers may still rely on
+	// counts that do not include the new consumer.
 	countTTL     = 3 * time.Second
 	countTimeout = 10 * time.Second
-	// After rosterIdleTimeout without using its share, a consumer stops being counted.
+	// A consumer that has been idle for rosterIdleTimeout is no longer counted.
 	rosterIdleTimeout = 30 * time.Second
 	rosterExpiry      = 10 * time.Minute
 )
 
-// A peerCounter tells the gate how many consumers share the queue's rate limit. Each busy consumer
-// subscribes to an extra, empty queue, the roster queue, and polls that queue's consumer count.
+// A peerCounter tells the rate limiter (config.Gate) how many consumers share the queue's rate
+// limit. It counts them in the roster queue, an extra queue that stays empty. Each busy consumer
+// subscribes to the roster queue, and polls its consumer count.
 //
 // The consumer count of the real queue would be wrong. A consumer with a low rate unsubscribes
 // between its messages, and a classic queue also counts the standbys of a single active consumer.
@@ -54,8 +56,8 @@ func (p *peerCounter) checkAccess(ctx context.Context, on *session.Session) erro
 }
 
 func (p *peerCounter) subscribe(ch *amqp.Channel) (<-chan amqp.Delivery, error) {
-	// The roster queue is a quorum queue. A classic queue is unavailable while its node is down,
-	// and consumers that cannot count each other stop handling messages.
+	// Use a quorum queue, because a classic queue is unavailable while its node is down. The
+	// consumers could not count each other then, and would stop handling messages.
 	arguments := amqp.Table{"x-queue-type": "quorum", "x-expires": rosterExpiry.Milliseconds()}
 	if _, err := ch.QueueDeclare(p.rosterQueue(), true, false, false, false, arguments); err != nil {
 		return nil, err
@@ -115,7 +117,7 @@ func (p *peerCounter) countUntilIdle(ctx context.Context, on *session.Session) e
 			return err
 		case q.Consumers > 0:
 			if q.Consumers == 1 && from.After(asked) {
-				from = asked // a consumer without peers need not wait until they have counted it
+				from = asked // start at once: no other consumer relies on an old count
 			}
 			counted = asked
 			p.setHealthErr(nil)
@@ -142,8 +144,8 @@ func (p *peerCounter) join(on *session.Session) (*membership, error) {
 	return m, err
 }
 
-// callWithCountTimeout is callOrDiscard with a time limit of countTimeout. Unlike Session.Call, it
-// leaves the connection open after a timeout.
+// callWithCountTimeout is callOrDiscard with a time limit of countTimeout. Session.Call is not used
+// here because it would close the connection after a timeout.
 func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()

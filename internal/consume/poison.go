@@ -37,8 +37,8 @@ func deliveryCount(raw amqp.Delivery) int64 {
 	return count
 }
 
-// add reports whether a message is a candidate, and stores it if so. The first candidate waits a
-// second, so that the others can arrive.
+// add reports whether a message is a candidate, and stores it if so. The first candidate waits for
+// one second, so that the other candidates can arrive.
 func (s *poisonCandidates) add(raw amqp.Delivery) bool {
 	if deliveryCount(raw) < s.minDeliveryCount {
 		return false

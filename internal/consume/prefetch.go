@@ -77,15 +77,15 @@ func (s *subscription) getsPermitsSoon(state gate.State) bool {
 }
 
 // mustStaySubscribed reports whether the subscription must be kept even if its messages get no
-// permits. A cancel could make the broker delete a temporary queue. It could also activate the next
-// single active consumer, whose handlers would then call the dependency that is down.
+// permits. A cancel could make the broker delete a temporary queue. A cancel could also activate a
+// standby consumer, whose handlers would then call the failing service that tripped the breaker.
 func (s *subscription) mustStaySubscribed(state gate.State) bool {
 	return !s.draining && (s.mayAutoDelete || s.singleActive && state.Tripped && !s.oneShot)
 }
 
 // dispatchAndResubscribe handles messages until dispatchCtx ends or a subscription fails. It
-// replaces the subscription when the prefetch count no longer fits the supply of permits. It takes
-// and returns the current subscription, which can be nil.
+// replaces the subscription s when the prefetch count no longer fits the supply of permits. The
+// result is the latest subscription. Both s and the result are nil while there is no subscription.
 //
 // Throughout this file, dispatchCtx ends at a shutdown, a pause or a move to another connection.
 func (c *Subscriber) dispatchAndResubscribe(ctx, dispatchCtx context.Context, ep *epoch, s *subscription) (_ *subscription, err error) {
@@ -138,7 +138,8 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 		case wait > 0:
 		case len(c.handlerSlots) == cap(c.handlerSlots) || c.inProgress.Load() >= int64(c.config.Prefetch):
 			wait = quietPeriod
-		// Check for a pause now: `ladder pause` may already have reported all consumers as stopped.
+		// Check for a pause before subscribing. `ladder pause` cannot see an unsubscribed consumer,
+		// and may already have reported that all consumers have stopped.
 		case c.pause.isPausedNow(ctx, ep.session):
 			wait = c.pause.interval
 		default:
@@ -187,8 +188,8 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 
 // isStarved reports whether another handler could start, but the prefetch count keeps the broker
 // from sending a message. Slow handlers cause this, and the consumer then needs a second
-// subscription to reach its rate. A single active consumer does not try that, because its second
-// subscription would get no messages.
+// subscription to reach its rate. Unless s is oneShot, a single active consumer never counts as
+// starved, because its second subscription would get no messages.
 func (c *Subscriber) isStarved(ctx context.Context, s *subscription) bool {
 	if s.oneShot {
 		return s.handlersStarted > 0
@@ -209,7 +210,7 @@ func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >
 
 // endForResubscribe starts handlers for the prefetched messages that get a permit soon. It then
 // ends s in the background, and returns a nil subscription. After an error, or if dispatchCtx ends
-// first, it returns s without ending it.
+// first, s is not ended and is returned to the caller.
 func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subscription) (*subscription, error) {
 	s.delayedAcks.enable()
 	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
@@ -228,9 +229,9 @@ func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subs
 	return nil, nil //nolint:nilnil // see above
 }
 
-// endInBackground stops and closes a subscription. The caller must already have delayed its acks.
-// If inOrder is true, unstarted messages are always requeued, which keeps their order but can count
-// towards the queue's delivery limit. Otherwise putBack may republish them.
+// endInBackground stops and closes s. The caller must already have enabled s.delayedAcks. If
+// inOrder is true, unstarted messages are always requeued, which keeps their order but can count
+// towards the queue's delivery limit. If inOrder is false, putBack may republish them instead.
 func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrder bool) {
 	startedBefore := c.handlersStarted.Load()
 	c.closingSubscriptions.Go(func() {

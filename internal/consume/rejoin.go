@@ -15,9 +15,9 @@ import (
 // errRejoinDue means that it is time to rejoin. The old subscription is still open.
 var errRejoinDue = errors.New("it is time to come back to the shared connection")
 
-// runAndRejoin calls runEpoch, and moves the consumer to the shared connection when the time has
-// come. It opens the new subscription before it ends the old one. If the move fails, the old one
-// simply continues, and a temporary queue is never without a consumer.
+// runAndRejoin calls runEpoch, and moves the consumer to the shared connection after the rejoin
+// delay. The new subscription opens before the old one ends, so that a temporary queue is never
+// without a consumer. If the move fails, the old subscription continues.
 func (c *Subscriber) runAndRejoin(ctx context.Context, conn *connpool.Consumer, ep *epoch, start <-chan struct{}) (*subscription, error) {
 	for {
 		untilRejoin, end := context.WithCancel(ctx)

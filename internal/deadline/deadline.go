@@ -25,8 +25,8 @@ func PerCall(ctx context.Context, limit time.Duration) context.Context {
 	return context.WithValue(ctx, callLimitKey{}, limit)
 }
 
-// Detach returns a context for work that must finish. Neither the end of ctx nor the limit of
-// [PerCall] applies to it.
+// Detach returns a context for work that must finish. The new context does not end with ctx, and
+// carries no [PerCall] timeout.
 func Detach(ctx context.Context) context.Context { return PerCall(context.WithoutCancel(ctx), 0) }
 
 // Limit returns the timeout that [PerCall] has stored in ctx, or 0 if there is none.

@@ -41,9 +41,9 @@ func RunToEnd(ctx context.Context, steps []Step) error {
 	return nil
 }
 
-// Batch sends requests in one round trip. If the broker refuses one, Batch calls oneByOne, which
-// must repeat the requests separately, so that its error can name the object. Other errors are
-// prefixed with the operation, as in WrapError.
+// Batch sends requests in one round trip. If the broker refuses a request, Batch calls oneByOne.
+// That function must repeat the requests separately, and return an error that names the refused
+// queue or exchange. Batch wraps any other error with WrapError.
 func Batch(ctx context.Context, on *session.Session, operation string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {

@@ -33,9 +33,9 @@ func DeleteEmptyQueue(ch *amqp.Channel, name string) Step {
 	})
 }
 
-// CheckUnbound returns errBound if one of the exchanges has a binding. It tests this by deleting
-// each exchange with if-unused, which also succeeds for a missing exchange. A passive declaration
-// of a missing exchange would close the channel.
+// CheckUnbound deletes the exchanges with if-unused, and returns errBound at the first exchange
+// that has a binding. A missing exchange passes this check, whereas a passive declaration of a
+// missing exchange would close the channel.
 func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, errBound error) error {
 	var steps []Step
 	for _, name := range exchanges {
@@ -50,7 +50,8 @@ func CheckUnbound(ctx context.Context, ch *amqp.Channel, exchanges []string, err
 
 var errPartlyRemoved = errors.New("parts of the ladder may be deleted, and `ladder declare` restores them")
 
-// WrapPartlyRemoved appends advice on restoring a partly deleted ladder, if a non-nil err lacks it.
+// WrapPartlyRemoved appends advice on restoring a partly deleted ladder to err. It returns err
+// unchanged if err is nil or already has the advice.
 func WrapPartlyRemoved(err error) error {
 	if err == nil || errors.Is(err, errPartlyRemoved) {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// QueueInfo is what AMQP reveals about a queue that another program may have declared.
+// QueueInfo is what AMQP reveals about a queue that another application may have declared.
 type QueueInfo struct {
 	Arguments amqp.Table // nil if unknown
 	// Temporary is true if the queue is known to be auto-delete, expiring or non-durable.
@@ -27,11 +27,12 @@ type QueueInfo struct {
 // SingleActive is the argument of a queue that has one active consumer at a time.
 const SingleActive = "x-single-active-consumer"
 
-// DiscoverQueue finds out a queue's properties. It uses the given arguments as its first guess, and
-// modifies that map. It returns true if the broker refuses a guess without naming a difference.
+// DiscoverQueue finds out a queue's properties by guessing. The arguments map is the first guess,
+// and may be modified. The second result is true if a guess fails with an error that names no
+// differing argument.
 //
 // AMQP cannot query a queue's arguments. But RabbitMQ refuses a declaration with other arguments,
-// and its error names the first one that differs, with its value.
+// and its error names the first argument that differs, along with the queue's actual value.
 func DiscoverQueue(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info QueueInfo, undisclosed bool) {
 	if !isASCII(queue) {
 		return info, false
@@ -47,9 +48,10 @@ type guess struct {
 }
 
 // discover corrects the guess until the broker accepts it. The caller must already have declared
-// the queue with the current guess, and passes the broker's reply.
+// the queue with the current guess. The reply parameter is the result of that declaration.
 func (g *guess) discover(ctx context.Context, on *session.Session, queue string, reply error) (_ QueueInfo, undisclosed bool) {
-	// RabbitMQ 4.3.6 closes the connection if it truncates an error inside a UTF-8 character.
+	// The broker's errors contain the queue's name, and RabbitMQ 4.3.6 closes the connection if it
+	// truncates an error inside a UTF-8 character.
 	if !isASCII(queue) {
 		return QueueInfo{}, false
 	}
@@ -156,8 +158,8 @@ func NewExaminer(queue string, arguments map[string]any) *Examiner {
 	return &Examiner{queue: queue, arguments: arguments}
 }
 
-// IsForeign reports whether the queue has ever differed from what the consumer would declare, which
-// means that another program owns it.
+// IsForeign reports whether another application owns the queue. The Examiner assumes so once the
+// queue has differed from what the consumer would declare.
 func (e *Examiner) IsForeign() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -165,7 +167,7 @@ func (e *Examiner) IsForeign() bool {
 }
 
 // Examine returns the queue's properties, and declares the queue if it is missing. If another
-// program owns the missing queue, Examine returns QueueGoneError instead: a queue created here
+// application owns the missing queue, Examine returns QueueGoneError instead. A queue created here
 // would lack the owner's bindings, and the broker would refuse the owner's next declaration.
 func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo, error) {
 	e.mu.Lock()
@@ -203,8 +205,8 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo,
 }
 
 var (
-	// inequivalentPattern matches RabbitMQ's error for a declaration that differs from the
-	// existing object. RabbitMQ cuts it at 255 bytes, so with long names its end is missing.
+	// inequivalentPattern matches RabbitMQ's error for a declaration that differs from the existing
+	// object. The two values are optional, because RabbitMQ cuts the error at 255 bytes.
 	inequivalentPattern = regexp.MustCompile(`inequivalent arg '([^']+)'(?:.*: received (.+) but current is (.+))?`)
 	// typedValuePattern matches a value in an error text, such as "the value '5' of type 'long'".
 	typedValuePattern = regexp.MustCompile(`^(?:the value )?'(.*?)'(?: of type '\w+')?$`)

@@ -11,17 +11,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Mark is the name of a marker exchange, which stores one bit on the broker: the mark is set
-// while the exchange exists. The exchange is an internal fanout that is bound to itself. If a queue
-// is paused for a limited time, the marks of that pause are bound to an expiring queue instead.
+// A Mark is the name of an exchange that stores one bit on the broker: the mark is set while the
+// exchange exists. The exchange is an internal fanout, and needs a binding for Exists to work. It
+// is normally bound to itself. The marks of a pause with an end time are bound to an expiring queue
+// instead.
 type Mark string
 
 // Exists reports whether the mark is set. The caller must pass the answer that it expects, and the
 // broker logs an error if that guess is wrong.
 //
-// AMQP has no query for this, so Exists makes a call that fails only for a wrong guess. A passive
-// declaration fails for a missing exchange, and a deletion with if-unused fails for an exchange
-// with a binding.
+// AMQP cannot ask whether an exchange exists, so Exists makes a call that fails only for a wrong
+// guess. If the mark is expected, the call is a passive declaration. Otherwise the call is a
+// deletion with if-unused, which fails for a set mark because the exchange has a binding.
 func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
 	exists, err := m.check(ctx, on.Pipeline, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {

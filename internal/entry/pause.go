@@ -27,10 +27,10 @@ var (
 // Paused returns the marker exchange that exists while the queue is paused.
 func (n Names) Paused() Mark { return Mark(n.Ladder + pausedInfix + n.id) }
 
-// PauseHint returns a second marker exchange, which is set before [Names.Paused] and cleared after
-// it. The broker logs an error for each poll of a missing marker, and only a user with configure
-// permission can avoid that. Consumers therefore poll the hint: the documented permissions let even
-// restricted users configure names with "echo-".
+// PauseHint returns a second marker exchange, which is created before [Names.Paused] and deleted
+// after it. Consumers poll the hint to keep the broker's log clean. Without configure permission,
+// each poll of a missing exchange logs an error. The documented permissions let even restricted
+// users configure the hint, because its name contains "echo-".
 func (n Names) PauseHint() Mark { return Mark(n.Ladder + hintInfix + n.id) }
 
 // PauseNote names the exchange whose arguments say who has paused the queue, and why.

@@ -13,10 +13,10 @@ const (
 	minProbeInterval, maxProbeInterval = time.Second, 30 * time.Second
 	// maxRetryAfter keeps a dependency's wrong Retry-After from stopping a queue for long.
 	maxRetryAfter = time.Hour
-	// A failed probe normally does not count towards its message's attempt limit. But if the same
-	// few messages keep failing for freeAttemptsPeriod, they are probably bad, so their attempts
-	// count again. On an idle queue, a bad message looks just like an outage, and would otherwise
-	// be retried forever.
+	// A failed probe normally does not count towards its message's attempt limit. Failed probes do
+	// count once the same few messages have kept failing for freeAttemptsPeriod, because those
+	// messages are probably bad. On an idle queue, a bad message looks just like an outage, and
+	// would otherwise be retried forever.
 	freeAttemptsPeriod = time.Hour
 )
 
@@ -50,9 +50,9 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 	return max(b.nextProbeAt.Sub(now), 0)
 }
 
-// recordFailure records the failure of the message with this id, and reports whether it counts
-// towards the message's attempt limit. The wait argument is the dependency's Retry-After. If it is
-// positive, the breaker trips at once.
+// recordFailure records that the message with this id has failed, and reports whether the failure
+// counts towards the message's attempt limit. The wait argument is the dependency's Retry-After. A
+// positive wait trips the breaker at once.
 func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.Duration, cause error) (counts bool) {
 	b.failures = min(b.failures+1, tripThreshold)
 	known := slices.Contains(b.failedIDs, id)

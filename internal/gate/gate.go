@@ -14,8 +14,8 @@ import (
 type Config struct {
 	// Interval is the time between two messages across all consumers, or 0 for no rate limit.
 	Interval time.Duration
-	// Alone gives this consumer the whole rate, so SetShare need not be called. It is for tests on
-	// a virtual clock, where no other consumer exists and no timer is late.
+	// Alone gives this consumer the whole rate, so SetShare need not be called. Set Alone in tests
+	// on a virtual clock, where no other consumer exists and no timer is late.
 	Alone bool
 	// OnTrip and OnReset are called when the breaker trips and resets. The calls are made in order,
 	// one at a time, and without a lock held.
@@ -61,7 +61,7 @@ type State struct {
 	Changed <-chan struct{}
 }
 
-// State returns the state of the gate. If a wait is needed, it also records that for CausedDelay.
+// State returns the state of the gate, and records any wait for later calls of CausedDelay.
 func (g *Gate) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -156,8 +156,8 @@ func (g *Gate) update(change func(now time.Time)) {
 	}
 }
 
-// runCallback runs a callback with g.mu released. If another goroutine is already running one, the
-// new callback is only queued for that goroutine, which keeps the callbacks in order.
+// runCallback runs a callback with g.mu released. If another goroutine is already running a
+// callback, runCallback leaves the new one to that goroutine, so that the callbacks stay in order.
 func (g *Gate) runCallback(call func()) {
 	if g.callbacks = append(g.callbacks, call); len(g.callbacks) > 1 {
 		return
@@ -174,7 +174,7 @@ func (g *Gate) runCallback(call func()) {
 }
 
 // idleTimeout is how long a tripped breaker waits for a message to probe with, before it resets
-// itself. On an empty queue, it would otherwise stay tripped forever.
+// itself. The breaker would otherwise stay tripped forever on an empty queue.
 const idleTimeout = 5 * time.Minute
 
 func (g *Gate) setIdleTimer(on bool) {

@@ -19,7 +19,7 @@ func (p Permit) isRunningProbe() bool {
 }
 
 // ReportAvailable records that the handler has reported no outage. Only a probe resets a tripped
-// breaker, because all other handlers started before the breaker tripped.
+// breaker. Any other handler started before the breaker tripped, so its result may be outdated.
 func (p Permit) ReportAvailable() {
 	g := p.gate
 	if p.probeID == 0 {
@@ -50,9 +50,10 @@ func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (c
 // WasProbe reports whether the permit was a probe. Call it after ReportUnavailable.
 //
 // If the returned duration is positive, the caller must keep the message out of its queue for that
-// long, so that the next probe uses another message. This happens when one message has failed two
-// probes in a row, in an outage so widespread that failed probes never count towards the attempt
-// limit. A bad message with a high priority could otherwise be the only probe forever.
+// long, so that the next probe uses another message. The duration is positive if one message has
+// failed two probes in a row, and at least tripThreshold different messages have failed. In such an
+// outage, failed probes do not count towards the attempt limit, so a bad message with a high
+// priority could be the only probe forever.
 func (p Permit) WasProbe() (skip time.Duration, ok bool) {
 	if p.probeID == 0 {
 		return 0, false

@@ -16,9 +16,9 @@ const maxWaitStep = 24 * time.Hour
 // A rateLimiter keeps one consumer within its share of the queue's rate limit.
 //
 // Each permit adds one interval to the consumer's debt, and the next permit is granted when the
-// debt is paid off. With n consumers, each pays off its debt at 1/n of the speed of the clock. A
-// consumer pays only while it is sure that the others have counted it. Together they therefore keep
-// to the rate, except that each can be one permit ahead.
+// debt is paid off. With n consumers, paying off one second of debt takes n seconds. A consumer
+// pays only while it is sure that the other consumers have counted it. The consumers together
+// therefore keep to the rate, except that each can be one permit ahead.
 type rateLimiter struct {
 	interval, slack time.Duration // an interval of 0 means no limit
 	alone           bool

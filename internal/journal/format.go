@@ -59,7 +59,7 @@ const (
 	// Holding is repeated every HoldingInterval, so that readers notice if the consumer has died.
 	Holding  Kind = "holding"
 	Released Kind = "released"
-	// Acted records an operator's action. It replaces an earlier note with the same Ref.
+	// An Acted note records an operator's action, and replaces an earlier note with the same Ref.
 	Acted Kind = "acted"
 )
 
@@ -76,8 +76,9 @@ type Note struct {
 	// Due is when this attempt was due. Next is when the next attempt is due.
 	Due  int64 `json:"due,omitempty"`
 	Next int64 `json:"next,omitempty"`
-	// Again is true if the message came as a retry, so readers stop counting that retry as waiting.
-	// The note that scheduled the retry has the same Queue and ID, and its Next equals this Due.
+	// Again is true if the message arrived as a retry. Readers then stop counting that retry as
+	// waiting. The earlier note that scheduled the retry has the same Queue and ID, and its Next
+	// equals this note's Due.
 	Again bool `json:"again,omitempty"`
 
 	// Ref is a random ID that links the notes about one trip of a circuit breaker, or about one
@@ -202,8 +203,8 @@ func decodeFast(line string, n *Note) bool {
 	return s.ok && s.rest == "}\n" && int64(n.Attempt) == attempt
 }
 
-// A scanner reads the fields of a JSON object in a fixed order. An absent field gives its zero
-// value. ok becomes false after a syntax error.
+// A scanner reads the fields of a JSON object in a fixed order. Reading an absent field returns the
+// zero value. A syntax error sets the ok field to false.
 type scanner struct {
 	rest string
 	ok   bool

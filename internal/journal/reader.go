@@ -41,11 +41,11 @@ type Span struct{ First, Last int64 }
 // Span returns the offsets of the messages that were written since the given time. The zero time
 // selects all messages.
 //
-// A stream does not tell a consumer that it has reached the end. Span therefore starts one consumer
-// at each end of the span, cancels both, and looks at what they have received. The tail consumer
-// starts at "last", and gets the whole last chunk before the broker confirms the cancellation. The
-// broker serves all consumers of a channel together, so by then the head consumer has received the
-// first message of the span, if there is one.
+// A stream does not tell a consumer where the stream ends. Span therefore starts two consumers,
+// cancels both, and looks at what they have received. The tail consumer starts at "last", and gets
+// the whole last chunk before the broker confirms the cancellation. The head consumer starts at the
+// given time. The broker serves all consumers of a channel together, so the head consumer has also
+// received its first message by the time of the cancellation, unless the span is empty.
 func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 	from := amqp.Table{offsetKey: "first"}
 	if since.Unix() > 0 {
@@ -80,8 +80,8 @@ func (r *Reader) Span(ctx context.Context, since time.Time) (Span, error) {
 }
 
 // awaitFirstOffset returns the offset of the first delivery, or -1 if the stream is empty. If
-// nothing arrives, it asks the broker for the message count, to tell a slow stream from an empty
-// one. It does not ask first, because that count is some seconds old.
+// nothing arrives, the broker's message count shows whether the stream is empty or only slow. The
+// count is only a fallback, because it is some seconds old.
 func (r *Reader) awaitFirstOffset(ctx context.Context, deliveries <-chan amqp.Delivery) (int64, error) {
 	d, err := r.next(ctx, deliveries, time.After(emptyStreamTimeout))
 	if errors.Is(err, errNoDelivery) {
@@ -172,7 +172,6 @@ func (r *Reader) call(ctx context.Context, f func(*amqp.Channel) error) error {
 	return session.Explain(r.Session.Call(ctx, func() error { return f(r.Session.Channel) }))
 }
 
-// dropSession ends the session after its channel has closed, and returns the reason.
 func (r *Reader) dropSession() error {
 	r.Session.Drop(amqp.ErrClosed)
 	return session.NotConnected(r.Session.Err())

@@ -27,7 +27,7 @@ const confirmTimeout = 10 * time.Second
 // a majority of its replicas can block or close a whole connection.
 type Sender struct {
 	Stream
-	// Declare is called for each new connection. It can be nil.
+	// Declare, if not nil, is called for each new connection.
 	Declare func(context.Context, *session.Session) error
 
 	conn     *session.Session // nil if not connected
@@ -85,7 +85,7 @@ func (s *Sender) publish(ctx context.Context, batch []byte) error {
 			waiting = false
 		case <-time.After(confirmTimeout):
 			// Keep waiting during a resource alarm. The broker does not notice that a blocked
-			// connection was closed, so reconnecting would pile up connections there.
+			// connection was closed, so each reconnect would leave a dead connection on the broker.
 			if alarm, _ := conn.Blocked(); alarm == nil {
 				return fmt.Errorf("stream %s has not confirmed within %v: it may lack a majority of its replicas", s.Name, confirmTimeout)
 			}

@@ -54,8 +54,8 @@ type WriterConfig struct {
 	OnDrop func(notes int, cause error)
 }
 
-// A Writer sends notes, the journal's records of single events, to the stream in the background. It
-// is safe for concurrent use.
+// A Writer sends notes to the stream in the background. A note is the journal's record of one
+// event. A Writer is safe for concurrent use.
 type Writer struct {
 	config  WriterConfig
 	buffer  buffer
@@ -79,7 +79,7 @@ var (
 	errUnconfirmedAtClose = errors.New("the stream has not confirmed the notes in time: the broker may have an alarm, or the stream no majority")
 )
 
-// NewWriter starts a writer. It must be closed.
+// NewWriter starts a writer. The caller must close the writer.
 func NewWriter(config WriterConfig) *Writer {
 	program := config.Program
 	if host, err := os.Hostname(); err == nil {
@@ -97,7 +97,7 @@ func NewWriter(config WriterConfig) *Writer {
 // Truncate makes s fit into a note: it returns valid UTF-8 of at most MaxText bytes.
 func Truncate(s string) string { return wire.Truncate(s, MaxText) }
 
-// Add adds a note. It never waits for the broker.
+// Add queues a note for sending, and never waits for the broker. It truncates long strings in n.
 func (w *Writer) Add(n *Note) {
 	for _, text := range n.stringFields() {
 		*text = Truncate(*text)
@@ -283,7 +283,6 @@ func (b *buffer) length() int {
 	return len(b.batches)
 }
 
-// take removes the oldest batch, if there is one.
 func (b *buffer) take() encodedBatch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -299,7 +298,6 @@ func (b *buffer) popLocked() encodedBatch {
 	return oldest
 }
 
-// takeDropped returns the number of notes that were dropped since the last call.
 func (b *buffer) takeDropped() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -1,9 +1,9 @@
 // Package management is a client of RabbitMQ's management HTTP API. It has only the endpoints that
 // this module needs.
 //
-// The API needs the plugin rabbitmq_management and a user with the tag "management". Some requests
-// need another tag, which their errors name. Statistics such as queue depths are some seconds old.
-// They are nil if the broker collects none.
+// The API needs the plugin rabbitmq_management and a user with the tag "management". If a request
+// needs another tag, the error names that tag. Statistics such as queue depths are some seconds
+// old, and are nil if the broker collects no statistics.
 package management
 
 import (
@@ -27,16 +27,17 @@ import (
 
 // Config configures a [Client].
 type Config struct {
-	// URL is the http or https URL of the API, with user and password, and with a path if the API
-	// has a prefix. Percent-encode special characters in user and password. It is required.
+	// URL is required. It is the http or https URL of the API, with user and password, and with a
+	// path if the API has a prefix. Percent-encode special characters in user and password.
 	URL string
-	// TLS configures https. It must be nil for an http URL. Defaults to the system's certificates.
+	// TLS configures https, and must be nil for an http URL. If TLS is nil, the client trusts the
+	// system's root certificates.
 	TLS *tls.Config
 	// Timeout limits each request, including the time to read the answer. Defaults to 10 seconds.
 	Timeout time.Duration
-	// Accept, if not nil, checks before a request that the client may use this cluster. If it
-	// returns an error, the request fails. Once it has succeeded, it is not called again. Accept
-	// can make its own requests through the client that it receives, which skips the check.
+	// Accept, if not nil, checks that the client is allowed to use this cluster. The client calls
+	// Accept before each request, until Accept has succeeded once. If Accept returns an error, the
+	// request fails. Requests through the Client that is passed to Accept skip the check.
 	Accept func(context.Context, *Client) error
 }
 
@@ -169,8 +170,8 @@ func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 	return answer, err
 }
 
-// do runs the check of Config.Accept and then makes a request. It sends payload as JSON, and
-// decodes the response into result. Both may be nil.
+// do calls Config.Accept if necessary, and then makes a request. It sends the payload as JSON, and
+// decodes the response into the result argument. The payload and the result may be nil.
 func (c *Client) do(ctx context.Context, method, path, needs string, payload, result any) error {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return err
@@ -193,7 +194,7 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 	return err
 }
 
-// request makes a request without the check of Config.Accept. It returns the header of the answer.
+// request makes a request without calling Config.Accept, and returns the response's header.
 func (c *Client) request(ctx context.Context, method, path, needs string, payload, result any) (http.Header, error) {
 	if s := c.lastTimeout.Load(); s != nil && ctx.Err() == nil && time.Now().Before(s.until) {
 		return nil, s.err

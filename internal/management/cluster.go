@@ -52,8 +52,8 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 }
 
 // ClockDifference returns how far this machine's clock is ahead of the broker's, accurate to half a
-// second. It polls for a second, because the Date header has whole seconds and the broker updates
-// it once a second.
+// second. The broker's time comes from the Date header, which has whole seconds and is updated once
+// a second. ClockDifference therefore polls for about a second, and uses the freshest reading.
 func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
 	if err := c.ensureAccepted(ctx); err != nil {
 		return 0, err
