@@ -1,5 +1,5 @@
 // Package ladderotel exports metrics and traces of a ladder to OpenTelemetry. The traces link each
-// attempt to handle a message to its publish.
+// attempt to handle a message to the span that published the message.
 //
 // Set an [Observer] as Connection.Observer, and wrap the consumer's handler with
 // [Observer.Middleware]. All connections of a ladder can share one Observer.
@@ -11,11 +11,12 @@
 //	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "email"})
 //	err = consumer.Run(ctx, telemetry.Middleware(handler))
 //
-// The same Observer can be RelayConfig.Observer of package timer. If one program has relays for
-// several schemas, each needs its own Observer, with different [Config].Attributes.
+// The same Observer can be set as RelayConfig.Observer in package timer, whose relays send due
+// timers from a database. If one program has relays for several database schemas, each relay needs
+// its own Observer, with different [Config].Attributes.
 //
 // [RegisterInspection] exports the state of the ladder on the broker: how many messages wait in
-// each level, and the findings of package ops.
+// each level (delay queue), and which problems package ops finds.
 //
 // docs/reference/metrics.md in the repository has the names of these metrics in Prometheus. See
 // docs/observability.md for alerts and a dashboard, and examples/observability for a complete
@@ -35,8 +36,8 @@
 //	messaging.client.consumed.messages  counter      received messages; queue, ladder.outcome, ladder.postponed, error.type
 //	messaging.process.duration          histogram, s duration of handlers; queue, error.type
 //	ladder.lateness                     histogram, s from when a message was due to its first attempt; queue
-//	ladder.holding_back                 up-down      consumers that hold back for an unavailable dependency; queue
-//	ladder.journal.dropped              counter      notes that the journal did not take; see [ladder.JournalObserver]
+//	ladder.holding_back                 up-down      consumers that wait for an unavailable dependency; queue
+//	ladder.journal.dropped              counter      records not written to the journal; see [ladder.JournalObserver]
 //	ladder.connections                  up-down      connections that are up
 //	ladder.connection.losses            counter      connections that were lost
 //	ladder.blocked                      up-down      connections that the broker blocks
@@ -44,7 +45,7 @@
 //	ladder.timers.lateness              histogram, s from when a timer was due until it was confirmed
 //	ladder.timers.failed                counter      failed attempts to send a timer; error.type
 //	ladder.timers.pending               gauge        estimate of the timers waiting in the database
-//	ladder.timers.overdue               gauge, s     how late the oldest unsent timer or run is
+//	ladder.timers.overdue               gauge, s     how late the oldest unsent timer or schedule run is
 //	ladder.timers.unsendable            gauge        timers that relays have given up on
 //	ladder.timers.paused                gauge        paused schedules that have missed a run
 //	ladder.timers.skipped               counter      times that a schedule dropped one or more late runs
@@ -62,21 +63,22 @@
 // publishes.
 //
 // Among the consumed messages, ladder.postponed=true marks the retries that do not use up an
-// attempt. These follow a RetryAfter or a failed probe. A probe is a single message that a consumer
-// handles during an outage, to test whether its dependency has recovered. The counter of consumed
+// attempt. Such a retry follows a RetryAfter or a failed probe. A probe is a single message that a
+// consumer handles during an outage, to test whether the outage is over. The counter of consumed
 // messages has only two values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld].
 // A message that is too old has no duration and no span, because no handler runs for it.
 //
-// ladder.lateness leaves out postponed probes. After each RetryAfter, a message's lateness is
-// recorded again, measured from the time that its handler asked for.
+// ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
+// message's lateness is recorded again later, measured from the new due time.
 //
 // # Traces
 //
-// Each publish is a span of kind producer. Its context is sent in the message's headers. Each
-// attempt to handle the message is a span of kind consumer, in a new trace with a link to the
-// publish: no trace should stay open for a delay of days. Retries keep the headers, so all attempts
-// link to the same publish.
+// Each publish is a span of kind producer. The span's context is sent in the message's headers.
+// Each attempt to handle the message is a span of kind consumer, with a link to the publish. The
+// attempt starts a new trace, so that no trace stays open during a delay of days. Retries keep the
+// headers, so all attempts link to the same publish.
 //
-// A publish whose context has no span continues the trace in the message's headers. To keep a trace
-// across a timer or the outbox, inject it into the timer's Headers.
+// If the context of a publish has no span, the publish continues any trace that it finds in the
+// message's headers. To keep a trace across a timer or the outbox of package timer, inject the
+// trace context into the timer's Headers.
 package ladderotel

@@ -30,15 +30,15 @@ var _ Inspector = (*ops.Operator)(nil)
 type InspectionConfig struct {
 	// MeterProvider receives the metrics. Defaults to the global one of package otel.
 	MeterProvider metric.MeterProvider
-	// MinInterval is the minimum time between the starts of two inspections. If metrics are
-	// collected more often, they repeat the values of the last inspection. Defaults to 30 seconds.
+	// MinInterval is the minimum time between the starts of two inspections. Collections of metrics
+	// in between get the values of the last inspection. Defaults to 30 seconds.
 	MinInterval time.Duration
 	// Timeout limits the duration of an inspection. An inspection takes about 14 seconds if
 	// RabbitMQ's dead-letter workers have unconfirmed messages. Defaults to 30 seconds.
 	Timeout time.Duration
-	// Wait is how long a collection of metrics waits for a running inspection. After that it
-	// exports the values of the previous inspection. Defaults to 5 seconds, half of Prometheus's
-	// default scrape timeout.
+	// Wait is how long a collection of metrics waits for a running inspection. If the inspection
+	// takes longer, the collection gets the previous values. Defaults to 5 seconds, half of
+	// Prometheus's default scrape timeout.
 	Wait time.Duration
 	// Logger receives the errors of inspections. Defaults to slog.Default().
 	Logger *slog.Logger
@@ -60,10 +60,13 @@ type InspectionConfig struct {
 //	ladder.findings             gauge    problems by ladder.severity ("error" or "warning") and ladder.code (an ops.Code)
 //	ladder.inspection.up        gauge    1 if the last inspection succeeded, 0 if it failed
 //
-// Unknown values and findings that do not occur are omitted, rather than exported as 0. After a
-// failed inspection, only ladder.inspection.up is exported. dead_lettering, stuck and oldest.age
-// need the management API. Quorum queues have no oldest.age. Without the API, ladder.waiting lacks
-// the delayed messages of holding queues.
+// A level is one of the ladder's delay queues. On RabbitMQ 4.4, a holding queue can delay messages
+// in place of the levels. An entry queue buffers due messages in front of a consumer's queue.
+//
+// A gauge is omitted if its value is unknown, and ladder.findings omits counts of 0. After a failed
+// inspection, only ladder.inspection.up is exported. The gauges dead_lettering, stuck and
+// oldest.age need the management API. Without that API, ladder.waiting also lacks the delayed
+// messages of holding queues. Quorum queues have no oldest.age.
 type Inspection struct {
 	inspector      Inspector
 	config         InspectionConfig
@@ -84,11 +87,11 @@ type Inspection struct {
 	report    *ops.Report   // result of the last finished inspection, or nil if it failed
 }
 
-// RegisterInspection registers metrics that inspect a ladder when they are collected. The inspector
-// is usually an [*ops.Operator]. An error wraps [ladder.ErrInvalidConfig] or comes from the
-// MeterProvider. Close the Inspection after use.
+// RegisterInspection registers the metrics of an [Inspection]. Collecting them inspects the ladder.
+// The inspector is usually an [*ops.Operator]. An error wraps [ladder.ErrInvalidConfig] or comes
+// from the MeterProvider. Close the Inspection after use.
 //
-// One process per ladder is enough.
+// Only one process per ladder needs to call RegisterInspection.
 func RegisterInspection(inspector Inspector, config InspectionConfig) (*Inspection, error) {
 	config.MinInterval = cmp.Or(config.MinInterval, 30*time.Second)
 	config.Timeout = cmp.Or(config.Timeout, 30*time.Second)
@@ -131,7 +134,7 @@ func (i *Inspection) register(meter metric.Meter) error {
 	i.stuck = m.gauge("ladder.level.stuck", "{message}", "Due messages that did not move during the inspection.")
 	i.parked = m.gauge("ladder.parked", "{message}", "Messages in the parking queue.")
 	i.findings = m.gauge("ladder.findings", "{finding}", "Problems of the ladder.")
-	// With the unit 1, the Prometheus exporter would add _ratio to the name.
+	// The unit is not "1", because the Prometheus exporter would then add _ratio to the name.
 	i.up = m.gauge("ladder.inspection.up", "{inspection}", "1 if the last inspection succeeded, 0 if it failed.")
 	if m.err != nil {
 		return m.err
@@ -154,7 +157,6 @@ func (i *Inspection) Close() error {
 	return err
 }
 
-// collect is the callback that the MeterProvider calls for each collection.
 func (i *Inspection) collect(ctx context.Context, o metric.Observer) error {
 	if running := i.startIfDue(); running != nil { //nolint:contextcheck // an inspection outlives the collection that began it
 		select {

@@ -54,9 +54,9 @@ type Config struct {
 	MeterProvider metric.MeterProvider
 	// TracerProvider receives the spans. Defaults to the global one of package otel.
 	TracerProvider trace.TracerProvider
-	// Propagator writes trace contexts to message headers and reads them. Defaults to the global
-	// one of package otel. The program must then call otel.SetTextMapPropagator, or the spans of
-	// handlers will have no link to the publish.
+	// Propagator writes trace contexts to message headers and reads them back. Defaults to the
+	// global propagator of package otel. If you use the default, call otel.SetTextMapPropagator, or
+	// the spans of handlers will have no link to the publish.
 	Propagator propagation.TextMapPropagator
 	// Attributes are added to all metrics and spans. Use them to distinguish ladders of the same
 	// name in several virtual hosts or on several brokers: attribute.String("vhost", "shop").
@@ -103,8 +103,8 @@ var (
 	hopBounds       = []float64{0, 1, 2, 3, 4, 5, 6, 8, 10, 12, 16, 20, 24, 32, 48, 63}
 )
 
-// New returns an Observer for a ladder's publishers and consumers. It returns an error of the
-// MeterProvider, or one that wraps [ladder.ErrInvalidConfig] if l is nil.
+// New returns an Observer for a ladder's publishers and consumers. If l is nil, the error wraps
+// [ladder.ErrInvalidConfig]. Any other error comes from the MeterProvider.
 func New(l *ladder.Ladder, config Config) (*Observer, error) {
 	if l == nil {
 		return nil, errNoLadder
@@ -159,7 +159,6 @@ func attributeOption(baseAttributes, more []attribute.KeyValue) metric.Measureme
 	return metric.WithAttributeSet(attribute.NewSet(slices.Concat(baseAttributes, more)...))
 }
 
-// An instrumentFactory creates instruments and collects the errors.
 type instrumentFactory struct {
 	meter metric.Meter
 	err   error
@@ -215,9 +214,10 @@ func (h headerCarrier) Keys() []string { return slices.Collect(maps.Keys(h)) }
 
 type publishSpanKey struct{}
 
-// Publishing starts the span of a publish, and writes its context to the message's headers. The
-// parent is the span in ctx. If ctx has none, it is the span in the headers, which a timer may have
-// stored. If both exist in different traces, the new span also links to the span in the headers.
+// Publishing starts the span of a publish, and writes the span's context to the message's headers.
+// The parent is the span in ctx. The headers may already name a span, for example if the message
+// comes from a timer. That earlier span is the parent if ctx has no span. If ctx has a span of a
+// different trace, the new span only links to the earlier span.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
 	var links []trace.Link
 	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headerCarrier(m.Headers)))
@@ -249,7 +249,7 @@ func (o *Observer) startPublishSpan(ctx context.Context, destination, id string,
 func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 	span, ok := ctx.Value(publishSpanKey{}).(trace.Span)
 	if !ok {
-		// Publishing has not started a span, for example because the message was invalid.
+		// The Publishing method has not started a span, for example for an invalid message.
 		_, span = o.startPublishSpan(ctx, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
 	}
 	defer span.End()
@@ -302,8 +302,8 @@ func publishErrorType(err error) string {
 }
 
 // Middleware creates a span for each attempt to handle a message, in a new trace with a link to the
-// publish. The handler's context has the span, and the baggage of the publish. Make it the
-// outermost middleware if the span should include the others.
+// publish. The handler's context has the span, and the baggage of the publish. To include other
+// middleware in the span, make Middleware the outermost wrapper.
 func (o *Observer) Middleware(handler ladder.Handler) ladder.Handler {
 	handler = ladder.Recover(handler)
 	return func(ctx context.Context, d *ladder.Delivery) error {
@@ -340,8 +340,8 @@ func (o *Observer) startProcessSpan(ctx context.Context, d *ladder.Delivery) (co
 	return o.tracer.Start(published, "process "+d.Queue, options...)
 }
 
-// The counter of consumed messages uses only these values of error.type. More values would split
-// time series that programs already export.
+// The counter of consumed messages uses only these values of error.type. Adding a value would split
+// the existing time series of applications that upgrade.
 const (
 	errorTypeUnavailable = "unavailable"
 	errorTypeTooOld      = "too_old"
@@ -392,8 +392,9 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 		o.handlerDuration.Record(ctx, e.Duration.Seconds(), o.withAttributes(operation...))
 	}
 
-	// During an outage, a consumer probes its dependency with single messages. A failed probe is
-	// redelivered as attempt 1, so skip it, or its lateness would be recorded repeatedly.
+	// During an outage, a consumer probes the unavailable dependency by handling single messages. A
+	// failed probe uses up no attempt, so the same message can arrive as attempt 1 many times. Skip
+	// failed probes, so that the message's lateness is recorded only once.
 	probe := e.Postponed && kind == errorTypeUnavailable
 	if e.Attempt == 1 && !e.NotBefore.IsZero() && !probe {
 		// Lateness is negative if this machine's clock is behind the publisher's.
@@ -401,13 +402,13 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	}
 }
 
-// HoldBackBegan counts a consumer that holds back: it has stopped taking messages because a
-// dependency is unavailable.
+// HoldBackBegan increments ladder.holding_back, the number of consumers that have stopped taking
+// messages because a dependency is unavailable.
 func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), 1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
-// HoldBackEnded removes a consumer that held back from the count.
+// HoldBackEnded decrements ladder.holding_back.
 func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
@@ -418,8 +419,9 @@ func (o *Observer) NotesDropped(e ladder.JournalEvent) {
 	o.droppedNotes.Add(context.Background(), int64(e.Notes), o.withAttributes())
 }
 
-// ConnectionUp counts a connection. It also exports the other counters as 0, so that their first
-// increase is visible.
+// ConnectionUp counts a connection. It also adds 0 to the counters for lost connections, blocked
+// connections and dropped journal records. Prometheus would miss the first increase of a counter
+// that was never exported as 0.
 func (o *Observer) ConnectionUp(ladder.ConnectionEvent) {
 	o.connections.Add(context.Background(), 1, o.withAttributes())
 	o.connectionLosses.Add(context.Background(), 0, o.withAttributes())

@@ -38,8 +38,8 @@ type stoppedReport struct {
 	unsendable, paused int64
 }
 
-// maxReportAge is how long a report is exported. The relay that sends the timers reports every 15
-// seconds, so an older report means that the relay has stopped.
+// maxReportAge is how long the gauges keep exporting a report. An active timer.Relay reports every
+// 15 seconds, so a report older than maxReportAge means that the relay has stopped.
 const maxReportAge = time.Minute
 
 // register creates the instruments. They are exported once they have a value.

@@ -12,12 +12,12 @@ import (
 
 var _ middleware.Claimer = (*Claimer)(nil)
 
-// A Claimer is a [middleware.Claimer] in memory, for tests of handlers with
-// [middleware.Deduplicate]. It keeps completed keys until the process ends. Its zero value is ready
-// for use, and it is safe for concurrent use. Do not copy it.
+// A Claimer is an in-memory [middleware.Claimer], for testing handlers that use
+// [middleware.Deduplicate]. A Claimer never forgets a completed key. Its zero value is ready for
+// use, and it is safe for concurrent use. Do not copy it.
 type Claimer struct {
-	// Lease is how long a claim lasts if it is neither completed nor released. Do not change it
-	// after the first claim. Defaults to no limit.
+	// Lease is how long a claim lasts if the claim is neither completed nor released. Do not change
+	// Lease after the first claim. Defaults to no limit.
 	Lease time.Duration
 
 	mu        sync.Mutex
@@ -30,9 +30,9 @@ type claim struct {
 	expires time.Time // zero without a lease
 }
 
-// Claim takes a free key for the holder, and returns true. It returns false if the key is
-// completed. If another holder has the key, the error wraps [middleware.ErrClaimHeld]. If ctx has
-// ended, Claim returns ctx's error.
+// Claim takes the key for the holder and returns true, if the key is free. It returns false if the
+// key is completed. If the key is already claimed, even by the same holder, the error is
+// [middleware.ErrClaimHeld]. If ctx has ended, Claim returns ctx's error.
 func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
@@ -56,8 +56,8 @@ func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, er
 	return true, nil
 }
 
-// Complete marks the key as completed, whether or not the claim is still held. Its only error is
-// ctx's, if ctx has ended.
+// Complete marks the key as completed, whether or not the claim is still held. Complete fails only
+// if ctx has ended, and then returns ctx's error.
 func (c *Claimer) Complete(ctx context.Context, key, _ string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -72,8 +72,8 @@ func (c *Claimer) Complete(ctx context.Context, key, _ string) error {
 	return nil
 }
 
-// Release gives up a claim, unless another holder has the key by then. A completed key stays
-// completed. Its only error is ctx's, if ctx has ended.
+// Release frees the key, unless another holder has claimed it. A completed key stays completed.
+// Release fails only if ctx has ended, and then returns ctx's error.
 func (c *Claimer) Release(ctx context.Context, key, holder string) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -16,12 +16,15 @@ type consumer struct {
 	lastDeliveryTag uint64
 }
 
-// Consume declares a queue and its failed queue, binds the queue to config.Destinations, and calls
-// the handler for its messages, as [ladder.Consumer.Run] does. It honors Retry, FailedQueue,
-// HandlerTimeout, RateLimit, MaxAge, Connection.Logger and Connection.Observer. The consumer holds
-// back after [ladder.Unavailable]. The fields about connections and concurrency are ignored, and
-// URLs are not needed. Even a Passive consumer gets its queues and the binding for its retries.
-// Bind its destinations with [Broker.Bind].
+// Consume adds a consumer that behaves like [ladder.Consumer.Run]. It declares config.Queue and the
+// queue for failed messages, and binds config.Queue to config.Destinations. The handler is called
+// later, when the test delivers messages, for example with [Broker.Drain].
+//
+// The consumer honors Retry, FailedQueue, HandlerTimeout, RateLimit, MaxAge, Connection.Logger and
+// Connection.Observer. It pauses after [ladder.Unavailable], as a real consumer does. The other
+// fields about connections and concurrency are ignored, and URLs are not needed. Even if Passive is
+// set, Consume creates the queues and the binding for retries. Bind a passive consumer's
+// destinations with [Broker.Bind].
 //
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.
@@ -50,7 +53,6 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 	}
 }
 
-// deliver hands a message to its queue's consumer.
 func (b *Broker) deliver(q *queue, e *entry) {
 	c := q.consumer
 	b.mu.Lock()
@@ -73,9 +75,9 @@ func (b *Broker) deliver(q *queue, e *entry) {
 }
 
 // LoseAcks drops the next n acknowledgements, as if the connection were lost after the handler
-// returned. The message is delivered again at once, with Delivery.Redelivered set. If the consumer
-// had already sent it for a retry or to the failed queue, it exists twice, as with RabbitMQ. The
-// observer is told [ladder.OutcomeLost].
+// returned. Each affected message is delivered again at once, with Delivery.Redelivered set. If the
+// consumer had already sent a copy for a retry or to the queue for failed messages, the message
+// exists twice, as with RabbitMQ. The observer is told [ladder.OutcomeLost].
 func (b *Broker) LoseAcks(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,14 +86,12 @@ func (b *Broker) LoseAcks(n int) {
 
 var errAckLost = errors.New("laddertest: acknowledgement lost by Broker.LoseAcks")
 
-// An acknowledger implements amqp.Acknowledger for one delivery.
 type acknowledger struct {
 	broker *Broker
 	queue  *queue
 	*entry
 }
 
-// Ack drops the message. If Broker.LoseAcks applies, it puts the message back and returns an error.
 func (d *acknowledger) Ack(uint64, bool) error {
 	d.broker.mu.Lock()
 	defer d.broker.mu.Unlock()

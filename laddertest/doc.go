@@ -1,5 +1,5 @@
 // Package laddertest tests handlers and publishing code without a broker, on a virtual clock. A
-// week of retries takes milliseconds, and all its times are exact.
+// week of retries takes milliseconds, and a test can check the exact time of each delivery.
 //
 // [Run] runs a test in a bubble of testing/synctest. There, time.Now, time.Sleep, timers and
 // context deadlines are virtual, in your code as in the library. The [Broker] stands in for
@@ -27,7 +27,7 @@
 //			}
 //			b.Drain()
 //
-//			// It failed twice, so it was sent after a week, a minute and an hour.
+//			// The mailer failed twice, so the mail was sent after a week, a minute and an hour.
 //			if want := start.Add(7*24*time.Hour + time.Minute + time.Hour); !mailer.sentAt.Equal(want) {
 //				t.Errorf("sent at %v, want %v", mailer.sentAt, want)
 //			}
@@ -39,12 +39,15 @@
 //
 // # Time and order
 //
-// The broker delivers messages only when told to. [Broker.Drain] delivers until none is waiting,
-// and [Broker.Advance] delivers those that fall due within a time. Messages arrive in the order in
-// which they fall due, then in the order of publishing; RabbitMQ promises no order. Handlers are
-// called one at a time in the goroutine of the test, whatever ConsumerConfig.Concurrency says. So
-// t.FailNow works in a handler, and so do the require functions of testify. A handler that sleeps
-// moves the clock: messages that fall due in the meantime are late, which Delivery.Lateness shows.
+// The broker delivers messages only when told to. [Broker.Drain] delivers until no message is
+// waiting, and [Broker.Advance] delivers the messages that fall due within a given duration.
+// Messages arrive in the order of their due times, and in publishing order if those times are
+// equal. A real RabbitMQ promises no such order.
+//
+// Handlers are called one at a time in the goroutine of the test, whatever
+// ConsumerConfig.Concurrency says. Therefore t.FailNow works in a handler, and so do the require
+// functions of testify. A handler that sleeps moves the clock. Messages that fall due during the
+// sleep are delivered late, which Delivery.Lateness shows.
 //
 // As with RabbitMQ, delays are rounded up to whole units of the ladder. Broker and network take no
 // time. Jitter in a retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for
@@ -58,9 +61,9 @@
 // # Limits
 //
 // There are no connections, so only the Logger and Observer of a [ladder.Connection] are used. The
-// Broker never refuses, blocks or loses a message. The only failure that it simulates is
-// [Broker.LoseAcks]. It does not test the declaration of the topology, and package ops does not
-// work with it. Test those against a real broker.
+// Broker never refuses, blocks or loses a message. The only failure that it simulates is a lost
+// acknowledgement; see [Broker.LoseAcks]. You need a real broker to test the declaration of the
+// topology, or code that uses package ops.
 //
 // The rules of testing/synctest hold. Goroutines started by the code under test must end before the
 // test does. The function passed to Run cannot call t.Run or t.Parallel: call t.Parallel before

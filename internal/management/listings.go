@@ -17,8 +17,8 @@ func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, er
 const queueColumns = "name,type,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
 	"messages,messages_ready,messages_unacknowledged,messages_delayed,last_delayed_at,messages_dlx,message_bytes_ready,message_bytes_dlx"
 
-// QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name.
-// Their Leader, Members and Online are current. Other requests take these fields partly from
+// QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name. The
+// fields Leader, Members and Online are up to date. Other requests take these fields partly from
 // statistics, which stay unchanged for a minute after a queue has stopped.
 func (c *Client) QuorumQueues(ctx context.Context, vhost, pattern string) (map[string]Queue, error) {
 	all, err := listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "disable_stats=true&columns=name,type,leader,members,online")
@@ -40,9 +40,9 @@ func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.
 	return names, err
 }
 
-// Totals returns Messages, Ready and Unacknowledged of a virtual host's queues, by name. It works
-// without statistics, because the broker asks each queue. It omits queues that answer slowly. The
-// numbers are up to five seconds old.
+// Totals returns a virtual host's queues, keyed by name, with the counts Messages, Ready and
+// Unacknowledged. It works even if statistics are off, because the broker asks each queue. Queues
+// that answer slowly are left out. The counts are up to five seconds old.
 func (c *Client) Totals(ctx context.Context, vhost string) (map[string]Queue, error) {
 	const query = "?disable_stats=true&enable_queue_totals=true&columns=name,messages,messages_ready,messages_unacknowledged"
 	all, err := get[[]Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost)+query, needsManagement)
@@ -85,7 +85,7 @@ func listMatching[T interface{ name() string }](ctx context.Context, c *Client, 
 	if pages > maxPages {
 		all, err = get[[]T](ctx, c, path, needsManagement)
 	}
-	// Filter paginated results too, because the broker's filter ignores case.
+	// The broker's filter ignores case, so even paginated results must be filtered here.
 	return slices.DeleteFunc(all, func(found T) bool { return !pattern.MatchString(found.name()) }), err
 }
 

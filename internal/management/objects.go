@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// These texts say which permissions a request needs. They appear in the error if it is refused.
+// These texts say which permissions a request needs. They appear in the error of a refused request.
 const (
 	needsManagement  = "a user with the tag management and any permission in the virtual host"
 	needsMonitoring  = "a user with the tag monitoring"
@@ -22,7 +22,7 @@ const (
 )
 
 // A Definition has the keys and values of a policy, or the arguments of an object. RabbitMQ writes
-// an empty one as {}, [] or "".
+// an empty definition as {}, [] or "".
 type Definition map[string]any
 
 // UnmarshalJSON accepts all forms of an empty definition.
@@ -70,8 +70,8 @@ type Queue struct {
 	// DeadLetteringBytes is their size.
 	DeadLettering      *int64 `json:"messages_dlx"`
 	DeadLetteringBytes *int64 `json:"message_bytes_dlx"`
-	// Reductions is Erlang's measure of the work that the queue's process has done. It differs in
-	// each measurement, even if the queue is idle.
+	// Reductions is Erlang's measure of the work that the queue's process has done. The number
+	// changes whenever the broker refreshes the statistics, even if the queue is idle.
 	Reductions int64  `json:"reductions"`
 	Consumers  *int64 `json:"consumers"`
 	// Subscribers lists the queue's consumers. Only [Client.Queue] fills it in.
@@ -136,8 +136,7 @@ func (c *Client) Queue(ctx context.Context, vhost, name string) (Queue, error) {
 	return get[Queue](ctx, c, path, needsManagement)
 }
 
-// WithoutLeader returns the names of the quorum queues of a virtual host that have no leader. It
-// needs RabbitMQ 4.1 or later.
+// WithoutLeader lists a virtual host's leaderless quorum queues. It needs RabbitMQ 4.1 or later.
 func (c *Client) WithoutLeader(ctx context.Context, vhost string) (names []string, err error) {
 	path := "/api/health/checks/quorum-queues-without-elected-leaders/vhost/" + url.PathEscape(vhost)
 	err = c.do(ctx, http.MethodGet, path, needsMonitoring, nil, nil)
@@ -149,7 +148,7 @@ func (c *Client) WithoutLeader(ctx context.Context, vhost string) (names []strin
 		Queues []Queue `json:"queues"`
 	}
 	if json.Unmarshal(failed.body, &answer) != nil || len(answer.Queues) == 0 {
-		return nil, err // the answer is not RabbitMQ's
+		return nil, err // the 503 is not from the health check, which would list queues
 	}
 	for _, q := range answer.Queues {
 		names = append(names, q.Name)
@@ -179,8 +178,8 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 		if failed, ok := errors.AsType[*StatusError](err); !ok || failed.Status != http.StatusInternalServerError {
 			return e, err
 		}
-		// With statistics off, RabbitMQ 3.10.8 answers 500 and logs a crash each time. Use the
-		// listing from now on.
+		// With statistics off, RabbitMQ 3.10.8 answers each request for a single exchange with 500
+		// and logs a crash. From now on, search the list of exchanges instead.
 		c.mustListExchanges.Store(true)
 	}
 	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), "^"+regexp.QuoteMeta(name)+"$", "disable_stats=true")
@@ -190,7 +189,7 @@ func (c *Client) Exchange(ctx context.Context, vhost, name string) (Exchange, er
 	return found[0], nil
 }
 
-// ExchangeArguments maps each exchange whose name matches a regular expression to its arguments.
+// ExchangeArguments returns the arguments of each exchange whose name matches a regular expression.
 func (c *Client) ExchangeArguments(ctx context.Context, vhost, pattern string) (map[string]Definition, error) {
 	found, err := listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), pattern, "columns=name,arguments")
 	arguments := make(map[string]Definition, len(found))
@@ -231,8 +230,8 @@ func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding
 // A Policy is a policy or an operator policy.
 type Policy struct {
 	Name string `json:"name"`
-	// Pattern is a regular expression for names of objects. ApplyTo is their kind: "all", "queues",
-	// "quorum_queues", "classic_queues", "streams" or "exchanges".
+	// Pattern is a regular expression for names of objects. ApplyTo is the kind of object: "all",
+	// "queues", "quorum_queues", "classic_queues", "streams" or "exchanges".
 	Pattern string `json:"pattern"`
 	ApplyTo string `json:"apply-to"`
 	// If several policies match an object, the one with the highest Priority applies.

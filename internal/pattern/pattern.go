@@ -43,8 +43,8 @@ func Matches(pattern, key string) bool {
 	return matched[len(words)]
 }
 
-// Compare orders patterns, the most specific first: more plain words, then fewer "#", then more
-// "*", and then by their bytes.
+// Compare orders patterns from most to least specific. The pattern with more literal words comes
+// first. Ties are broken by fewer "#", then by more "*", and finally by string order.
 func Compare(a, b string) int {
 	plainA, starsA, hashesA := countWords(a)
 	plainB, starsB, hashesB := countWords(b)
@@ -65,13 +65,13 @@ func countWords(pattern string) (plain, stars, hashes int) {
 	return plain, stars, hashes
 }
 
-// BypassesLadder reports whether a ladder's bindings ignore a routing key. A ladder is a chain of
-// topic exchanges, called levels, that ends in the delivery exchange (level -1). Only the given
-// level and those below it are considered.
+// BypassesLadder reports whether a routing key matches none of a ladder's bindings. A ladder is a
+// chain of topic exchanges, called levels, that ends in the delivery exchange (level -1). The
+// levels argument is the number of levels. Only the given level and the lower levels are checked.
 //
-// A ladder's own keys have one word for each level, "0" or "1", highest level first, and then the
-// destination. A key is therefore ignored if it meets two conditions: it is too short to have a
-// destination, and its words for the considered levels are neither "0" nor "1".
+// The bindings expect one word for each level, "0" or "1", highest level first, and then the
+// destination. A key therefore bypasses the bindings if it meets two conditions: it is too short to
+// have a destination, and its words for the checked levels are neither "0" nor "1".
 //
 // The result is always false for a key with the word "*", because such keys are slow to route.
 // RabbitMQ matches that word twice against each "*" of a binding. On 3.10.8, a key with 17 such
@@ -85,8 +85,8 @@ func BypassesLadder(key string, levels, level int) bool {
 	return len(words) <= levels && !slices.ContainsFunc(watched, func(word string) bool { return word == "0" || word == "1" })
 }
 
-// BypassesLadderUpToHour is BypassesLadder for a message with a delay of up to an hour, which
-// covers the usual retries. unit is the delay of level 0, and each higher level doubles it.
+// BypassesLadderUpToHour calls BypassesLadder for the levels that a delay of up to an hour can use.
+// An hour covers the usual retries. The delay of level 0 is unit, and it doubles with each level.
 func BypassesLadderUpToHour(key string, levels int, unit time.Duration) bool {
 	return BypassesLadder(key, levels, min(bits.Len64(uint64(time.Hour/unit)), levels)-1)
 }

@@ -21,10 +21,10 @@ const passwordSetting = `(?i:password|pwd)\s*=`
 
 var (
 	urlList = regexp.MustCompile(`(?is)amqps?://.*amqps?://|https?://.*https?://`)
-	// credentials matches text that looks like user:password@host or password=. A lone @ does not
-	// match, because names can contain one.
+	// credentials matches text that looks like "user:password@host" or "password=". An @ alone is
+	// not enough, because the name of a virtual host or a database can contain an @.
 	credentials = regexp.MustCompile(`(?s):.*@|@.*[:/]|` + passwordSetting)
-	// credentialsInUserName is a narrower pattern, because IAM:me@example.com is a valid user name.
+	// User names need a narrower pattern, because IAM:me@example.com is a valid user name.
 	credentialsInUserName = regexp.MustCompile(`:/|` + passwordSetting)
 	atSignInQueryKey      = regexp.MustCompile(`(^|&)[^=]*@`)
 	hostName              = regexp.MustCompile(`^[\pL\pM\pN_.-]*$|^[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*(%.+)?$`)
@@ -49,9 +49,9 @@ func Mangled(text string) bool {
 	return !hostName.MatchString(u.Hostname()) || credentials.MatchString(path) || atSignInQueryKey.MatchString(u.RawQuery)
 }
 
-// Ambiguous reports whether a URL has an @ after its host. amqp://user:a@b/c@d can mean the virtual
-// host c@d on b, or the password a@b/c on d. Such a URL is valid, but errors must not name its
-// parts.
+// Ambiguous reports whether a URL has an @ after its host. For example, amqp://user:a@b/c@d can
+// mean the virtual host "c@d" on host b, or the password "a@b/c" for host d. Such a URL is valid,
+// but errors must not quote its host or path.
 func Ambiguous(text string) bool { return strings.Contains(afterHost(text), "@") }
 
 // afterHost returns the path, query and fragment of a URL as they are written.
@@ -82,8 +82,8 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 	return credentialsInUserName.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
 }
 
-// Error wraps a connection error so that its text reveals no address. The new text names only the
-// cause, if that is a DNS, system or context error, or one of the errors passed as known. For any
+// Error wraps a connection error so that its text reveals no address. If the cause is a DNS, system
+// or context error, or is listed in the known argument, the new text names only the cause. For any
 // other cause, the text is "cannot connect".
 func Error(err error, known ...error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); ok {

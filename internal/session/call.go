@@ -25,7 +25,7 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 		return timedOut
 	}
 	stop := context.AfterFunc(ctx, func() {
-		recordTimeout() // even if f still succeeds, the next call fails because of this timeout
+		recordTimeout() // f may still succeed, but the next call will fail and needs the cause
 		s.Drop(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
 	})
 	defer stop()
@@ -45,7 +45,7 @@ func (s *Session) ExplainTimeout(err error) error {
 	return err
 }
 
-// Do is like Call, but gives f its own channel and closes the channel afterwards. On a shared
+// Do is like Call, but gives f an unshared channel and closes the channel afterwards. On a shared
 // channel, two calls could get each other's answers: in a test, 158 of 19,200 concurrent calls did.
 // If the broker refuses f for lack of permission, Do may call f again; see WithReauth.
 func (s *Session) Do(ctx context.Context, f func(*amqp.Channel) error) error {
@@ -89,14 +89,14 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 	})
 }
 
-// A Request is a call that does not change the state of its channel, such as a declaration or a
-// binding. Its only result is whether the broker refuses it.
+// A Request is a call, such as a declaration or a binding, that leaves the state of its channel
+// unchanged. Its only result is success or the broker's refusal.
 type Request func(ch *amqp.Channel, noWait bool) error
 
 // Pipeline sends several requests in one round trip. The broker handles them in order, and stops at
 // the first request that it refuses. Only the error text shows which request failed.
 //
-// Otherwise Pipeline is like Do, but it leaves its channel open for reuse.
+// In other respects Pipeline is like Do, except that it leaves its channel open for reuse.
 func (s *Session) Pipeline(ctx context.Context, requests ...Request) error {
 	return s.WithReauth(ctx, func(s *Session) error { return s.pipeline(ctx, requests) })
 }
@@ -122,8 +122,8 @@ func (s *Session) pipeline(ctx context.Context, requests []Request) error {
 	})
 }
 
-// ErrRefusalLost means that the broker has closed the connection with an internal error, probably
-// because it failed to encode its refusal of a call; see [Session.DoForQueue].
+// ErrRefusalLost means that the broker has closed the connection with an internal error. The broker
+// was probably refusing a call, and failed to encode the error text; see [Session.DoForQueue].
 var ErrRefusalLost = errors.New("the broker could not send its refusal")
 
 // DoForQueue is like Do, for a call that names a queue and that the broker may refuse. RabbitMQ
@@ -141,7 +141,7 @@ func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Re
 // isolateIfUnsafeName calls f with s, or with a temporary session if an error text with the queue's
 // name could be truncated inside a character.
 func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
-	const maxSafeBytes = 160 // an error text has up to 255 bytes, and up to 80 precede the name
+	const maxSafeBytes = 160 // an error text has up to 255 bytes, with up to 80 before the name
 	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return f(s)
 	}

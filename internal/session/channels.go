@@ -11,8 +11,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// minChannels is the smallest channel_max that a publisher can use. It needs one channel for calls
-// such as declarations, one for messages, and one to isolate messages that the broker may refuse.
+// minChannels is the smallest channel_max that works. A publisher needs one channel for calls such
+// as declarations, one for messages, and one to isolate messages that the broker may refuse.
 const minChannels = 3
 
 // channelSlots has the semaphores that divide a connection's channel_max between short calls and
@@ -20,7 +20,7 @@ const minChannels = 3
 type channelSlots struct {
 	calls          chan struct{} // a quarter of the channels, for short calls such as declarations
 	longLived      chan struct{} // the other channels, for OpenChannel
-	consumerStarts chan struct{} // counts starting consumers, not channels; see AcquireStartSlot
+	consumerStarts chan struct{} // limits how many consumers start at once; see AcquireStartSlot
 }
 
 func newChannelSlots(limit int) channelSlots {
@@ -35,8 +35,8 @@ func checkChannelMax(limit int) error {
 	return &amqp.Error{Code: amqp.NotAllowed, Reason: fmt.Sprintf("channel_max is %d: must be at least %d", limit, minChannels)}
 }
 
-// OpenChannel opens a channel. The second result delivers the reason when the channel closes. The
-// error wraps amqp.ErrChannelMax if too many channels are open.
+// OpenChannel opens a channel. When the channel closes, the reason is sent on the second result. If
+// too many channels are already open, OpenChannel returns an error that wraps amqp.ErrChannelMax.
 func (s *Session) OpenChannel() (*amqp.Channel, <-chan *amqp.Error, error) {
 	select {
 	case s.slots.longLived <- struct{}{}:
@@ -64,7 +64,7 @@ const (
 	// maxConcurrentStarts is how many consumers may declare their objects on a session at the same
 	// time. If hundreds did, the broker would answer all of them too slowly.
 	maxConcurrentStarts = 64
-	// startSlotTimeout is how long a starting consumer keeps its slot at most.
+	// startSlotTimeout is the longest time that a consumer counts towards maxConcurrentStarts.
 	startSlotTimeout = 5 * time.Second
 )
 
@@ -100,9 +100,9 @@ func (ch *pooledChannel) closeReasonOr(err error) error {
 	return err
 }
 
-// idleChannels holds the channels that finished calls have left open for reuse. Idle channels need
-// no slots: a new channel is opened only if none is idle, so they cannot push the connection over
-// channel_max.
+// idleChannels holds the channels that finished calls have left open for reuse. Idle channels are
+// not counted in channelSlots. The connection still stays within channel_max, because a new channel
+// is opened only if none is idle.
 type idleChannels struct {
 	mu    sync.Mutex
 	stack []*pooledChannel // the newest is reused first, so that surplus channels time out
@@ -139,8 +139,8 @@ func (ic *idleChannels) remove(ch *pooledChannel) bool {
 	return len(ic.stack) < before
 }
 
-// putIdleChannel stores a channel for reuse. If the broker is known to limit channels, it closes
-// the channel instead. The caller must hold a slot of s.slots.calls.
+// putIdleChannel stores a channel for reuse. If the broker is known to limit channels (see Quota),
+// the channel is closed instead. The caller must hold a slot of s.slots.calls.
 func (s *Session) putIdleChannel(ch *pooledChannel) {
 	if s.config.Quota.isLimited() {
 		_ = ch.Close()
@@ -162,16 +162,16 @@ func (s *Session) putIdleChannel(ch *pooledChannel) {
 }
 
 // A Quota limits how many channels a publisher may keep open. A broker can limit the channels of a
-// user or a node. It does not announce this limit, and closes the connection that exceeds it, so
-// the Quota is lowered after each such close. All connections of a program share a Quota, because a
-// publisher's channels can be the reason why a consumer's connection is closed.
+// user or a node. The broker does not announce its limit, but closes any connection that exceeds
+// the limit. The Quota is lowered each time that happens. Publishers and consumers share a Quota,
+// because the broker may close a consumer's connection when a publisher has used up the channels.
 type Quota struct {
 	mu      sync.Mutex
 	limit   int           // 0 means no limit
 	lowered chan struct{} // closed and replaced whenever the limit falls
 }
 
-// initialQuota is the quota after the broker has refused a channel. Each further refusal halves it.
+// initialQuota is the limit after the first refused channel. Each further refusal halves the limit.
 const initialQuota = 16
 
 // ChannelLimit returns how many long-lived channels this session may have open. The returned Go

@@ -13,7 +13,7 @@ import (
 type closedChannelFilter struct {
 	to io.Writer
 
-	closed    map[uint16]bool // channels that have sent close-ok and were not opened again
+	closed    map[uint16]bool // channels for which close-ok was sent, until they are reopened
 	partial   []byte          // the first bytes of a frame, if too few for startFrame
 	remaining int             // bytes of the current frame that are still to come
 	dropping  bool            // whether the current frame is dropped

@@ -15,7 +15,7 @@ const CountTimeout = 250 * time.Millisecond
 // answer. It takes the first message and puts it back, which needs read permission.
 //
 // As a side effect, RabbitMQ caches the queue's type for ch. If the queue is later recreated with
-// another type, a publish to it makes RabbitMQ close ch.
+// another type, publishing to the queue on ch makes RabbitMQ close ch.
 func CountByReading(ch *amqp.Channel, queue string) (int, error) {
 	first, found, err := ch.Get(queue, false)
 	if err != nil || !found {

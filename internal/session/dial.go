@@ -28,19 +28,19 @@ type Config struct {
 	URLs []string
 	// TLS is used for amqps URLs. If it is nil, the URL's query parameters configure TLS.
 	TLS *tls.Config
-	// SASL returns the login mechanisms for each dial; nil means the URL's user and password.
+	// SASL returns the login mechanisms for each dial. If SASL is nil, the URL supplies them.
 	SASL func(context.Context) ([]amqp.Authentication, error)
 	// Name is the connection's name, as the management UI shows it.
 	Name string
 	// Heartbeat is the interval that is proposed to the broker.
 	Heartbeat time.Duration
-	// DialTimeout limits connecting and the handshakes, for each URL.
+	// DialTimeout limits each attempt to connect to a URL, including the handshakes.
 	DialTimeout time.Duration
 	// WriteTimeout limits each write to the socket.
 	WriteTimeout time.Duration
-	// SetupTimeout limits opening a channel, and each Setup.
+	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
-	// Quota, if not nil, limits the channels of publishers. All connections of a program share it.
+	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
 	// MayHold lets tests and benchmarks replace the version check in [Session.MayHold].
 	MayHold MayHoldFunc
@@ -51,9 +51,9 @@ type Config struct {
 // A DialFunc opens a socket, as [net.Dialer.DialContext] does.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// CheckURL returns an error if amqp091-go cannot parse the URL, or if its scheme is the unencrypted
-// amqp although certificates are configured. The error does not quote the URL, because any part of
-// a malformed URL may be the password.
+// CheckURL returns an error if the URL is malformed, sets a heartbeat below one second, or has the
+// unencrypted scheme amqp although certificates are configured. The error does not quote the URL,
+// because any part of a malformed URL may be the password.
 func CheckURL(url string, withTLS bool) error {
 	if url == "" {
 		return errors.New("is empty: it must be an AMQP URL, such as amqp://user:password@host:5672/vhost")
@@ -89,8 +89,8 @@ func Redact(url string) string {
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
 }
 
-// Open connects to the first URL that answers, and opens a channel for all work of the session. The
-// session ends when the channel does. The caller must close it.
+// Open connects to one of the URLs, and opens Session.Channel. The session ends when that channel
+// closes. The caller must close the session.
 func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, error) {
 	s, url, err := connect(ctx, config, "", 1, logger, Events{})
 	if err == nil {
@@ -129,8 +129,8 @@ type dialResult struct {
 	url    string
 }
 
-// dial tries all URLs in random order, but tries failedURL last. It returns the first connection
-// that succeeds, or the errors of all URLs.
+// dial tries the URLs in random order, except that failedURL comes last. It returns the first
+// connection that succeeds, or the errors of all URLs.
 func dial(ctx context.Context, config Config, failedURL string) (dialResult, error) {
 	urls := slices.Clone(config.URLs)
 	rand.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
@@ -219,11 +219,11 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
 		return nil, nil, fmt.Errorf("credentials: %w", err)
 	}
-	// Always pass the scheme amqp: Dial above has set up TLS and chosen the port, and with amqps,
-	// amqp091-go would add a second layer of TLS.
+	// Always pass the scheme amqp. The Dial function above chooses the port and sets up TLS. With
+	// the scheme amqps, amqp091-go would add a second layer of TLS.
 	conn, err := amqp.DialConfig("amqp"+url[len(uri.Scheme):], amqpConfig)
 	if !stopWatching() && err == nil {
-		err = context.DeadlineExceeded // the socket is closed already
+		err = context.DeadlineExceeded // ctx has ended, so the AfterFunc above closes the socket
 	}
 	if err != nil {
 		if socket != nil {
@@ -259,7 +259,7 @@ func tlsFor(uri amqp.URI, given *tls.Config) (config *tls.Config, err error) {
 	return config, nil
 }
 
-// tlsFromParameters loads the certificate files that a URL's parameters name. It runs for each
+// tlsFromParameters loads the certificate files given in a URL's query parameters. It runs for each
 // dial, so renewed certificates take effect.
 func tlsFromParameters(uri amqp.URI) (*tls.Config, error) {
 	config := &tls.Config{ServerName: uri.ServerName, MinVersion: tls.VersionTLS12}
@@ -281,9 +281,9 @@ func tlsFromParameters(uri amqp.URI) (*tls.Config, error) {
 	return config, nil
 }
 
-// authFailureCapability is the capability with which a client asks the broker to say why it refuses
-// a login. Without it, the broker just closes the connection, which looks like a network failure.
-// RabbitMQ and LavinMQ support the capability, but amqp091-go does not ask for it.
+// authFailureCapability is the client capability that asks the broker to explain a refused login.
+// By default, the broker just closes the connection, which looks like a network failure. RabbitMQ
+// and LavinMQ support the capability, but amqp091-go does not ask for it.
 const authFailureCapability = "authentication_failure_close"
 
 // An authWithReason is a SASL mechanism that asks the broker to explain a refused login.
@@ -292,8 +292,8 @@ type authWithReason struct {
 	properties amqp.Table // the client properties, which amqp091-go sends with the response
 }
 
-// Response adds authFailureCapability to the client properties. amqp091-go calls Response after it
-// has set its own capabilities, and before it sends them.
+// Response adds authFailureCapability to the client properties. This works because amqp091-go calls
+// Response between setting its own capabilities and sending them.
 func (l authWithReason) Response() string {
 	if capabilities, ok := l.properties["capabilities"].(amqp.Table); ok {
 		capabilities[authFailureCapability] = true

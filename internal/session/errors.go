@@ -18,8 +18,8 @@ var (
 	ErrClosed        = errors.New("ladder: closed")
 )
 
-// Explain wraps a broker's error in ErrAccessRefused or ErrMissing if its reply code has that
-// meaning. It returns other errors unchanged.
+// Explain adds ErrAccessRefused to a broker's error that denies access, and ErrMissing to an error
+// about a missing object. It returns other errors unchanged.
 func Explain(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	if !ok {
@@ -62,8 +62,8 @@ var (
 	overLimitPattern = regexp.MustCompile(`(?s)^NOT_ALLOWED - (?:access|connection|number) .*(?:limit (?:of )?(?:\(\d+\)|\d+)(?: is reached)?|\.\.\.)$`)
 )
 
-// NodeDown reports whether the broker did not find a queue although it exists, for example because
-// the node that holds it is down.
+// NodeDown reports whether the broker answered NOT_FOUND for a queue that exists, for example
+// because the queue's node is down.
 func NodeDown(refused *amqp.Error) bool {
 	return refused.Code == amqp.NotFound && queueUnreachablePattern.MatchString(refused.Reason)
 }
@@ -109,7 +109,7 @@ func Refused(err error) bool {
 	return false
 }
 
-// ChannelRefused reports whether the broker has refused a call, and has closed only its channel.
+// ChannelRefused reports whether the broker has refused a call, and has closed only the channel.
 func ChannelRefused(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
 	return ok && e.Server && e.Recover

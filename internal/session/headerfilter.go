@@ -18,10 +18,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// A headerFilter is the net.Conn between amqp091-go and TLS or the socket. amqp091-go closes the
-// connection if it cannot read a message's headers, and the broker then delivers the same message
-// again. To break that loop, the filter removes the unreadable headers from content header frames.
-// It passes all other incoming bytes unchanged. Outgoing bytes go through a closedChannelFilter.
+// A headerFilter is the net.Conn that amqp091-go uses. It wraps the TLS connection or the plain
+// socket. If amqp091-go cannot read a message's headers, it closes the connection, and the broker
+// later delivers the same message again. To break that loop, the filter removes the unreadable
+// headers from content header frames. All other incoming bytes pass unchanged. Outgoing bytes go
+// through a closedChannelFilter.
 type headerFilter struct {
 	net.Conn
 	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
@@ -97,9 +98,9 @@ func (hf *headerFilter) nextFrame() error {
 	return nil
 }
 
-// droppedHeadersKey is the name of the header in which sanitizeHeader lists the headers that it has
-// dropped. The name is random, so a publisher cannot forge it. Like all headers that start with
-// "ladder-", it is removed when the message is republished.
+// droppedHeadersKey names the header in which sanitizeHeader lists the dropped headers. The name is
+// random, so a publisher cannot forge the list. Because the name starts with "ladder-", the header
+// is removed when the message is republished.
 var droppedHeadersKey = "ladder-cut." + rand.Text()
 
 // DroppedHeaders reports whether headers were removed from a received message because amqp091-go
@@ -110,8 +111,9 @@ func DroppedHeaders(headers amqp.Table) (summary string, dropped bool) {
 	return summary, dropped
 }
 
-// A sanitized message gets more headers when it is moved to a failed queue. sanitizeHeader leaves
-// room for them: reservedHeaders entries, and a quarter of the frame but at least reservedBytes.
+// A sanitized message gets more headers when it is moved to the queue for failed messages, so
+// sanitizeHeader leaves room for reservedHeaders more headers. It also leaves a quarter of
+// frame_max free, or reservedBytes if that is more.
 const (
 	reservedBytes   = 2048
 	reservedHeaders = 128
@@ -181,7 +183,7 @@ func readableEntries(b []byte, dropped *dropSummary) (entries [][]byte) {
 }
 
 // A dropSummary describes the dropped headers. It names only the first few, so that its text fits
-// into the smallest frame.
+// into a frame even with the smallest frame_max.
 type dropSummary struct {
 	listed   []string
 	unlisted int
@@ -314,8 +316,8 @@ func checkValues(b []byte, isTable bool, depth int) (found defect) {
 	return found
 }
 
-// skipValue checks the typed value at the start of b, and returns the bytes after it. That slice is
-// nil if the value's end is unknown.
+// skipValue checks the value at the start of b, which begins with a type byte. It returns the bytes
+// after the value, or nil if it cannot tell where the value ends.
 func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	if len(b) == 0 {
 		return nil, malformed

@@ -10,16 +10,16 @@ import (
 )
 
 // reauth holds the temporary session on which calls are retried after ACCESS_REFUSED. When a
-// connection's token expires, RabbitMQ before 4 keeps the connection open and refuses every call.
-// Only a new login shows whether the permission is really missing.
+// connection's OAuth token expires, RabbitMQ before 4.0 keeps the connection open and refuses every
+// call. Only a new login shows whether the permission is really missing.
 type reauth struct {
-	lock    chan struct{} // guards session and dialedAt; a send locks it
+	lock    chan struct{} // a mutex for session and dialedAt; send to lock, receive to unlock
 	handoff chan struct{} // passes the lock to a waiting call, which may reuse the temporary session
 
 	session  *Session // the temporary session, or nil
 	dialedAt time.Time
 
-	forbidden ExpiringSet // identifies the calls that were refused after a new login too; see WithReauth
+	forbidden ExpiringSet // error texts and resources of calls that were refused after a new login too
 }
 
 const (
@@ -33,11 +33,11 @@ var errStaleLogin = errors.New("a new login has permissions that this connection
 
 // WithReauth calls f. If the broker refuses f for lack of permission, WithReauth logs in on a
 // temporary connection and calls f again there. If the new login has the permission, WithReauth
-// drops s, and the Reconnector replaces it.
+// closes s, so that the Reconnector dials a replacement.
 //
-// If the new login is refused too, s stays open. For the next five seconds, WithReauth skips the
-// new login for similar calls: those that fail with the same error text, or access one of the same
-// resources. A resource is any name that the caller chooses, such as a message's destination.
+// If the new login is refused too, s stays open. For the next five seconds, WithReauth tries no new
+// login for similar calls. Two calls are similar if they fail with the same error text or share a
+// resource. A resource is any name that the caller chooses, such as a message's destination.
 //
 // If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
 func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, resources ...string) error {

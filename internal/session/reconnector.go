@@ -16,9 +16,9 @@ import (
 var Backoff = await.Backoff{Initial: 200 * time.Millisecond, Max: 5 * time.Second}
 
 const (
-	// A session that stays up for stableUptime resets the failure count. Shorter sessions count as
-	// failures, but the back-off stops growing after maxFlappingFailures of them, because the
-	// broker is reachable.
+	// A session that stays up for stableUptime resets the failure count. A shorter session counts
+	// as a failure. But even a short session shows that the broker is reachable, so the back-off
+	// after a lost session is computed from at most maxFlappingFailures failures.
 	stableUptime        = 5 * time.Second
 	maxFlappingFailures = 4
 )
@@ -79,12 +79,12 @@ func (r *Reconnector) setState(session *Session, lastErr error, refused bool) {
 }
 
 // Current returns the current session, and waits for one if there is none. It returns ErrClosed
-// after Close. If ctx ends first, the error wraps ErrNotConnected, ctx's error and the reason why
-// there is no session.
+// after Close. If ctx ends during the wait, the error wraps ErrNotConnected, ctx's error and the
+// reason why there is no session.
 func (r *Reconnector) Current(ctx context.Context) (*Session, error) { return r.Wait(ctx, false, nil) }
 
-// Ready is like Current, but returns an error at once while the broker refuses the connection; see
-// Refused.
+// Ready is like Current, but returns an error instead of waiting if the broker has refused the
+// latest attempt to connect; see Refused.
 func (r *Reconnector) Ready(ctx context.Context) (*Session, error) { return r.Wait(ctx, true, nil) }
 
 // Wait behaves like Ready if failIfRefused is true, and otherwise like Current. While it waits, it
@@ -183,8 +183,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return await.Sleep(ctx, d) == nil && ctx.Err() == nil
 }
 
-// Close closes the session gracefully, or drops it when ctx ends. It returns when the Reconnector's
-// goroutines have ended. Closing again does nothing.
+// Close closes the session gracefully. If ctx ends first, Close just closes the socket. Close
+// returns when the Reconnector's goroutines have ended. Closing again does nothing.
 func (r *Reconnector) Close(ctx context.Context) error {
 	r.cancel()
 	<-r.done

@@ -1,8 +1,8 @@
-// Package session keeps a connection to a broker: it dials one of several URLs, makes a session
-// ready for use, notices its end and dials again. Sessions share no state, so a delivery tag or a
-// confirm is never mistaken for one of another session.
+// Package session stays connected to a broker. It dials one of several URLs, and dials again when
+// the connection ends. Each connection is a new [Session], so the delivery tags and confirms of
+// different connections are never mixed up.
 //
-// It knows nothing about ladders.
+// The package knows nothing about ladders.
 package session
 
 import (
@@ -65,7 +65,6 @@ func newSession(conn *amqp.Connection, socket *transport, config Config, generat
 	return s
 }
 
-// closeReason converts a close notification of amqp091-go, which can be nil, to a non-nil error.
 func closeReason(err *amqp.Error) error {
 	if err == nil {
 		return errConnectionClosed
@@ -117,8 +116,8 @@ func (s *Session) setBlocked(b amqp.Blocking) {
 }
 
 // Blocked returns a nil channel while the broker accepts publishes. While an alarm blocks the
-// connection, it returns the broker's reason, and a channel that is closed when the broker unblocks
-// the connection or the session ends.
+// connection, Blocked returns a channel and the broker's reason. The channel is closed when the
+// broker unblocks the connection or the session ends.
 func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 	s.blockedMu.Lock()
 	defer s.blockedMu.Unlock()
@@ -131,8 +130,8 @@ func (s *Session) Done() <-chan struct{} { return s.done }
 // Closed reports whether the session has ended or is ending. It can be true before Done is closed.
 func (s *Session) Closed() bool { return s.conn.IsClosed() }
 
-// Err waits until the session has ended, and returns the reason: an *amqp.Error if the broker or
-// amqp091-go gave one.
+// Err waits until the session has ended, and returns the reason. A reason that comes from the
+// broker or from amqp091-go is an *amqp.Error.
 func (s *Session) Err() error {
 	<-s.done
 	return s.err
@@ -148,12 +147,12 @@ func (s *Session) Drop(reason error) {
 
 var errClosedLocally = errors.New("connection closed on this side")
 
-// closeTimeout limits an orderly close if the caller's context does not.
+// closeTimeout is the longest time that Close and Linger wait for the broker's answer.
 const closeTimeout = 5 * time.Second
 
-// Close ends the session in an orderly way: the broker reads everything that was written before. If
-// ctx ends first, Close drops the session and returns ctx's error. After five seconds it drops the
-// session, too. A connection that breaks meanwhile is not an error.
+// Close ends the session gracefully, so that the broker reads everything that has been written. If
+// ctx ends first, Close drops the session and returns ctx's error. If the broker takes over five
+// seconds, Close drops the session and returns nil. It also returns nil if the connection breaks.
 func (s *Session) Close(ctx context.Context) error {
 	closing, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -180,7 +179,7 @@ const lingerDelay = 250 * time.Millisecond
 // redelivered.
 func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 	if ctx.Err() != nil {
-		return // the caller closes the channel now
+		return // there is no time left to wait
 	}
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -204,8 +203,9 @@ func Linger(ctx context.Context, channel interface{ Flow(active bool) error }) {
 // A MayHoldFunc replaces the version check in [Session.MayHold].
 type MayHoldFunc func(brokerVersion, vhost, ladder string) bool
 
-// MayHold reports whether the named ladder may try to use holding queues on this connection. These
-// are quorum queues that hold each message until its delivery time, which needs RabbitMQ 4.4.
+// MayHold reports whether the named ladder may try to use holding queues on this connection. A
+// holding queue is a quorum queue that withholds each message until the message's delivery time.
+// That feature needs RabbitMQ 4.4.
 func (s *Session) MayHold(ladder string) bool {
 	if s.config.MayHold != nil {
 		return s.config.MayHold(s.Version(), s.VHost(), ladder)

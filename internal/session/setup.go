@@ -12,8 +12,8 @@ import (
 // map keys, so they must be comparable.
 type Setup interface {
 	SetUp(context.Context, *Session) error
-	// Needs returns the prerequisite: the setup that must run first, or nil. After the prerequisite
-	// has run again, this setup must run again too.
+	// Needs returns the setup that must run first, or nil. Whenever that prerequisite is repeated,
+	// the setup that needs it must be repeated too.
 	Needs() Setup
 }
 
@@ -48,8 +48,8 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 }
 
 // SetUpAgain is like SetUp, for a caller that found one of the setup's objects missing at the time
-// missingAt. It repeats even a successful setup if its last run started before that time.
-// missingErr is logged as the reason.
+// missingAt. Even a successful setup is repeated, unless the setup has been started again since
+// that time. missingErr is logged as the reason.
 func (s *Session) SetUpAgain(ctx context.Context, setup Setup, missingAt time.Time, missingErr error) error {
 	r := s.ensureSetupRun(setup, missingAt, missingErr) //nolint:contextcheck // other callers share the run
 	select {
@@ -66,7 +66,6 @@ func (s *Session) StartSetUp(setup Setup) bool {
 	return isClosed(r.done) && r.err == nil
 }
 
-// ensureSetupRun returns the latest run of a setup. It first starts a new run if one is needed.
 func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()

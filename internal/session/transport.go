@@ -8,9 +8,11 @@ import (
 )
 
 // A transport wraps the socket, below amqp091-go and TLS. It buffers writes and flushes them in a
-// separate goroutine, for two reasons. First, frames that are written while the socket is busy go
-// out together: a system call for each frame would cost more than the rest of a publish. Second, a
-// stalled peer cannot block amqp091-go's writer forever, which holds a lock that Close needs.
+// separate goroutine. Frames that are written while the socket is busy therefore go out together. A
+// system call for each frame would cost more than the rest of a publish.
+//
+// Each flush has a timeout, so a stalled peer cannot block amqp091-go's writer forever. That
+// matters because the writer holds a lock that amqp091-go needs to close the connection.
 type transport struct {
 	net.Conn
 	writeTimeout time.Duration
@@ -90,7 +92,7 @@ func (t *transport) Close() error {
 }
 
 type throttle struct {
-	allowance int // bytes that are still read at full speed
+	allowance int // how many more bytes may be read at full speed
 	lifted    chan struct{}
 }
 
@@ -99,8 +101,9 @@ type throttle struct {
 const throttledReadDelay = 50 * time.Millisecond
 
 // Throttle lets the session read the given number of bytes at full speed, and then delays each read
-// until lift() is called. Nothing else limits deliveries by size: RabbitMQ's prefetch counts
-// messages, and amqp091-go buffers all messages that arrive. Answers to calls are slowed down, too.
+// until lift() is called. This is the only way to limit the memory that deliveries use, because
+// RabbitMQ's prefetch counts messages, not bytes, and amqp091-go buffers all messages that arrive.
+// The broker's answers to calls are slowed down, too.
 func (s *Session) Throttle(allowance int) (lift func()) {
 	t := &throttle{allowance, make(chan struct{})}
 	s.socket.throttle.Store(t)

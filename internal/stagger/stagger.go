@@ -1,5 +1,5 @@
-// Package stagger spreads the periodic calls of many callers, its members, evenly over time. It
-// lengthens the period if the calls would otherwise exceed a rate limit.
+// Package stagger spreads the periodic calls of many callers evenly over time. It lengthens the
+// period if the calls would otherwise exceed a rate limit.
 package stagger
 
 import (
@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// A Schedule divides time into rounds, and gives each member one tick per round. The zero value has
-// no members.
+// A Schedule divides time into rounds. Callers join it as members, and each member gets one tick
+// per round. The zero value has no members.
 type Schedule struct {
 	mu            sync.Mutex
-	began         time.Time // when the first member joined; starts over after all have left
+	began         time.Time // when a member last joined an empty schedule
 	joins         int       // how many members have joined since s.began
 	callsPerRound int
 }
@@ -61,7 +61,7 @@ func (s *Slot) Wait(ctx context.Context, limit Limit) (round time.Duration, ok b
 		if tick, round = s.nextTick(from, limit); !tick.After(time.Now()) {
 			return round, true
 		}
-		select { // wake up early, because the tick moves when members join or leave
+		select { // wake up at least every MinRound, because the tick moves when members join or leave
 		case <-time.After(min(time.Until(tick), limit.MinRound)):
 		case <-ctx.Done():
 		}

@@ -25,8 +25,8 @@ func AtLeast(version string, major, minor, patch int) bool {
 // SupportsDeliveryTime reports whether a version's quorum queues can delay individual messages.
 func SupportsDeliveryTime(version string) bool { return AtLeast(version, 4, 4, 0) }
 
-// NackSkipsDeliveryLimit reports whether the quorum queues of a version requeue a message after
-// basic.nack without counting that towards their delivery limit.
+// NackSkipsDeliveryLimit reports whether, in the given version, requeuing a message with basic.nack
+// does not count towards a quorum queue's delivery limit.
 func NackSkipsDeliveryLimit(version string) bool { return AtLeast(version, 4, 3, 0) }
 
 // parse returns the major, minor and patch number. A missing patch number is 0. parse does not

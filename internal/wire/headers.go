@@ -11,17 +11,18 @@ import (
 // value is an int64 in Unix milliseconds.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
-// HeaderHandledIn names the queue that a message was consumed from. The consumer adds it just for
-// the handler. If a published message has it, a handler has copied the headers that it received.
+// HeaderHandledIn names the queue that a message was consumed from. The consumer adds this header
+// only to the copy that the handler gets. A publisher that sees the header therefore knows that a
+// handler has copied the headers of a received message.
 const HeaderHandledIn = "ladder-handled-in"
 
 // IsReserved reports whether a header name is reserved for this library.
 func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }
 
 // IsBrokerHeader reports whether a header is the broker's record of a message's history. Such
-// headers must not be published again. RabbitMQ before 4.0 trusts an x-death header from a client,
-// and drops the message as a dead-letter cycle when it reaches a delay queue that the header names.
-// An old delivery time could keep a message in a delay queue for too long.
+// headers must not be published again. RabbitMQ before 4.0 trusts an x-death header from a client.
+// If the message reaches a delay queue that is listed in x-death, the broker assumes a dead-letter
+// cycle and drops the message. An old HeaderDeliveryTime could delay a message for too long.
 func IsBrokerHeader(key string) bool {
 	switch key {
 	case "x-death", "x-delivery-count", "x-acquired-count", HeaderDeliveryTime:

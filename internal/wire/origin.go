@@ -10,16 +10,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// HeaderOrigin holds an Origin. Its name does not start with "ladder-", because older releases of
-// this library drop such headers when they retry or replay a message.
+// HeaderOrigin is the header that holds an Origin. The name avoids the prefix "ladder-", because
+// older releases of this library drop headers with that prefix when they retry or replay a message.
 const HeaderOrigin = "ladder.origin"
 
-// An Origin records the facts about a message's first delivery that republishing would lose, such
-// as its exchange, routing key and user.
+// An Origin records facts about a message's first delivery, such as the exchange, the routing key
+// and the user. Republishing the message would otherwise lose these facts.
 type Origin struct {
-	// Destination detects an origin that was forged or copied from another message: ParseOrigin
-	// ignores the origin if the message has a different destination. Older releases of this library
-	// pass the header on unchecked, but they always set the message's true destination.
+	// Destination must match the message's destination, or ParseOrigin ignores the origin as forged
+	// or copied from another message. The check is needed because older releases of this library
+	// pass HeaderOrigin on unchecked. They do always set the message's true destination.
 	Destination string
 	// Routed is true if the message came from an ordinary exchange, outside any ladder.
 	Routed               bool

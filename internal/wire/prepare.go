@@ -13,13 +13,14 @@ import (
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
-// Prepare checks a message and returns it as it goes on the wire. It copies the headers, but not
-// the body, which confirm.Sender copies later. Headers that start with "ladder-" are replaced with
-// ladderHeaders. If there are any ladderHeaders, a missing MessageId or Timestamp is filled in too.
+// Prepare checks a message and returns it ready for sending. Prepare copies the headers, but not
+// the body, which confirm.Sender copies later. It drops the headers that only the broker or this
+// library may set, and adds ladderHeaders. Unless ladderHeaders is empty, it also fills in a
+// missing MessageId or Timestamp, and calls observe.
 //
-// The optional observe callback gets the copied headers after they have passed the checks. It may
-// add headers, which are checked too. An error from Prepare wraps confirm.ErrInvalidMessage or
-// confirm.ErrMessageTooLarge.
+// The optional observe callback gets the copied headers after they have passed the checks. Any
+// headers that the callback adds are checked too. An error from Prepare wraps
+// confirm.ErrInvalidMessage or confirm.ErrMessageTooLarge.
 func Prepare(msg amqp.Publishing, ladderHeaders amqp.Table, maxBytes int, observe func(messageID string, headers amqp.Table)) (amqp.Publishing, error) {
 	if err := checkProperties(msg); err != nil {
 		return amqp.Publishing{}, err
@@ -34,7 +35,7 @@ func Prepare(msg amqp.Publishing, ladderHeaders amqp.Table, maxBytes int, observ
 	msg.Headers = headers
 	msg.DeliveryMode = amqp.Persistent
 	if len(ladderHeaders) == 0 {
-		return msg, nil // callers omit ladderHeaders if the frame has no room for additions
+		return msg, nil // add nothing, because callers omit ladderHeaders when the frame is full
 	}
 	if msg.MessageId == "" {
 		msg.MessageId = rand.Text()
@@ -44,7 +45,7 @@ func Prepare(msg amqp.Publishing, ladderHeaders amqp.Table, maxBytes int, observ
 	}
 	if observe != nil {
 		observe(msg.MessageId, headers)
-		// Copy again: the observer may keep the values that it added.
+		// Copy again, because the callback could later modify the values that it has added.
 		if msg.Headers, err = copyHeaders(headers, len(ladderHeaders)); err != nil {
 			return amqp.Publishing{MessageId: msg.MessageId}, err
 		}

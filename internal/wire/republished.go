@@ -16,15 +16,15 @@ type Republished struct {
 	Delivery    *amqp.Delivery
 	Target      Target
 	Destination string
-	NotBefore   time.Time // when it is due; the zero time means now
+	NotBefore   time.Time // when the message is due; the zero time means now
 
 	// The following fields apply only if Target is ToQueue.
 
 	Queue string
 	// Received is the message as it originally arrived in Queue.
 	Received *amqp.Delivery
-	// Exchange optionally names a replay exchange: a fanout exchange that leads to Queue.
-	// Publishing through it lets the message keep the routing key of Delivery.
+	// Exchange optionally names a replay exchange: a fanout exchange that leads to Queue. Unlike
+	// the default exchange, a replay exchange lets the message keep Delivery.RoutingKey.
 	Exchange string
 	// AllowIncomplete sends the message even if unreadable headers were removed from it.
 	AllowIncomplete bool
@@ -46,22 +46,24 @@ const (
 	// The message keeps the ladder's headers.
 	ThroughLadder Target = iota
 	// ToParking sends the message straight to the parking queue, which stores unroutable messages.
-	// The message keeps the ladder's headers. Ladders in another library's format are not
-	// supported.
+	// The message keeps the ladder's headers. ToParking does not work with a ladder that uses the
+	// format of another library, such as NServiceBus.
 	ToParking
 	// ToQueue sends the message straight to Queue, and resets its count of attempts.
 	ToQueue
 )
 
 // DroppedHeadersReason starts the failure reason of a message that had unreadable headers. The
-// consumer removes those headers and moves the message to the failed queue. The text is stored in
-// messages, so it must not change.
+// consumer removes those headers and moves the message to the queue for failed messages. This
+// prefix must not change, because stored messages contain it.
 const DroppedHeadersReason = "ladder: unreadable headers were cut: "
 
-// CheckComplete returns an error if the message has lost unreadable headers and AllowIncomplete is
-// false. The argument is the message's stored failure reason, which shows whether a consumer
-// removed headers earlier. Such an earlier loss is an error only for ToQueue. With other targets
-// the message keeps its failure reason, so the loss stays on record.
+// CheckComplete returns an error if unreadable headers were removed when m.Delivery was received.
+// It always returns nil if AllowIncomplete is set.
+//
+// The argument is the message's stored failure reason, which shows whether a consumer removed
+// headers earlier. Such an earlier loss is an error only for ToQueue. With other targets the
+// message keeps its failure reason, so the loss stays on record.
 func (m *Republished) CheckComplete(reason string) error {
 	what, cut := session.DroppedHeaders(m.Delivery.Headers)
 	switch {

@@ -17,16 +17,16 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// A Signer signs and verifies the original UserId of a retried message. RabbitMQ lets a connection
-// publish only under its own user, so a consumer must move the UserId into a header, which any
-// publisher could forge. The key is derived from the consumer's password or signing key, which its
-// replicas share and publishers don't know.
+// A Signer signs and verifies the original UserId of a retried message. RabbitMQ accepts only the
+// connection's own user as UserId, so a consumer must move the original UserId into a header.
+// Without a signature, any publisher could forge that header. The key is derived from a secret that
+// all instances of the consumer share and publishers don't know: a password or a signing key.
 type Signer struct {
-	keys []func() []byte // all keys verify, and the last key signs
+	keys []func() []byte // Verify tries every key, and Proof signs with the last key
 }
 
-// pbkdf2Iterations makes guessing the password from a signature as slow as from a stored password
-// hash. OWASP recommends this number for PBKDF2 with SHA-512.
+// pbkdf2Iterations slows down attempts to guess the password from a signature. OWASP recommends
+// this number for password hashes that use PBKDF2 with SHA-512.
 const pbkdf2Iterations = 210_000
 
 // NewSigner returns a signer whose key is derived from a login. If password is empty, the signer
@@ -36,7 +36,7 @@ func NewSigner(user, password string) Signer {
 }
 
 // WithKey returns a signer that signs with key, and still accepts the signatures of s. If key is
-// empty, it returns s.
+// empty, WithKey returns s.
 func (s Signer) WithKey(key string) Signer { return s.withSecret(key, "ladder: signing key") }
 
 func (s Signer) withSecret(secret, salt string) Signer {
@@ -44,7 +44,7 @@ func (s Signer) withSecret(secret, salt string) Signer {
 		return s
 	}
 	return Signer{append(slices.Clip(s.keys), sync.OnceValue(func() []byte {
-		// In FIPS mode this can fail, and the key is nil.
+		// In FIPS mode, pbkdf2.Key can fail. The key is then nil, and sign returns no signature.
 		key, _ := pbkdf2.Key(sha512.New, secret, []byte(salt), pbkdf2Iterations, sha256.Size)
 		return key
 	}))}

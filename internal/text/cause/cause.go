@@ -1,6 +1,6 @@
 // Package cause groups similar failures. A reason is the error text of one failed message, such as
-// "order 17 not found". Its cause is the same text without the parts that differ between messages:
-// "order … not found".
+// "order 17 not found". A cause is a reason without the parts that differ from one message to the
+// next: "order … not found".
 package cause
 
 import (
@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// Append appends the cause of a reason to dst. Each word that contains a digit becomes "…", and so
-// does the part of an email address before its @. HTTP status codes stay. So do the hosts of URLs,
-// because they show which service is affected.
+// Append converts a reason to a cause, and appends the cause to dst. Each word that contains a
+// digit becomes "…", and so does the part of an email address before the @. HTTP status codes are
+// kept. The hosts of URLs are kept too, because they show which service is affected.
 func Append(dst []byte, reason string) []byte { return appendCause(dst, reason, func(string) {}) }
 
-// Of returns the cause of a reason. It also returns the replaced words that contain a digit.
+// Of converts a reason to a cause. It also returns the words that it replaced because of a digit.
 func Of(reason string) (cause string, words []string) {
 	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
 	return string(text), words

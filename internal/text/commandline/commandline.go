@@ -24,7 +24,7 @@ var (
 // WithoutPrefixes removes each error prefix "ladder: " from a text, except inside quoted commands.
 func WithoutPrefixes(text string) string { return commandOrPrefix.ReplaceAllString(text, "$1") }
 
-// Complete adds the non-default flags that select l to each `ladder ...` command in a text.
+// Complete adds the flags that select the given ladder to each `ladder ...` command in a text.
 func Complete(text string, l *ladder.Ladder) string {
 	return commandPattern.ReplaceAllStringFunc(text, func(command string) string {
 		if rest, ok := strings.CutPrefix(command, "`ladder "); ok {
@@ -34,7 +34,7 @@ func Complete(text string, l *ladder.Ladder) string {
 	})
 }
 
-// Flags returns the flags that select a ladder, each followed by a space.
+// Flags returns the non-default flags that select a ladder, each followed by a space.
 func Flags(l *ladder.Ladder) string { return inside.Of(l).CommandFlags(l) }
 
 // For returns `ladder verb arguments...` with shell-quoted arguments. The verb can include flags.
@@ -42,8 +42,9 @@ func For(verb string, arguments ...string) string {
 	return "`" + suggest.Program{}.Command(verb, arguments...) + "`"
 }
 
-// Migrate returns the command that replaces a ladder with another of the same name. [Complete] adds
-// the flags of the new ladder. ok is false if the new ladder has a shorter maximum delay.
+// Migrate returns the command that replaces a ladder with another of the same name. The command
+// describes only the old ladder; call [Complete] to add the flags of the new ladder. ok is false if
+// the new ladder has a shorter maximum delay.
 func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
 	c := from.Config()
 	command = fmt.Sprintf("ladder migrate --from-levels %d", c.Levels)

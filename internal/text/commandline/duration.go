@@ -21,8 +21,8 @@ var (
 	componentPattern = regexp.MustCompile(`^(\d*)\.?(\d*)([^\d.]*)`)
 )
 
-// ParseDuration is [time.ParseDuration] with days and weeks: "7d12h", "2w". It is exact to the
-// nanosecond, and refuses a sum that would overflow.
+// ParseDuration is like [time.ParseDuration], but also accepts days and weeks: "7d12h", "2w". It is
+// exact to the nanosecond, and returns an error if the duration would overflow.
 func ParseDuration(text string) (time.Duration, error) {
 	rest, negative := strings.CutPrefix(text, "-")
 	if !negative {
@@ -51,7 +51,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return sum, nil
 }
 
-// fractionOf returns unit * 0.digits, rounded down.
+// fractionOf returns a decimal fraction of unit, rounded down. The digits "25" give 0.25 * unit.
 func fractionOf(unit time.Duration, digits string) (d time.Duration) {
 	for i := len(digits) - 1; i >= 0; i-- {
 		d = (d + time.Duration(digits[i]-'0')*unit) / 10

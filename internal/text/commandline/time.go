@@ -11,8 +11,8 @@ import (
 )
 
 // ParseTime parses a time as people type it: "2026-12-24 09:00", "24.12.2026 9:00 pm", RFC 3339. A
-// date alone is the start of that day. An offset at the end, such as Z, +01:00 or GMT+1, overrides
-// the given zone. A time that a clock change skips or repeats is an error.
+// date alone is the start of that day. A trailing offset, such as Z, +01:00 or GMT+1, overrides the
+// given zone. It is an error if the time is skipped or repeated when the zone's clocks change.
 func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	civil, err := scanTime(text, zone)
 	if err != nil {
@@ -21,9 +21,9 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	return civil.instant()
 }
 
-// ParsePeriod parses the bounds of the half-open period [from, to). Each bound is empty for no
-// limit, a time as for [ParseTime], or a duration before now such as "2h". If the upper bound is a
-// date without a time, the period includes that whole day.
+// ParsePeriod parses the bounds of the half-open period [from, to). A bound is a time in a form
+// that [ParseTime] accepts, or a duration such as "2h", which means two hours ago. An empty bound
+// means no limit. If the upper bound is a date without a time, the period includes that whole day.
 func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, false)
 }
@@ -159,7 +159,7 @@ func scanClock(hour, minute, second, fraction, meridiem string) (time.Duration, 
 }
 
 // scanOffset parses a UTC offset. It rejects offsets below -12:00, because "9:00-17:00" is probably
-// meant as a period. If the time has seconds, such offsets are accepted, as in RFC 3339.
+// meant as a period. It accepts such offsets after a time with seconds, because RFC 3339 does.
 func scanOffset(text string, afterSeconds bool) (*time.Location, error) {
 	found := offsetPattern.FindStringSubmatch(text)
 	if found == nil {
@@ -183,8 +183,9 @@ func atoiOrZero(digits string) int {
 	return n
 }
 
-// instant converts t to an absolute time. [time.Date] would guess if a clock change skips or
-// repeats t. To detect both cases, instant tries the UTC offsets of the previous and the next day.
+// instant converts t to an absolute time. When the clocks change, a time of day can be skipped or
+// repeated, and [time.Date] would silently pick an offset. To detect both cases, instant tries the
+// UTC offsets of the previous and the next day.
 func (t civilTime) instant() (time.Time, error) {
 	before, fitsBefore := t.withOffsetAt(t.wall.Add(-day))
 	after, fitsAfter := t.withOffsetAt(t.wall.Add(day))
@@ -204,8 +205,8 @@ func (t civilTime) instant() (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%.100q does not exist because the clocks go forward: use an earlier or later time", t.text)
 }
 
-// withOffsetAt converts t with the UTC offset that its zone has at the reference time. The bool
-// reports whether that offset is also in effect at the resulting time.
+// withOffsetAt converts t to an absolute time, using the UTC offset of t.zone at the reference
+// time. The bool reports whether that offset is also in effect at the resulting time.
 func (t civilTime) withOffsetAt(reference time.Time) (result time.Time, fits bool) {
 	_, offset := reference.In(t.zone).Zone()
 	result = t.wall.Add(-time.Duration(offset) * time.Second).In(t.zone)

@@ -14,7 +14,7 @@ import (
 // IsText reports whether a body is text in UTF-8.
 func IsText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
 
-// Text is [Decode] for display: it also converts UTF-16 to UTF-8.
+// Text prepares a body for display. It calls [Decode], and then converts UTF-16 to UTF-8.
 func Text(contentType, encoding string, body []byte) ([]byte, error) {
 	body, err := Decode(encoding, body)
 	if err != nil {
@@ -26,7 +26,7 @@ func Text(contentType, encoding string, body []byte) ([]byte, error) {
 	return body, nil
 }
 
-// charsetOf returns the character set that a content type names, even if the type is malformed.
+// charsetOf returns the charset parameter of a content type, even if the type is malformed.
 func charsetOf(contentType string) string {
 	_, charset, _ := strings.Cut(strings.ToLower(contentType), "charset")
 	charset, _, _ = strings.Cut(charset, ";")
@@ -69,7 +69,7 @@ func hasBOM(body []byte) bool {
 	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
 
-// looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in either encoding.
+// looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in UTF-16 or UTF-32.
 func looksLikeUTF16Or32(body []byte) bool {
 	const characters = 2
 	for _, form := range []struct{ width, at int }{{2, 0}, {2, 1}, {4, 0}, {4, 3}} {

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// MaxBytes is the largest decoded body. A few kilobytes of gzip can stand for gigabytes.
+// MaxBytes limits a decoded body's size, because a small gzip body can expand a thousandfold.
 const MaxBytes = 16 << 20
 
 var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>>20)
@@ -22,7 +22,7 @@ var errTooLarge = fmt.Errorf("it has more than %d MiB after decoding", MaxBytes>
 // compression or a character set. Spring writes both, as in "gzip:UTF-8".
 type contentEncoding struct {
 	compression   string // "gzip", "deflate" or ""
-	legacyCharset bool   // a character set that agrees with UTF-8 only in ASCII
+	legacyCharset bool   // the character set, such as Latin-1, matches UTF-8 only for ASCII
 	utf16         bool
 	bom           string // the byte-order mark of UTF-16, if the property names the byte order
 	unknown       bool
@@ -67,9 +67,10 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 	return decoded, nil
 }
 
-// Searchable returns the forms of a body to search in: at least one, even with an error. It decodes
-// like [Text], and also detects undeclared compression, which Celery uses. A body that looks like
-// UTF-16 might be something else, so it is returned both converted and unconverted.
+// Searchable returns the forms of a body that a search should look at. There is always at least one
+// form, even if err is not nil. Searchable decodes like [Text], and also detects undeclared
+// compression, which Celery uses. A body that looks like UTF-16 might be something else, so it is
+// returned both converted and unconverted.
 func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err
@@ -89,7 +90,7 @@ func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err 
 	return [][]byte{text, body}, nil
 }
 
-// sniffCompression returns the compression whose header a body begins with, or "".
+// sniffCompression detects "gzip" or "deflate" from a body's first bytes. Otherwise it returns "".
 func sniffCompression(body []byte) string {
 	switch {
 	case bytes.HasPrefix(body, []byte{0x1f, 0x8b, 8}):
@@ -100,7 +101,7 @@ func sniffCompression(body []byte) string {
 	return ""
 }
 
-// decompress decodes a whole body. Programs write deflate with or without the header of zlib.
+// decompress decodes a whole body. Publishers send deflate data with or without a zlib header.
 func decompress(compression string, body []byte) (decoded []byte, err error) {
 	in := bytes.NewReader(body)
 	var r io.Reader

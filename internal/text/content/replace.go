@@ -14,8 +14,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
-// Replace encodes a message's new body to match its content type, its encoding and its old body.
-// The new body may already be compressed.
+// Replace encodes a new body so that it matches the message's content type, content encoding and
+// old body. If the message is compressed, the new body can be passed compressed or uncompressed.
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	enc := parseEncoding(encoding)
 	if enc.unknown || enc.utf16 {
@@ -51,7 +51,7 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 	checked := declared && (json.Valid(old) || hasBOM(body))
 	var err error
 	switch {
-	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // binary in spite of its type, perhaps encrypted
+	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // both bodies are binary despite the JSON type, perhaps encrypted
 		return body, nil
 	case declared, hasBOM(body) && IsText(old), IsText(old) && isUTF16JSON(body):
 		if body, err = textfile.Decode(body); err != nil {
@@ -73,8 +73,8 @@ func declaresJSON(contentType string) bool {
 	return kind == "application/json" || strings.HasSuffix(kind, "+json")
 }
 
-// CheckJSON returns an error if the content type or the old body says that a message is JSON, and
-// its new body is not.
+// CheckJSON returns an error if a message's new body should be JSON but is not. JSON is expected if
+// the content type declares it, or if the old body was a JSON object or array.
 func CheckJSON(contentType string, old, body []byte) error {
 	if !declaresJSON(contentType) && !isJSONDocument(old) {
 		return nil

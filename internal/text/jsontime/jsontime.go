@@ -1,5 +1,5 @@
-// Package jsontime keeps the times of messages from breaking JSON. A publisher can set any time,
-// but package json fails for years before 0 and after 9999.
+// Package jsontime replaces times that cannot be marshaled to JSON. A publisher can put any time
+// into a message, but package json fails for years before 0 and after 9999.
 package jsontime
 
 import "time"

@@ -17,7 +17,8 @@ const (
 
 // sanitizeCell escapes and truncates text, so that a spreadsheet shows it as plain text.
 func sanitizeCell(text string) string {
-	// Cut a huge text before escaping it. Even with four-byte characters, this overfills a cell.
+	// Cut a huge text first, to save the work of escaping it. The part that is kept is still too
+	// long for a cell, even with four-byte characters, so truncateCell adds its suffix.
 	text = text[:min(len(text), 4*(maxCellLength+1))]
 	return truncateCell(escapeFormulas(escapeControls(text)))
 }
@@ -37,9 +38,9 @@ func escapeControls(text string) string {
 	return b.String()
 }
 
-// escapeFormulas puts an apostrophe before each formula. In locales where Excel splits lines at
-// semicolons, it ignores our CSV quoting. A cell, and thus a formula, can then also start after a
-// semicolon, a tab or a line break.
+// escapeFormulas puts an apostrophe before each formula. In some locales, Excel splits lines at
+// semicolons and ignores our CSV quoting. A new cell, and thus a formula, can then start in the
+// middle of the text: after a semicolon, a tab or a line break.
 func escapeFormulas(text string) string {
 	var b strings.Builder
 	b.Grow(len(text))

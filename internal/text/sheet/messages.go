@@ -70,7 +70,7 @@ func contentCells(headers amqp.Table, contentType, encoding string, body []byte)
 
 func isBinary(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' }
 
-// headersCell returns the headers as JSON, except the library's, which have their own columns.
+// headersCell returns the headers as JSON. This library's headers go into other columns instead.
 func headersCell(headers amqp.Table) string {
 	shown := table.ForJSON(headers)
 	maps.DeleteFunc(shown, func(name string, _ any) bool { return IsOurs(name) })

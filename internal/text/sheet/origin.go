@@ -9,17 +9,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// An Origin is where a failed message came from, as lists show it.
+// An Origin says where a failed message came from. Listings of failed messages show it.
 type Origin struct {
 	// Exchange and RoutingKey are empty if the message was published to a destination of the ladder.
 	Exchange   string `json:"exchange,omitempty"`
 	RoutingKey string `json:"routing_key,omitempty"`
-	// User is the publisher's user ID. It may come from a header, which only a consumer can verify.
+	// User is the publisher's user ID. The ID may come from a signed header. The signature is not
+	// checked here, because only consumers have the key.
 	User   string  `json:"claimed_user,omitempty"`
 	Deaths []Death `json:"deaths,omitempty"`
 }
 
-// A Death is a queue that has dead-lettered the message.
+// A Death records that a queue has dead-lettered the message.
 type Death struct {
 	Queue  string `json:"queue"`
 	Reason string `json:"reason"`

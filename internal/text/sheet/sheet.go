@@ -1,4 +1,4 @@
-// Package sheet writes lists as CSV for spreadsheets. A list can be larger than the memory.
+// Package sheet writes lists as CSV for spreadsheets. A list does not have to fit into memory.
 //
 // A file is UTF-8 with a byte order mark, has commas between cells and ends its lines with CRLF.
 // The text of messages is untrusted, so formulas and control characters in cells are escaped.
@@ -36,7 +36,7 @@ func (w *Writer[T]) Write(value T) error {
 	return w.csv.Write(cells)
 }
 
-// Close flushes the rows. An empty list gets its heading. Close does not close the [io.Writer].
+// Close flushes the output, but leaves the [io.Writer] open. Even an empty list gets a heading.
 func (w *Writer[T]) Close() error {
 	if err := w.ensureHeading(); err != nil {
 		return err
@@ -58,9 +58,9 @@ func (w *Writer[T]) ensureHeading() error {
 	return w.csv.Write(w.heading)
 }
 
-// Time formats t as two cells, which are empty for the zero time. The UTC offset has its own cell,
-// because spreadsheets do not recognize a date that includes one. The offset is needed for the hour
-// that repeats when the clocks go back.
+// Time formats t as two cells: the date with the time of day, and the UTC offset. Both are empty
+// for the zero time. The offset is separate because spreadsheets do not recognize a date with an
+// offset. Without the offset, times would be ambiguous when the clocks go back.
 func Time(t time.Time, zone *time.Location) (clock, offset string) {
 	if t.IsZero() {
 		return "", ""
@@ -69,8 +69,8 @@ func Time(t time.Time, zone *time.Location) (clock, offset string) {
 	return t.Format(time.DateTime), "UTC" + t.Format("-07:00")
 }
 
-// A Target is a [Writer] or a [Sorted]. Both escape control characters. Their [io.Writer] must not
-// escape them again, because that would change the CRLF line endings.
+// A Target is a [Writer] or a [Sorted]. Both types escape control characters in cells. Do not give
+// them an [io.Writer] that also escapes control characters: it would break the CRLF line endings.
 type Target[T any] interface {
 	Write(row T) error
 	Close() error

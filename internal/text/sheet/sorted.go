@@ -30,8 +30,8 @@ func (l line) compare(other line) int {
 	return bytes.Compare(l.Text, other.Text)
 }
 
-// A sorter orders lines by their time, and then by their text. Lines without a time come last. It
-// moves long lists to a temporary file, in sorted runs that it merges at the end.
+// A sorter orders lines by their time, and then by their text. Lines without a time come last. A
+// long list is moved to a temporary file in sorted batches, called runs, which writeTo merges.
 type sorter struct {
 	lines   []line
 	size    int // total bytes in lines
@@ -54,14 +54,13 @@ func (s *sorter) add(at time.Time, text []byte) error {
 	return nil
 }
 
-// spill sorts the lines that are in memory, and moves them to the end of the file.
 func (s *sorter) spill() (err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp("", "ladder-*"); err != nil {
 			return err
 		}
 		// Unlink the open file, so that no message bodies stay on disk if the process is killed.
-		// Windows cannot remove an open file, so discard tries again.
+		// This fails on Windows, so the discard method tries again after closing the file.
 		_ = os.Remove(s.file.Name())
 	}
 	slices.SortFunc(s.lines, line.compare)
@@ -80,13 +79,13 @@ func (s *sorter) spill() (err error) {
 	return err
 }
 
-// A sortedRun is a sorted part of a list. next returns io.EOF at its end.
+// A sortedRun is a sorted part of a list. Calling next after the last line returns io.EOF.
 type sortedRun struct {
 	head line
 	next func() (line, error)
 }
 
-// runs returns one run for the lines in memory, and one for each spill to the file.
+// runs returns a sortedRun for the lines in memory, and another for each batch in the file.
 func (s *sorter) runs() []sortedRun {
 	slices.SortFunc(s.lines, line.compare)
 	runs := []sortedRun{{next: func() (l line, err error) {

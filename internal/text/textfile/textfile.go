@@ -13,11 +13,11 @@ import (
 	"unicode/utf8"
 )
 
-// ErrEncoding is the error for a file in an old code page, or a damaged one.
+// ErrEncoding is the error for a file that is damaged or uses another encoding, such as Latin-1.
 var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16: save the file as UTF-8")
 
-// Decode returns a file in UTF-8, without a byte-order mark. An error wraps [ErrEncoding] and names
-// the line.
+// Decode converts a file to UTF-8 without a byte-order mark. If the text is invalid, the error
+// wraps [ErrEncoding] and includes the line number.
 func Decode(file []byte) ([]byte, error) {
 	if detectByteOrder(file) != nil {
 		r, _ := NewReader(bytes.NewReader(file)) // reading from memory cannot fail
@@ -36,9 +36,9 @@ func Decode(file []byte) ([]byte, error) {
 // Line returns the line number, counted from 1, of the byte at the given offset.
 func Line(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }
 
-// NewReader returns a reader that converts UTF-16 to UTF-8, and passes other input on. It keeps a
-// byte-order mark. Damaged UTF-16 becomes invalid UTF-8, because a replacement character would
-// change a name or a body unnoticed.
+// NewReader returns a reader that converts UTF-16 to UTF-8, and leaves other input unchanged. A
+// byte-order mark is not removed. Damaged UTF-16 becomes invalid UTF-8, so that the caller can
+// detect the damage. Substituting U+FFFD would silently change the data.
 func NewReader(in io.Reader) (io.Reader, error) {
 	buffered := bufio.NewReader(in)
 	start, err := buffered.Peek(2)
@@ -62,7 +62,6 @@ func detectByteOrder(start []byte) binary.ByteOrder {
 	return nil
 }
 
-// A utf16Reader reads UTF-16 as UTF-8.
 type utf16Reader struct {
 	in    *bufio.Reader
 	order binary.ByteOrder
@@ -81,7 +80,6 @@ func (u *utf16Reader) Read(into []byte) (int, error) {
 	return u.out.Read(into)
 }
 
-// convertRune reads one character from u.in, and writes it to u.out as UTF-8.
 func (u *utf16Reader) convertRune() error {
 	const invalid = 0xff
 	data, err := u.in.Peek(2)

@@ -33,9 +33,9 @@ type Timer struct {
 	Body        []byte
 }
 
-// Read calls fn for each timer in the input, which is limited to maxBytes. It returns the first
-// error, with its line number. A time in the past is an error. A time without a UTC offset is in
-// now.Location().
+// Read calls fn for each timer in the input, which is limited to maxBytes. Read stops at the first
+// error, and adds the line number to the error. A time in the past is an error. A time without a
+// UTC offset is interpreted in now.Location().
 func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error {
 	lineOf := map[string]int{}
 	err := eachLine(in, maxBytes, func(number int, line []byte) error {
@@ -49,7 +49,7 @@ func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error
 		t.Line, lineOf[t.Key] = number, number
 		return fn(t)
 	})
-	if err == nil && len(lineOf) == 0 { // for example, an earlier command in a shell pipeline failed
+	if err == nil && len(lineOf) == 0 { // empty input can mean that an earlier command in a shell pipeline failed
 		return errors.New("the input has no timers: write lines such as " + Example)
 	}
 	return err
@@ -163,8 +163,8 @@ func parseHeaders(object json.RawMessage) (map[string]string, error) {
 	})
 }
 
-// escapes matches each escape sequence in a JSON string. Its group captures an unpaired surrogate,
-// which package json would silently replace by U+FFFD.
+// escapes matches each escape sequence in a JSON string. The capture group matches an unpaired
+// surrogate, which package json would silently replace by U+FFFD.
 var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
 
 func parseText(name string, value json.RawMessage) (text string, err error) {
