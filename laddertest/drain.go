@@ -10,8 +10,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/relay"
 )
 
-// maxDeliveries limits the deliveries of one call of Drain or Advance. A message that is retried
-// every second for a day stays below it. A test lowers it.
+// maxDeliveries limits the deliveries of one call of Drain or Advance. It is enough to retry a
+// message every second for a day. It is a variable so that a test can lower it.
 var maxDeliveries = 100_000
 
 // One call of Drain delivers at most runLimitFactor * maxDeliveries runs (messages of recurring
@@ -22,23 +22,25 @@ const runLimitFactor = 10
 // delivery. Messages in a queue without a consumer stay there. Before each delivery, Drain lets the
 // other goroutines of the test run until they block.
 //
-// Drain also waits for the timers of package timertest, but not for its schedules, which never end.
-// It delivers the runs of schedules that fall due meanwhile, but does not wait for later work that
-// these runs cause: their retries, and the messages and timers that their handlers publish,
-// schedule or move. Drain can also leave such a run in its queue, if the consumer is holding back
-// or has reached its RateLimit. The next call of Drain waits for all of these.
+// Drain also waits for the timers of package timertest. It does not wait for recurring schedules,
+// which never end, but it delivers their runs (messages) that fall due meanwhile.
+//
+// Drain does not wait for the retries of these runs, or for messages and timers that the runs'
+// handlers publish, schedule or move. A run can also stay in its queue, if the consumer has paused
+// after [ladder.Unavailable] or has reached its RateLimit. The next call of Drain waits for all
+// this remaining work.
 //
 // Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
-// handler retries or publishes without end, or stays [ladder.Unavailable]. A handler cannot call
-// Drain.
+// handler retries or publishes without end, or keeps returning [ladder.Unavailable]. A handler
+// cannot call Drain.
 func (b *Broker) Drain() {
 	b.t.Helper()
 	b.deliverUntil("Drain", time.Time{})
 }
 
 // Advance moves the virtual clock forward by d and delivers all messages that fall due until then.
-// The clock ends up later if a handler sleeps longer. A negative d counts as zero. The limit of
-// deliveries is that of [Broker.Drain], but runs of schedules have no limit.
+// The clock moves further if a handler sleeps past that time. A negative d counts as zero. Like
+// [Broker.Drain], Advance fails the test after 100000 deliveries, not counting runs of schedules.
 func (b *Broker) Advance(d time.Duration) {
 	b.t.Helper()
 	b.deliverUntil("Advance", time.Now().Add(max(d, 0)))
@@ -57,7 +59,8 @@ func (b *Broker) deliverUntil(name string, until time.Time) {
 		until = time.Now() // the loop extends this limit while Drain has something to wait for
 	}
 	count := deliveryLimiter{t: b.t, ladder: b.ladder, method: name, draining: drain != 0}
-	// Send runs that are already due as if they preceded this call, so that Drain waits for them.
+	// Drain must wait for the runs that are already due. It does not wait for runs that carry its
+	// own number, so send these with the number 0.
 	b.sendTimers(0)
 	var queued *entry // cached by drainMustWait, to avoid searching long queues repeatedly
 	for {
@@ -122,7 +125,8 @@ func earlier(a, b time.Time) time.Time {
 }
 
 // startDelivering begins a call of Drain or Advance. ok is false if such a call is already running.
-// drain numbers the calls of Drain from 1, and is 0 for Advance.
+// Each call of Drain gets a number, starting at 1. The result drain is that number, or 0 for
+// Advance.
 func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

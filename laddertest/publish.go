@@ -17,16 +17,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// Publisher returns a new publisher to this broker, with the default configuration. It need not be
-// closed.
+// Publisher returns a new publisher to this broker, with the default configuration. The publisher
+// need not be closed.
 func (b *Broker) Publisher() *ladder.Publisher {
 	b.t.Helper()
 	return b.PublisherWith(ladder.PublisherConfig{})
 }
 
 // PublisherWith returns a new publisher to this broker with the given configuration, for example to
-// set MaxMessageBytes. It uses only the Logger and Observer of config.Connection. A configuration
-// that [ladder.NewPublisher] would refuse fails the test.
+// set MaxMessageBytes. In config.Connection, only Logger and Observer have an effect. A
+// configuration that [ladder.NewPublisher] would refuse fails the test.
 func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher {
 	b.t.Helper()
 	return b.newPublisher(config, nil)
@@ -82,8 +82,8 @@ type Published struct {
 	// Destination is where the message was published to. A retry or a failed message keeps its
 	// original destination.
 	Destination string
-	// Queue is the consumer's queue for a retry, and its failed queue for a failed message. It is
-	// empty for a message published to a destination.
+	// Queue is the consumer's queue if the message is a retry, and the consumer's failed queue if
+	// the message has failed. It is empty for a message published to a destination.
 	Queue string
 	// Retry is true if a consumer sent the message for another attempt, or because the handler
 	// returned [ladder.RetryAfter].
@@ -99,8 +99,8 @@ type Published struct {
 	Publishing amqp.Publishing
 }
 
-// Published returns all messages sent so far, in order. That includes the retries of consumers, and
-// the messages that they sent to failed queues.
+// Published returns all messages sent so far, in order. That includes retries, and the messages
+// that consumers sent to failed queues.
 func (b *Broker) Published() []Published {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,10 +150,10 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 	return nil
 }
 
-// Enqueue puts a message into a queue, as a program without this library does through the default
-// exchange. The message gets no MessageId and no headers beyond those of msg, and its
-// Delivery.Destination is the queue's name. [Broker.Published] does not list it. Priority, CC
-// and BCC have no effect, and Expiration only sets Delivery.Expires.
+// Enqueue puts a message into a queue, as if a plain AMQP client had published it to the default
+// exchange. Enqueue adds no MessageId and no headers, and Delivery.Destination is the queue's name.
+// [Broker.Published] does not list the message. Priority, CC and BCC have no effect, and Expiration
+// only sets Delivery.Expires.
 //
 // The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
 // test, and so do headers and properties that AMQP cannot carry.

@@ -15,9 +15,9 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// maxPastedMiB limits the size of the list of timers that a user can paste into the form. Such a
-// text fits into net/http's 10 MB limit for forms even if every byte is escaped, and has fewer
-// timers than timer.MaxBatch.
+// maxPastedMiB limits the size of the list of timers that a user can paste into the form. A list of
+// this size fits into net/http's 10 MB limit for forms even if every byte is escaped. It also has
+// fewer timers than timer.MaxBatch.
 const maxPastedMiB = 1
 
 // An addPage is the template data of the form that adds timers. After a successful POST, the
@@ -111,9 +111,9 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	return all, lines, err
 }
 
-// rewordScheduleError makes an error of ScheduleMany name the invalid timer by its line number
-// instead of its index. It has to parse the error text. A dry run of each timer, as in the ladder
-// command, is no option here: the fake Timers of package timertest would really store the timers.
+// rewordScheduleError replaces the timer's index in an error of ScheduleMany with its line number,
+// by parsing the error text. The ladder command instead finds an invalid timer with a dry run. We
+// cannot do that, because the fake Timers of package timertest would really store the timers.
 func rewordScheduleError(err error, maybeApplied bool, all []timer.Timer, lines []int) error {
 	text := err.Error()
 	for i, t := range all {

@@ -11,8 +11,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// This file records who has changed what in the journal, a RabbitMQ stream that serves as the audit
-// log.
+// This file writes to the journal, a RabbitMQ stream that serves as the audit log. The journal
+// records who has changed what.
 
 // The journal's names for actions on timers and schedules. Package ops defines the other actions.
 const (
@@ -60,7 +60,7 @@ func (r *request) writeJournalError() {
 }
 
 // describeMessage describes the message with key k for the audit log. It scans the queue to find
-// the message's ID, because the key has only a hash of it. Without a journal it returns "".
+// the message's ID, because the key has only a hash of the ID. Without a journal it returns "".
 func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 	ctx, end := r.detachedContext()
 	defer end()

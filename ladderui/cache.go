@@ -45,9 +45,9 @@ func (c *cache[T]) getFresh(ctx context.Context, load func(context.Context) (T, 
 }
 
 // get returns a value that is younger than maxAge, and calls load if necessary. Every result, even
-// an error, is reused for a second. If the last load was slow, get returns the cached result at
-// once and reloads in the background. If ctx ends while get waits, the load continues, so that a
-// later request can use its result.
+// an error, is reused for a second. If the last load was slow and its result is younger than
+// maxAge, get returns that result at once and reloads in the background. If ctx ends while get
+// waits, the load continues, so that a later request can use the result.
 func (c *cache[T]) get(ctx context.Context, tasks *backgroundTasks, maxAge time.Duration, load func(context.Context) (T, error)) (value T, err error) {
 	entry := c.pickEntry(ctx, tasks, maxAge, load)
 	select {

@@ -214,8 +214,8 @@ func (p period) edges(now time.Time) []time.Time {
 	return evenEdges(now.Truncate(p.barLength).Add(p.barLength-p.Length), p.barLength, int(p.Length/p.barLength))
 }
 
-// failureChart charts the failed attempts that the keep function accepts. Each ops.Failures counts
-// the attempts in a time interval, and that interval must lie within one bar.
+// failureChart returns a chart of the failures for which keep returns true. Each ops.Failures
+// counts the failed attempts in a time interval, and that interval must lie within one bar.
 func (p period) failureChart(now time.Time, failures []ops.Failures, keep func(ops.Failures) bool) chart {
 	c := newChart("Failed attempts", p.edges(now), series{"retried", "warn"}, series{"given up", "bad"})
 	for _, f := range failures {

@@ -18,8 +18,8 @@ const (
 	maxConfirmGroups = 20
 	minReplayRate    = 0.001 // messages per second; the minimum of [ops.Operator.Rate]
 	// maxReplayDuration is well below the one-hour timeout of [request.detachedContext]. It is also
-	// below RabbitMQ's consumer_timeout of 30 minutes, which matters because a replay leaves the
-	// messages that it skips unacked.
+	// below RabbitMQ's consumer_timeout of 30 minutes, which matters because skipped messages stay
+	// unacked until the replay ends.
 	maxReplayDuration = 25 * time.Minute
 )
 
@@ -120,8 +120,9 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	if err != nil {
 		return err
 	}
-	// Clear MayChange to hide each group's own replay button. Pass an empty Scan, so that the
-	// counts are not shown as lower bounds: confirming affects exactly the counted messages.
+	// Clear MayChange to hide each group's own replay button. Pass an empty Scan, because an
+	// incomplete Scan would show the counts as lower bounds. Here they are exact: the action
+	// affects only the counted messages.
 	shown := p.Queue
 	shown.MayChange = false
 	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, all.summarize(maxConfirmGroups, len(p.keys), ops.Scan{}, shown, p.Selection), fingerprintOf(p.keys)
@@ -155,8 +156,8 @@ func (p *confirmPage) suggestTargets(t *replayTargets) {
 	}
 }
 
-// parseAction validates the submitted form and returns its action. The action covers only the
-// messages that the user confirmed, which the fingerprint identifies. Newer messages are left out.
+// parseAction validates the submitted form and returns its action. The fingerprint identifies the
+// messages that the user confirmed. The action leaves out messages that have arrived since then.
 func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action messageAction, err error) {
 	seen, ok := parseFingerprint(fingerprint)
 	if !ok {
@@ -168,7 +169,9 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
 		return action, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.CheckedKeys) == 0:
-		var labels []string // a group ID in a URL from an earlier version can match several groups
+		// A URL from an earlier version of ladderui can have a group ID that matches several
+		// groups.
+		var labels []string
 		for _, g := range p.Groups {
 			labels = append(labels, g.Label)
 		}

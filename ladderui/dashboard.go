@@ -115,7 +115,7 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 
 func (b *dashboard) includes(queue string) bool { return b.OnlyQueue == "" || b.OnlyQueue == queue }
 
-// maxOverviewQueues is the number of queues in the overview's table. The others are collapsed.
+// The overview's table shows the first maxOverviewQueues queues, and collapses the others.
 const maxOverviewQueues = 10
 
 // First returns a copy of the dashboard with only the queues that are always visible.
@@ -194,8 +194,8 @@ func (b *dashboard) Trend() string {
 const maxTroubledQueues = 3
 
 // Troubled returns the queues that have a backlog, or whose consumers have stopped taking messages
-// because a dependency is down. The fullest queue comes first. Paused queues are omitted, because
-// the page already has a warning for each.
+// because a dependency is down. It returns at most maxTroubledQueues, fullest first. Paused queues
+// are omitted, because the page already has a warning for each.
 func (b *dashboard) Troubled() []consumerQueue {
 	all := slices.DeleteFunc(slices.Clone(b.Queues), func(q consumerQueue) bool { return q.Paused || q.HoldBack == nil && !q.HasBacklog() })
 	slices.SortStableFunc(all, func(a, b consumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
@@ -303,7 +303,7 @@ func (q consumerQueue) HasBacklog() bool {
 func (q consumerQueue) IsGrowing() bool { return q.HasBacklog() && q.Stats.Growth > 0 }
 
 // DrainedAt estimates when the backlog will be gone at the current rates. It returns the zero time
-// if the backlog is not shrinking, or would take over 30 days.
+// if there is no shrinking backlog, if consumption has stopped, or if the estimate is over 30 days.
 func (q consumerQueue) DrainedAt() time.Time {
 	if !q.HasBacklog() || q.Stats.Growth >= 0 || q.Paused || q.HoldBack != nil {
 		return time.Time{}
@@ -315,7 +315,7 @@ func (q consumerQueue) DrainedAt() time.Time {
 	return q.now.Add(time.Duration(math.Ceil(seconds)) * time.Second)
 }
 
-// backlogChart charts the total length of the queues, and reports whether any has statistics.
+// backlogChart returns a chart of the queues' total length. known is false if no queue has Stats.
 func backlogChart(queues []consumerQueue, now time.Time, p period) (c chart, known bool) {
 	p = p.ForBacklogs()
 	c = newChart("Backlog in the last "+p.Title, p.edges(now), series{"ready or in a handler", "main"})

@@ -72,8 +72,9 @@ func dateAfter(now time.Time, days int) string {
 	return time.Date(now.Year(), now.Month(), now.Day()+days, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
 }
 
-// fillDueCharts fills the charts with the matching timers and runs of schedules, and returns the
-// number of matching schedules. It ignores the filter's time range and uses that of the charts.
+// fillDueCharts counts the timers and scheduled runs that match the filter, and adds them to the
+// charts. It returns the number of matching schedules. The charts' time range replaces filter.Since
+// and filter.Until.
 func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts ...*chart) (schedules int, err error) {
 	var edges []time.Time
 	for _, c := range charts {
@@ -107,7 +108,7 @@ func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts
 }
 
 // selectPeriod sets p.Filter and the tabs in p.Periods, and returns the current time in the user's
-// time zone. A name such as "today" overrides p.Since and p.Until.
+// time zone. If a period such as "today" is named, it overrides p.Since and p.Until.
 func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	zone, err := parseZone(p.Zone)
 	if err != nil {

@@ -39,8 +39,8 @@ func (h *handler) showExplain(r *request) (any, error) {
 	for k := l.Config().Levels - 1; k >= 0; k-- {
 		e.Levels = append(e.Levels, levelRow{l.Config().Unit << k, l.Level(k), e.Route.Units>>k&1 == 1})
 	}
-	// Write an empty part to force out the page header, which fetches r.brokerReport. If the broker
-	// does not answer, the page is shown without the counts of waiting messages.
+	// The first write also renders the page header, which fetches r.brokerReport. Trigger that with
+	// an empty write. If the broker does not answer, the page omits the counts of waiting messages.
 	r.write("done", "")
 	if r.brokerReport != nil {
 		e.Waiting = new(newWaitingSummary(r.brokerReport))

@@ -17,8 +17,7 @@ type findingsPage struct {
 	Notes, Unseen []string
 }
 
-// A finding is a problem that an inspection has found, with the buttons and links that help to fix
-// it.
+// A finding is a problem from an inspection, with the buttons and links that help to fix it.
 type finding struct {
 	ops.Finding
 	CanRealign    bool
@@ -60,7 +59,7 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 }
 
 // inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
-// request is reading those queues, it falls back to Survey, which reads no messages.
+// request is reading those queues, inspectBroker falls back to Survey, which reads no messages.
 func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
 	if unlock, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
 		defer unlock()

@@ -66,7 +66,7 @@ func formatShortTime(t time.Time) string {
 // errorText returns the error's message without prefixes such as "ladder: ".
 func errorText(err error) string { return commandline.WithoutPrefixes(err.Error()) }
 
-// pluralize returns "1 message" or "2,000 messages".
+// pluralize returns a text such as "1 message" or "2,000 messages".
 func pluralize(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
@@ -82,7 +82,7 @@ func formatNumber[N int | int64](n N) string {
 	return digits
 }
 
-// formatRate returns "0", "0.3", "4.0" or "1,200".
+// formatRate returns a text such as "0", "0.3", "4.0" or "1,200".
 func formatRate(perSecond float64) string {
 	if perSecond == 0 || perSecond >= 9.95 {
 		return formatNumber(int64(math.Round(perSecond)))

@@ -25,7 +25,7 @@ const (
 	groupingTimeout    = 10 * time.Second // after this time, a request starts no more scans
 	maxConcurrentScans = 4                // each scan uses a connection
 	// Small queues are scanned on every page load, even if their cached groups seem valid. These
-	// constants limit that extra work.
+	// constants limit the extra work of one page load.
 	maxRescanMessages, maxRescanQueues = 1000, 8
 	maxRescanBytes                     = 4 << 20 // per queue
 )
@@ -125,8 +125,8 @@ func (c *groupCache) invalidate(queue string) {
 	delete(c.byQueue, queue)
 }
 
-// isValidFor reports whether the groups can be reused for a queue with the given version. They
-// expire sooner if the publish count is unknown, because a change can then go unnoticed.
+// isValidFor reports whether the groups can be reused for a queue with the given version. The
+// groups expire sooner if the publish count is unknown, because a change can then go unnoticed.
 func (r cachedGroups) isValidFor(version queueVersion) bool {
 	if version.published == 0 {
 		return r.version == version && time.Since(r.scannedAt) < maxCacheAge
@@ -149,7 +149,8 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			defer h.countsCache.invalidate() // queue lengths cached during the scan miss the messages that it had fetched
+			// Queue lengths that are cached during the scan miss the scan's unacked messages.
+			defer h.countsCache.invalidate()
 			if time.Since(began) > groupingTimeout {
 				return
 			}
@@ -219,8 +220,8 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 	}
 }
 
-// scanAndGroup scans a queue and caches its groups. If another request has scanned the queue while
-// this one waited for the lock, that result is reused.
+// scanAndGroup scans a queue and caches its groups. If another request scans the queue while
+// scanAndGroup waits for the lock, scanAndGroup returns that request's result.
 func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersion) (cachedGroups, error) {
 	asked := time.Now()
 	unlock, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)

@@ -19,8 +19,7 @@ type group struct {
 	Messages    int
 	First, Last time.Time
 	Attempts    int
-	// Label shows "…" where the error texts differ. Values lists the most frequent hosts or words
-	// in those places.
+	// Values lists the most frequent of the hosts or words that Label replaces with "…".
 	Values []valueCount
 	// Hint tells the user whether a queue is bound to the destination of parked messages.
 	Hint         string
@@ -64,7 +63,7 @@ type groupSummary struct {
 	Others   int // number of messages that are not in Groups
 }
 
-// maxVisibleGroups is the number of groups that a table shows. The others are collapsed.
+// A table shows the first maxVisibleGroups groups, and collapses the others.
 const maxVisibleGroups = 10
 
 // Largest returns the summary with at most n groups.
@@ -111,8 +110,8 @@ func splitReason(reason string) (label string, hosts, words []string) {
 	return cmp.Or(label, noReason), hosts, words
 }
 
-// splitCause is like splitReason, but takes an error text from the journal. The words with digits
-// have already been removed from such a text.
+// splitCause is like splitReason, but takes the Cause of an [ops.Note]: an error text from which
+// the words with digits have already been removed.
 func splitCause(general string) (label string, hosts []string) {
 	label, hosts = cause.WithoutHosts(general)
 	return cmp.Or(label, "no reason given"), hosts
@@ -165,8 +164,8 @@ type valueCounter map[string]valueCount
 const (
 	maxShownValues     = 4
 	maxValuesPerReason = 5
-	// maxValues limits the memory of a valueCounter. It leaves room for all values of the two sets
-	// that the overview merges: failed messages and retries.
+	// maxValues limits the memory of a valueCounter. The factor is 2 because the overview merges
+	// two counters: one for failed messages and one for retries.
 	maxValues = 2 * maxValuesPerReason * maxGroupedMessages
 )
 

@@ -31,8 +31,8 @@ func (h *handler) environment() environment {
 // A link points to another page. Name is the relative URL.
 type link struct{ Name, Title string }
 
-// A navLink is a link in the navigation. Count is "" if unknown, and Class is the count's CSS
-// class.
+// A navLink is a link in the navigation, with a number beside it, such as the number of failed
+// messages. Count is that number, or "" if it is unknown. Class is the number's CSS class.
 type navLink struct {
 	link
 	Count, Class string
@@ -45,8 +45,8 @@ const headerTimeout = 700 * time.Millisecond
 
 // newPageHeader builds the header, and fetches the queue lengths if the request has none yet. It
 // skips the fetch while the request shows a progress text: a scan may be running, and the lengths
-// would miss the scan's unacked messages. It never skips the very first fetch, which supplies the
-// names of the cluster and the vhost.
+// would miss the scan's unacked messages. The handler's first fetch is never skipped, because it
+// supplies the names of the cluster and the vhost.
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
 	if r.brokerReport == nil && (!r.writingProgress || h.lastReport.Load() == nil) {

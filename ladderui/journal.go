@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// These constants limit the lists of retries and journal notes. The CSV downloads are not limited.
+// These constants limit the lists on the pages for retries and history, but not the CSV downloads.
 const notesPerPage, maxNotePages = 50, 200
 
 // A noteSearch holds the URL parameters that select journal notes. A note records one event, such
@@ -124,7 +124,7 @@ func (l noteList) PageLink(by int) template.URL {
 	return ""
 }
 
-// readNotes counts all journal notes, and keeps those of the requested page. Page 0 has the newest.
+// readNotes counts the given notes, and keeps those of the requested page. Page 0 has the newest.
 func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
 	keep := (l.Search.PageIndex + 1) * notesPerPage
 	var latest []ops.Note
@@ -145,8 +145,8 @@ type retryingPage struct {
 	HoldBacks []ops.Hold
 }
 
-// readJournalForPage reads the journal. If the ladder has none, it shows the user how to enable
-// one, and returns a nil journal and no error.
+// readJournalForPage reads the journal. If the ladder has no journal, the method writes
+// instructions for enabling one to the page, and returns nil, nil.
 func (h *handler) readJournalForPage(r *request) (j *ops.Journal, err error) {
 	r.runWithProgress("Reading the journal.", func() { j, err = h.readJournal(r.Context()) })
 	if j == nil && err == nil {
@@ -195,8 +195,8 @@ type historyPage struct {
 // maxShownActions limits the actions on the page. The CSV download is not limited.
 const maxShownActions = 20
 
-// showHistory shows a chart of failed attempts, the operators' actions and the latest journal
-// notes. If the URL has a message ID, it shows that message's timeline instead.
+// showHistory shows the operators' actions, the latest journal notes and a chart of failed
+// attempts. If the URL has a message ID, the page shows that message's timeline instead.
 func (h *handler) showHistory(r *request) (any, error) {
 	s, err := parseNoteSearch(r, "history")
 	if err != nil {

@@ -53,9 +53,9 @@ type streakKey struct {
 
 // readJournal returns the journal as it is now, or nil if the ladder has none.
 func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
-	// Check first, because reading a missing journal makes the broker log an error. Once the
-	// journal is found, stop checking: without the management API, checking for a journal that
-	// exists also makes the broker log an error.
+	// Check that the journal exists, because reading a missing journal makes the broker log an
+	// error. Stop checking once the journal is found. Without the management API, the check itself
+	// makes the broker log an error if the journal exists.
 	if !h.hasJournal.Load() {
 		if exists, err := h.Operator.HasJournal(ctx); !exists {
 			if err == nil {
@@ -72,8 +72,9 @@ func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
 	return j, err
 }
 
-// loadJournalSummary reads and summarizes the journal. If the ladder has none, the summary is nil,
-// and the next check waits for a minute, because each check can add a line to the broker's log.
+// loadJournalSummary reads and summarizes the journal. It returns nil if the ladder has no journal,
+// and then does not check again for a minute, because each check can add a line to the broker's
+// log.
 func (h *handler) loadJournalSummary(ctx context.Context) (*journalSummary, error) {
 	if at := h.journalMissingAt.Load(); at != nil && time.Since(*at) < time.Minute && !h.hasJournal.Load() {
 		return nil, nil //nolint:nilnil // a missing journal is not an error
@@ -164,7 +165,7 @@ type parsedCause struct {
 	hosts []string
 }
 
-// A causeCache avoids parsing the same error text again, because many journal notes share one.
+// A causeCache avoids parsing an error text twice. The journal often repeats the same text.
 type causeCache map[string]parsedCause
 
 func (known causeCache) parse(general string) parsedCause {

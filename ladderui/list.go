@@ -13,9 +13,9 @@ const (
 	previewBytes     = 4000
 	maxListGroups    = 100
 	previewLineBytes = 200
-	// A queue with more than maxGroupedMessages is only sampled: once the page is full, the scan
-	// stops at maxGroupedMessages or maxSampleBytes. If the user searches or asks for a full count,
-	// the whole queue is scanned.
+	// A queue with more than maxGroupedMessages is only sampled. The scan stops when the page is
+	// full and either maxGroupedMessages or maxSampleBytes have been read. If the user searches or
+	// asks for a full count, the whole queue is scanned.
 	maxSampleBytes = 256 << 20
 )
 
@@ -75,11 +75,11 @@ func (h *handler) showMessages(r *request) (any, error) {
 		r.writeResult(h.replayOrDropOne(r, q, page.Selection))
 	}
 	err = h.fillListPage(r, page)
-	h.countsCache.invalidate() // queue lengths cached during the scan miss the messages that it had fetched
+	h.countsCache.invalidate() // queue lengths cached during the scan miss the scan's unacked messages
 	return page, err
 }
 
-// fillListPage scans the queue to fill the page. Of the other messages it keeps only the keys.
+// fillListPage scans the queue to fill the page. It keeps only the keys of messages on other pages.
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.afterKey)
 	whole := page.scanAll != "" || page.Selection.HasFilter()

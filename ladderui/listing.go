@@ -33,7 +33,7 @@ func newListing(r *request, page string) listing {
 	}
 }
 
-// Link returns the URL of this page, with some parameters changed.
+// Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (l *listing) Link(changes ...string) template.URL {
 	return l.First(append([]string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}, changes...)...)
 }
@@ -52,8 +52,6 @@ func (l *listing) First(changes ...string) template.URL {
 
 func (l *listing) HasPrevious() bool { return l.afterDestination != "" }
 
-// selectedDestinations returns the destination that the user has selected, or else all
-// destinations.
 func (l *listing) selectedDestinations() []string {
 	if l.Destination != "" {
 		return []string{l.Destination}
@@ -62,7 +60,7 @@ func (l *listing) selectedDestinations() []string {
 }
 
 // fill fills the page, one destination after another. The callback adds a destination's rows to the
-// page, and returns their keys.
+// page, and returns the keys of those rows.
 func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
 	room := keysPerPage
 	for _, destination := range l.selectedDestinations() {

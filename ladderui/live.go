@@ -22,8 +22,8 @@ type liveUpdate struct {
 }
 
 // A changeNotice tells the user what has happened since the page was loaded. Text contains no
-// numbers, because a screen reader would read it out again whenever a number changed. Refresh is
-// the URL to poll. It carries the current counts as the baseline for later notices.
+// numbers, because a screen reader would repeat the text whenever a number changed. Refresh is the
+// URL to poll. Its parameters hold the current counts, as the baseline for later notices.
 type changeNotice struct {
 	Text    string
 	Refresh template.URL

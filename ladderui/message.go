@@ -27,8 +27,8 @@ import (
 // A message is a failed or parked message.
 type message struct {
 	Key messageKey
-	// Label is the text by which messages are grouped. It is Reason without its variable parts for
-	// a failed message, and the destination for a parked message.
+	// Label is the text by which messages are grouped. For a failed message, it is Reason without
+	// variable parts such as host names. For a parked message, it is the destination.
 	Label, Reason          string
 	MessageID, Destination string
 	Attempts               int
@@ -154,7 +154,7 @@ type messagePage struct {
 	Headers    [][2]string
 	Body       string
 	Editable   bool
-	Unroutable bool // an edited message could not be replayed, because its original queue is gone
+	Unroutable bool // the message's original queue is gone, so the page does not offer editing
 }
 
 // showMessage shows a message with its headers. On a POST, it replays the message with the edited

@@ -71,7 +71,7 @@ func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result form
 }
 
 // A receipt holds the parameters that formDeduplicator.once adds to the URL of a result page. The
-// page shows the time of the change, so that users can see that a reload has not repeated it.
+// page shows the time of the change, so that users can see that a reload made no second change.
 type receipt struct {
 	At                       time.Time
 	Duplicate, JournalFailed bool

@@ -21,16 +21,16 @@ type overviewPage struct {
 	Tabs     []tab
 	Findings findingsPage
 	Healthy  bool
-	// NoManagementAPI is true if the API is not configured or has failed. APIUnreachable is true
-	// only if it has failed.
+	// NoManagementAPI is true if the management API is not configured or has failed. APIUnreachable
+	// is true only in the second case.
 	NoManagementAPI, APIUnreachable bool
 }
 
 // A reasonsSection is the lower part of the overview. It shows why messages failed or were parked.
 type reasonsSection struct {
 	Reasons reasonTable
-	// Failed lists the first few failed queues that have messages missing from Reasons. MoreFailed
-	// is the number of further such queues.
+	// Failed lists the first few failed queues whose messages Reasons does not count in full, for
+	// example because the queue is too large to scan. MoreFailed counts the rest of those queues.
 	Failed     []groupedQueue
 	MoreFailed int
 	Parked     []groupedQueue
@@ -93,7 +93,7 @@ func errNoLadder(report *ops.Report) error {
 	return err
 }
 
-// A queuePage is the overview of one consumer's queue, with the form that pauses it.
+// A queuePage is the overview of one consumer's queue, with a form to pause the queue.
 type queuePage struct {
 	*dashboard
 	Tabs  []tab

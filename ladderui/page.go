@@ -39,12 +39,12 @@ type Config struct {
 	Operator *ops.Operator
 
 	// Authorize reports whether a request is allowed. It is called for every request, and is
-	// required unless ReadOnly is set. Without it, everybody who can reach the page sees the bodies
-	// of messages.
+	// required unless ReadOnly is set. If Authorize is nil, everybody who can reach the page sees
+	// the bodies of messages.
 	Authorize func(*http.Request) bool
 
-	// MayChange reports whether the user of a request may also change things. Other users get a
-	// read-only page. It is called for every request that Authorize has allowed. Defaults to nil,
+	// MayChange reports whether the user of a request may make changes. Other users get a read-only
+	// page. MayChange is called for every request that Authorize has allowed. Defaults to nil,
 	// which lets every user make changes.
 	MayChange func(*http.Request) bool
 
@@ -58,15 +58,17 @@ type Config struct {
 	ReadOnly bool
 
 	// Timers and Database add pages for timers and schedules. Set both or neither; the default is
-	// neither. Users who may make changes can then add timers, and so send any message to any
-	// destination. Database is a *pgxpool.Pool, for example. If it has pgx's BeginTx method, bulk
-	// changes run in a transaction, so that after an error the page can tell that nothing changed.
+	// neither. If they are set, users who may make changes can add timers, and so send any message
+	// to any destination.
+	//
+	// Database is a *pgxpool.Pool, for example. If it has pgx's BeginTx method, bulk changes run in
+	// a transaction, so that after an error the page can tell that nothing changed.
 	Timers   *timer.Timers
 	Database timer.DB
 }
 
-// New returns the handler of the page. Mount it under any path that ends with a slash, with or
-// without [http.StripPrefix]. An error wraps [ladder.ErrInvalidConfig].
+// New returns the handler of the page. Mount the handler under any path that ends with a slash,
+// with or without [http.StripPrefix]. An error wraps [ladder.ErrInvalidConfig].
 //
 // The handler may keep reading the journal and counting timers in the background for up to a minute
 // after a request has ended.
@@ -78,9 +80,9 @@ func New(config Config) (http.Handler, error) {
 	return h, nil
 }
 
-// Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. The started
-// callback receives the page's address, which contains a secret. If Authorize is nil, everybody who
-// knows the address can use the page.
+// Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. Once it listens,
+// Serve calls the function started with the page's URL, which contains a secret. If Authorize is
+// nil, everybody who knows the URL can use the page.
 func Serve(ctx context.Context, config Config, port int, started func(address string)) error {
 	if config.Authorize == nil {
 		config.Authorize = func(*http.Request) bool { return true }
@@ -190,7 +192,7 @@ var pages = map[string]struct {
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
 	// redirect, if set, handles a POST that a reload must not repeat. It returns the URL to
-	// redirect to. If it returns "", show renders the page as usual.
+	// redirect to, or "" to let the show function render the page as usual.
 	redirect    func(*handler, *request) (template.URL, error)
 	needsTimers bool
 }{
@@ -216,7 +218,7 @@ func (h *handler) hasPage(name string) bool {
 	return known && (!page.needsTimers || h.Timers != nil)
 }
 
-// ServeHTTP serves the page. Its links are relative, so it need not know where it is mounted.
+// ServeHTTP serves the page. All links are relative, so the handler need not know its mount path.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range responseHeaders {
 		w.Header().Set(name, value)
@@ -267,8 +269,8 @@ func httpError(w http.ResponseWriter, status int, why string) {
 	_, _ = io.WriteString(w, "<!doctype html><title>ladder</title><p>"+html.EscapeString(why))
 }
 
-// servePage streams a page, flushing each part as soon as it is ready. The header is not rendered
-// until the first part is written, so that its counts include the change that a POST has made.
+// servePage streams a page, flushing each part as soon as it is ready. The page header is rendered
+// only with the first part, so that the header's counts include the change that a POST has made.
 func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	out := deadlineWriter{w}
 	var failure error
@@ -291,14 +293,15 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 			}
 			_, _ = out.Write(render("top", h.newPageHeader(r, name)))
 		}
-		_, _ = out.Write(render(part, data)) // if the browser disconnects, the request's context ends
+		_, _ = out.Write(render(part, data)) // errors can be ignored: a disconnect also ends the request's context
 		_ = http.NewResponseController(w).Flush()
 	}
 	r.write = write
 	if failure != nil {
 		write("error", failure)
 	}
-	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() { // skipped for a POST, whose change must come before the first write
+	// On a POST, writing this error would render the header before the change is made.
+	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() {
 		write("error", err)
 	}
 	if pages[name].needsTimers && !r.isPost() {
@@ -317,8 +320,8 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if content != nil {
 		write("page-"+name, content)
 	}
-	// The notice about later changes needs r.brokerReport as its baseline. It comes last, because a
-	// slow page has no report yet when it writes its header.
+	// The notice about later changes needs r.brokerReport as its baseline. Write the notice last,
+	// because a slow page has no report yet when it writes its header.
 	write("bottom", newChangeNotice(r.brokerReport, nil))
 }
 

@@ -19,19 +19,20 @@ import (
 // sampleSize is the number of timers that a confirmation shows.
 const sampleSize = 5
 
-// A prefixPage cancels or moves the timers whose keys begin with a prefix. A GET asks for a
-// confirmation, a POST makes the change, and the GET after it shows the result.
+// A prefixPage cancels or moves the timers whose keys begin with a prefix. A GET asks for
+// confirmation, a POST makes the change, and a second GET shows the result.
 type prefixPage struct {
 	Destinations                []string
 	Destination, Prefix, Action string
-	ByInput                     string // By, as the user typed it
+	ByInput                     string // the text from which By is parsed
 	By                          time.Duration
 	MayChange                   bool
 
 	NeedsConfirmation bool
 	Count             int
 	Sample            []timer.Entry
-	Sentinel          timer.Entry // the POST checks this timer's due time to detect that the timers were already moved
+	// Sentinel is one of the timers. If its due time changes before the POST, the move is refused.
+	Sentinel timer.Entry
 
 	Receipt *receipt
 	Changes timer.Changes
@@ -45,12 +46,12 @@ func newPrefixPage(r *request) *prefixPage {
 	}
 }
 
-// Link returns the URL of this page, with some parameters changed.
+// Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (p *prefixPage) Link(changes ...string) template.URL {
 	return pageURL("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.ByInput}, changes...)...)
 }
 
-// Shift returns "3h later" or "1d earlier".
+// Shift describes p.By, for example as "3h later" or "1d earlier".
 func (p *prefixPage) Shift() string {
 	if p.By < 0 {
 		return commandline.InWords(p.By.Abs()) + " earlier"
@@ -155,9 +156,9 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 	})
 }
 
-// checkUnchanged returns an error if there are more timers than the user has confirmed, or if they
-// have been moved in the meantime. Unlike h.forms.once, which detects a form that reaches this
-// process twice, it also detects a move by another replica or user.
+// checkUnchanged returns an error if there are more timers than the user has confirmed. For a move,
+// it also fails if the Sentinel has changed. That check detects a move by another replica or user,
+// whereas h.forms.once only detects a form that reaches this process twice.
 func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url.Values) error {
 	counted, err := strconv.Atoi(form.Get("count"))
 	if err != nil {

@@ -46,7 +46,7 @@ func (r *reasonRow) FailedLink() template.URL {
 }
 
 // Link returns the URL of the group's failed messages. If there are none, it falls back to the
-// group's retries, and then to its history.
+// group's retries, and then to the group's history.
 func (r *reasonRow) Link(p period) template.URL {
 	switch {
 	case r.Failed > 0:
@@ -99,8 +99,8 @@ func (all reasonSet) addAttempts(d *journalSummary, p period) {
 	}
 }
 
-// addFailed adds the groups found in failed queues. Each group is listed under the name of the
-// consumer's queue that its messages came from.
+// addFailed adds the groups found in failed queues. Each group is listed under the consumer's queue
+// if that queue is known, and otherwise under the failed queue.
 func (all reasonSet) addFailed(failed []groupedQueue, report *ops.Report) {
 	owners, ungrouped := map[string]string{}, map[string]bool{}
 	for _, q := range report.Queues {

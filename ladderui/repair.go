@@ -43,7 +43,7 @@ func (h *handler) pause(ctx context.Context, r *request, queue string) (done str
 	if err := checkNote(note); err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	// Other actions put the client's address into Intent.Note. A pause puts it into Intent.Filter
+	// Other actions put the client's IP address into Intent.Note. A pause uses Intent.Filter
 	// instead, because the queue's page displays the Note as the reason for the pause.
 	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note))
 	if typed == "" || typed == "ever" {

@@ -30,8 +30,8 @@ var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbD
 type messageAction struct {
 	verb string
 	keys []messageKey
-	// overrideTarget, if set, is where a replay sends the messages instead. It is a destination for
-	// parked messages, and a queue for failed messages.
+	// overrideTarget, if set, replaces the original target of replayed messages. It names a
+	// destination for parked messages, and a queue for failed messages.
 	overrideTarget string
 	rate           float64 // messages per second, or 0 for no limit
 	filter, note   string  // recorded in the journal: which messages the user chose, and why

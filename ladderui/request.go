@@ -35,8 +35,8 @@ func (r *request) writeProgress(progress string) {
 	r.writingProgress = false
 }
 
-// runWithProgress runs a function, and shows the progress text if that takes over a second. The
-// function must not write to the page.
+// runWithProgress calls the function work, and shows the progress text if the call takes over a
+// second. The function must not write to the page.
 func (r *request) runWithProgress(progress string, work func()) {
 	written := make(chan struct{})
 	timer := time.AfterFunc(time.Second, func() {
@@ -63,8 +63,8 @@ func (r *request) writeResult(done string, err error) {
 
 func (r *request) isPost() bool { return r.Method == http.MethodPost }
 
-// detachedContext returns the context for making a change. It is not cancelled with the request,
-// because stopping halfway could duplicate messages.
+// detachedContext returns the context for making a change. The context is not cancelled with the
+// request, because stopping halfway could duplicate messages.
 func (r *request) detachedContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(r.Context()), time.Hour)
 }
@@ -119,7 +119,7 @@ func checkParameters(query url.Values, page string) error {
 	return nil
 }
 
-// parseZone returns the time zone that page.js has put into a form, or UTC.
+// parseZone loads the time zone whose name page.js has put into a form. An empty name means UTC.
 func parseZone(name string) (*time.Location, error) {
 	zone, err := time.LoadLocation(cmp.Or(name, "UTC"))
 	if err != nil {

@@ -49,8 +49,9 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return err
 	}
-	// Destinations succeeds even if the table of schedules is missing or the database user lacks
-	// permission to read it. Query that table directly, so that the page shows such an error.
+	// Timers.Destinations succeeds even if the table of schedules is missing or the database user
+	// cannot read it. With no destinations, page.fill makes no query either. Query the table once
+	// here, so that the page shows such an error.
 	if len(page.Destinations) == 0 {
 		if _, err := h.Timers.Schedules(ctx, h.Database, "any", timer.ListOptions{Limit: 1}); err != nil {
 			return err

@@ -12,10 +12,11 @@ import (
 )
 
 // A selection holds the URL parameters that select messages of a queue. Lists, downloads and
-// buttons all use it, so that they agree on which messages are selected.
+// buttons all use this type, so that they agree on which messages are selected.
 type selection struct {
 	Queue, Group string
-	// The search form's fields, as the user typed them.
+	// The search form's fields. In Since and Until, parseSelection replaces a relative time such as
+	// "2h ago" with a timestamp.
 	Text, Except, Since, Until, Zone string
 
 	filter ops.Filter

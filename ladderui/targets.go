@@ -36,8 +36,8 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 	return t
 }
 
-// missingTarget returns the destination or queue that m would be replayed to, and whether it is
-// missing.
+// missingTarget returns the destination or queue that m would be replayed to, and whether that
+// target is missing.
 func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
 	if t.source.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
@@ -87,7 +87,7 @@ func suggestDestination(destination string, report *ops.Report) (suggestion stri
 
 func isBound(destination string, report *ops.Report) bool {
 	if report.Destinations == nil || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
-		return true // assume so, because the report has no information about this destination's bindings
+		return true // assume a binding, because the report has no information about this destination
 	}
 	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
 		switch {
@@ -123,7 +123,7 @@ func matchesTopic(bindingKey, routingKey string) bool {
 	return matched || err != nil
 }
 
-// boundDestinations returns the bound destinations, sorted, without wildcard patterns and the
+// boundDestinations returns the bound destinations, sorted. It omits wildcard patterns and the
 // internal destinations for retries.
 func boundDestinations(report *ops.Report) (names []string) {
 	for _, d := range report.Destinations {

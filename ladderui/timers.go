@@ -209,8 +209,8 @@ func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
 
-// isMovable reports whether a timer's due time can be changed. That is true of waiting timers,
-// except those that an operator has resent. A resent timer still has the Error of its last attempt.
+// isMovable reports whether a timer's due time can be changed. The timer must be waiting, and must
+// not have been resent by an operator. A resent timer still has the Error of its last attempt.
 func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
@@ -234,16 +234,16 @@ func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err erro
 	return due, nil
 }
 
-// maxUnsendableDestinations limits the destinations that the warning about unsendable timers lists.
-// A timer is unsendable if the relays, which publish due timers, have given up on it.
+// The warning about unsendable timers lists at most maxUnsendableDestinations destinations. A timer
+// is unsendable if the relays, which publish due timers, have given up on it.
 const maxUnsendableDestinations = 5
 
 var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
 
 // findUnsendable sets page.UnsendableDestinations, looking only at the selected destinations.
 func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
-	// Skip the queries below if Status finds no unsendable timers. Ignore an error from Status: it
-	// also reads the schedules, and can therefore fail although those queries work.
+	// Skip the queries below if Status finds no unsendable timers. If Status fails, try the queries
+	// anyway: Status also reads the table of schedules, which they do not need.
 	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
 		return nil
 	}
@@ -264,7 +264,7 @@ func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
 }
 
 // deleteUnsendable cancels an unsendable timer. It refuses if a waiting timer has the same key,
-// because Cancel would also remove that timer, which may be a corrected replacement.
+// because Cancel would remove both, and the waiting timer may be a corrected replacement.
 func (h *handler) deleteUnsendable(r *request, destination, key string) (string, error) {
 	entries, err := h.timersWithKey(r.Context(), destination, key)
 	switch {
@@ -297,7 +297,8 @@ func (h *handler) newResendPrompt(ctx context.Context, destination, key string) 
 
 func (h *handler) resend(r *request, destination, key string) (string, error) {
 	ctx := r.Context()
-	entries, err := h.timersWithKey(ctx, destination, key) // this check also stops an empty key, for which Resend would match all timers
+	// Looking up the timer also rejects an empty key, for which Resend would match all timers.
+	entries, err := h.timersWithKey(ctx, destination, key)
 	if err != nil {
 		return "", err
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// setLockTimeoutSQL sets a lock timeout for the transaction, unless one is already configured.
-// Without a timeout, a change could wait an hour for one row, and the timers that it has already
-// locked could not be sent meanwhile.
+// setLockTimeoutSQL sets a lock timeout for the transaction, unless a timeout is already set.
+// Otherwise the transaction could wait an hour for one row. Meanwhile, the timers whose rows are
+// already locked by the transaction could not be sent.
 const setLockTimeoutSQL = `SELECT set_config('lock_timeout', '30s', true) WHERE current_setting('lock_timeout') = '0'`
 
 type txBeginner interface {

@@ -5,8 +5,8 @@
 //	subscriber, err := ladderwatermill.NewSubscriber(l, "billing", ladder.ConsumerConfig{Connection: rabbit})
 //
 // A Watermill topic is a ladder destination. To delay a message, use Watermill's components/delay.
-// To set the delay of a retry, use its middleware.DelayOnError. See docs/watermill.md in the
-// repository for a guide.
+// To set the delay of a retry, use Watermill's middleware.DelayOnError. See docs/watermill.md in
+// the repository for a guide.
 package ladderwatermill
 
 import (
@@ -27,8 +27,8 @@ type Publisher struct {
 }
 
 // NewPublisher returns a publisher. Configuration and errors are those of [ladder.NewPublisher].
-// Create one for each handler of a Router, because the Router closes it with the handler.
-// Publishers with the same Connection share a connection.
+// Create a publisher for each handler of a Router, because the Router closes the publisher when the
+// handler stops. Publishers with the same config.Connection share one AMQP connection.
 func NewPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*Publisher, error) {
 	publisher, err := ladder.NewPublisher(l, config)
 	if err != nil {
@@ -38,8 +38,8 @@ func NewPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*Publisher, 
 }
 
 // Publish sends messages to a topic, one after the other, and returns nil when the broker has
-// confirmed all of them. It stops at the first error, which is that of
-// [ladder.Publisher.PublishDelayed].
+// confirmed all of them. It stops at the first error. See [ladder.Publisher.PublishDelayed] for the
+// possible errors.
 //
 // The message's UUID becomes its MessageId, and its metadata become string headers, except for keys
 // that begin with "ladder-". Set the delay with Watermill's components/delay. Publish sends a
@@ -63,7 +63,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// Close waits for the running publishes. Further ones fail.
+// Close waits for publishes in progress. Later calls of Publish fail.
 func (p *Publisher) Close() error { return p.publisher.Close(context.Background()) }
 
 // delayOf returns the delay in a message's metadata, which can hold both a due time and a duration.

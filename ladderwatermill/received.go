@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A deliveryState links a Watermill message to its delivery and to its handler's result. It is
-// stored in the message's context.
+// A deliveryState links a Watermill message to its delivery and to its handler's result. The state
+// is stored in the message's context.
 type deliveryState struct {
 	delivery   *ladder.Delivery
 	handling   sync.WaitGroup // nonzero while PassErrors calls the handler
@@ -39,10 +39,10 @@ func DeliveryOf(m *message.Message) *ladder.Delivery {
 	return nil
 }
 
-// PassErrors is a middleware for a Router that passes the errors of handlers to the [Subscriber]. A
+// PassErrors is a Router middleware that passes the errors of handlers to the [Subscriber]. A
 // failed message then has the reason in its headers. A handler can return [ladder.Permanent] to
-// send a message to the failed queue at once, and [ladder.RetryAfter] to choose when it is
-// delivered again. With [ladder.Unavailable], the subscription holds back during an outage.
+// send a message to the failed queue at once, [ladder.RetryAfter] to choose the time of the next
+// attempt, or [ladder.Unavailable] to pause the subscription during an outage.
 func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 	return func(m *message.Message) ([]*message.Message, error) {
 		r := deliveryStateOf(m)
@@ -60,10 +60,10 @@ func PassErrors(handler message.HandlerFunc) message.HandlerFunc {
 // uuidHeader is the header that watermill-amqp uses for a message's UUID.
 const uuidHeader = "_watermill_message_uuid"
 
-// toMessage converts the delivery to a Watermill message, with its headers as string metadata. It
-// drops the "ladder-" headers, which remain available through DeliveryOf. It also drops the
-// original delay and the CC header, in case a handler publishes the message again: the delay would
-// apply twice, and the publisher would reject CC.
+// toMessage converts the delivery to a Watermill message. Headers become string metadata, except
+// the "ladder-" headers, which remain available through DeliveryOf. The original delay and the CC
+// header are dropped too, in case a handler publishes the message again: the delay would apply
+// twice, and the publisher would reject CC.
 func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 	m := message.NewMessage(r.delivery.MessageId, r.delivery.Body)
 	for key, value := range r.delivery.Headers {
@@ -114,7 +114,7 @@ type retryDelayError struct {
 
 const retryDelayPrefix = "asks for a retry in "
 
-// Error includes the delay. The next attempt reads it from [ladder.Failure].Reason.
+// Error puts the delay into the text, so that the next attempt finds it in [ladder.Failure].Reason.
 func (e *retryDelayError) Error() string {
 	return fmt.Sprintf("%s%v: %v", retryDelayPrefix, e.wait, e.error)
 }

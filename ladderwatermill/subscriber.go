@@ -37,13 +37,13 @@ type Subscriber struct {
 //     forever. If you limit the attempts, the message ends up in the failed queue.
 //   - Concurrency and Prefetch: one message at a time. With a higher Concurrency a subscription
 //     delivers that many messages before the first is acked, and a Router handles them in parallel.
-//   - ShutdownTimeout: ten seconds. When a subscription ends, handlers can finish: their contexts
-//     last for four fifths of that time. Then unsettled messages go back to the queue.
+//   - ShutdownTimeout: ten seconds. When a subscription ends, running handlers get four fifths of
+//     this timeout to finish. Then their contexts end, and unsettled messages go back to the queue.
 //
 // A RateLimit applies to each topic separately, for all subscribers of the group together.
 //
-// Queue, Destinations and HandlerTimeout must be empty: the first two come from the topic, and
-// middleware.Timeout replaces the third. An error wraps [ladder.ErrInvalidConfig].
+// Queue, Destinations and HandlerTimeout must be empty. The topic determines the queue and the
+// destination. For a timeout, use middleware.Timeout. An error wraps [ladder.ErrInvalidConfig].
 func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig) (*Subscriber, error) {
 	if config.Queue != "" || config.Destinations != nil || config.HandlerTimeout != 0 {
 		return nil, fmt.Errorf("%w: Queue %q, Destinations %q and HandlerTimeout %v must be empty: use the topic and middleware.Timeout",
@@ -87,8 +87,8 @@ func (s *Subscriber) newConsumer(topic string) (*ladder.Consumer, error) {
 	return ladder.NewConsumer(s.ladder, config)
 }
 
-// SubscribeInitialize declares and binds the queue of a topic. The queue gets all messages
-// published after that. It does nothing for a Passive subscriber.
+// SubscribeInitialize declares and binds the queue of a topic, so that the queue gets all messages
+// published afterwards. The method does nothing if the subscriber's configuration sets Passive.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
 	queue, err := s.queueName(topic)
 	if err != nil || s.config.Passive {
@@ -110,9 +110,9 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 // be closed during that wait.
 const startTimeout = 30 * time.Second
 
-// Subscribe declares, binds and consumes the queue of a topic, and returns a channel with its
-// messages. It waits up to 30 seconds for the broker. The channel is closed when ctx ends, or by
-// Close.
+// Subscribe declares, binds and consumes the queue of a topic, and returns a Go channel with the
+// queue's messages. Subscribe waits up to 30 seconds for the broker. The channel is closed when ctx
+// ends or Close is called.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	consumer, err := s.newConsumer(topic)
 	if err != nil {
@@ -165,7 +165,7 @@ type subscription struct {
 	graceExpired chan struct{} // closed when handlers have run out of time to ack or nack during shutdown
 }
 
-// handle passes a message to Watermill, and returns nil if it is acked.
+// handle passes a message to Watermill, and returns nil if the message is acked.
 func (s *subscription) handle(ctx context.Context, d *ladder.Delivery) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -14,9 +14,11 @@ const maxWait = time.Second
 // ([ladder.Celery]), or because clocks differ.
 //
 // AwaitDue waits for up to a second, which counts against HandlerTimeout. If a message is more than
-// a second early, AwaitDue returns [ladder.RetryAfter], which delays it again without using up an
-// attempt. Do not use AwaitDue if the publishers' clocks run ahead and their messages must be on
-// time by the broker's clock.
+// a second early, AwaitDue returns [ladder.RetryAfter], which delays the message again without
+// using up an attempt.
+//
+// The due time comes from the publisher's clock. If that clock runs ahead, AwaitDue makes messages
+// late. Do not use AwaitDue in that case if messages must be on time by the broker's clock.
 func AwaitDue(handler ladder.Handler) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		rest := time.Until(d.NotBefore)

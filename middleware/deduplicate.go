@@ -20,16 +20,16 @@ import (
 type Claimer interface {
 	// Claim takes a free key for the holder, and returns true. It returns false if the key is
 	// completed: the message has been handled. If another holder has the key, the error wraps
-	// [ErrClaimHeld]. Many processes can claim a key at the same time, and exactly one may get it.
-	// So use one statement, not a read and then a write.
+	// [ErrClaimHeld]. When many processes claim a key at once, exactly one must succeed. So use one
+	// database statement, not a read and then a write.
 	//
-	// A claim must expire, or a message whose holder died would never be handled. Let it last
-	// longer than a handler can take, for example for HandlerTimeout plus a minute.
+	// A claim must expire, or a message whose holder died would never be handled. Let the claim
+	// last longer than a handler can take, for example for HandlerTimeout plus a minute.
 	Claim(ctx context.Context, key, holder string) (first bool, err error)
 
-	// Complete marks the message as handled, whoever holds the key by then. Store that for as long
-	// as a duplicate can arrive: the longest outage, plus the longest delay of a retry, plus the
-	// age at which failed messages are still replayed.
+	// Complete marks the key as completed, even if another holder has claimed it meanwhile. Keep
+	// the key for as long as a duplicate can arrive: the longest outage, plus the longest delay of
+	// a retry, plus the age at which failed messages are still replayed.
 	Complete(ctx context.Context, key, holder string) error
 
 	// Release gives up a claim because the message was not handled. It does nothing if the claim
@@ -37,8 +37,8 @@ type Claimer interface {
 	Release(ctx context.Context, key, holder string) error
 }
 
-// ErrClaimHeld is wrapped by the error of [Claimer] for a message that another handler is
-// processing.
+// ErrClaimHeld means that another handler is processing the message. A [Claimer] wraps ErrClaimHeld
+// in the error that Claim returns.
 var ErrClaimHeld = errors.New("ladder: another handler is processing the message")
 
 const (
@@ -52,21 +52,22 @@ const (
 // queues is handled once in each. Messages without a MessageId are always handled.
 //
 // A duplicate is acknowledged. If another handler is processing the message, or Claim fails, the
-// message is tried again after ten seconds, or after the ladder's horizon if that is shorter. This
-// does not count as an attempt. If the handler panics or returns an error, the claim is released.
+// message is tried again after ten seconds, or after the ladder's longest delay if that is shorter.
+// This retry does not count as an attempt. If the handler panics or returns an error, the claim is
+// released.
 //
 // If the handler returns [ladder.Unavailable], the consumer holds back (pauses) as usual. Claim can
-// return such an error too, while the Claimer's database is down. To the consumer, a skipped
-// duplicate looks like a success. So it counts against the RateLimit. It also makes a consumer that
-// is holding back resume, until the handler fails again.
+// return such an error too, while the Claimer's database is down. The consumer treats a skipped
+// duplicate as a success. A duplicate therefore counts against the RateLimit, and ends such a pause
+// until the handler fails again.
 //
 // The logger gets the errors of Claim and Complete, and each duplicate at level Info. A nil logger
 // means slog.Default(). If Complete fails or panics, the message is still acknowledged, so that it
 // is not handled again. An Observer sees a duplicate as a handled message, so count duplicates in
 // the Claimer.
 //
-// Complete and Release get a context with a timeout of ten seconds. It does not end with the
-// handler's context, which a lost connection or HandlerTimeout cancels.
+// Complete and Release get their own context, with a timeout of ten seconds. They can therefore
+// finish even if a lost connection or HandlerTimeout has cancelled the handler's context.
 //
 // Deduplicate panics if claimer is nil.
 //

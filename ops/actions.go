@@ -48,8 +48,8 @@ type Action struct {
 	Count int `json:"count"`
 	// Error says why the action ended early, if it did.
 	Error string `json:"error,omitempty"`
-	// Unfinished is true if the action is still running, or its program was killed. Count is then
-	// too low.
+	// Unfinished is true if the action is still running, or its process was killed. Count can then
+	// be too low.
 	Unfinished bool `json:"unfinished,omitempty"`
 	// Program identifies the acting program by its connection name and host name.
 	Program string `json:"program"`
@@ -57,7 +57,7 @@ type Action struct {
 
 // An Intent says who acts, and why. Each text is cut after 1 KiB.
 type Intent struct {
-	// By is the person or the job. The journal does not check it.
+	// By names the person or the job that acts. The name is not verified.
 	By string
 	// Filter says in words how the messages were chosen. [Operator.PauseFor] puts the length of the
 	// pause here.
@@ -65,18 +65,18 @@ type Intent struct {
 	// Note gives the reason. The note argument of [Operator.DropFailed] and [Operator.DropParked]
 	// takes precedence.
 	Note string
-	// Unnoted is called if an action could not be recorded in the journal, before the action
-	// returns. Defaults to a log line at level Warn.
+	// Unnoted is called if an action could not be recorded in the journal. The call happens before
+	// the action's method returns. If Unnoted is nil, the failure is logged at level Warn.
 	Unnoted func(error)
 }
 
-// With returns an operator that records the intent with each of its actions. Empty fields keep the
-// values of an earlier call.
+// With returns an operator that records the intent with each of its actions. Empty fields of the
+// intent keep their values from an earlier call of With.
 //
 // If the broker has a journal, each operator records its replays, corrections, drops, pauses,
-// resumes, isolations, realignments and moves there, even without [ladder.Config].Journal. It does
-// not record a dry run, or an action that has failed before it changed anything. An unavailable
-// journal never makes an action fail, and delays it by at most ten seconds.
+// resumes, isolations, realignments and moves there, even without [ladder.Config].Journal. Dry runs
+// are not recorded, nor are actions that fail before they change anything. An unavailable journal
+// delays an action by at most ten seconds, and never makes the action fail.
 func (o *Operator) With(intent Intent) *Operator {
 	other := *o
 	other.intent.By = cmp.Or(intent.By, o.intent.By)
@@ -221,7 +221,8 @@ func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) jo
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
 		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
-			// With these fields, journal readers stop listing the dropped retry as waiting.
+			// The parked message is a retry. These fields tell journal readers that it no longer
+			// waits.
 			n.Again, n.Due = true, journal.ValidTimeOrZero(due)
 		}
 	}

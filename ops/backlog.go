@@ -19,9 +19,11 @@ type Backlog struct {
 	Lengths []int64       `json:"lengths"`
 	From    time.Time     `json:"from"`
 	Step    time.Duration `json:"step_ns"`
-	// In and Out are rates, in messages a second, over the last half minute or since the queue
-	// began to shrink. Out counts acknowledged messages, including failed attempts. It is 0 if the
-	// broker's rates_mode is none. In is computed as Out plus Growth, because RabbitMQ does not
+	// In and Out are rates in messages a second. They cover the last half minute. If the queue
+	// peaked in that time and has shrunk steadily since, they cover only the time after the peak.
+	//
+	// Out counts acknowledged messages, including failed attempts, and is 0 if the broker's
+	// rates_mode is none. The rate In is computed as Out plus Growth, because RabbitMQ does not
 	// count the messages that arrive from a ladder.
 	In  float64 `json:"in"`
 	Out float64 `json:"out"`
@@ -35,14 +37,15 @@ type Backlog struct {
 const (
 	rateSampleInterval = 5 * time.Second // the shortest that the broker offers
 	rateWindow         = 30 * time.Second
-	// maxPatternBytes keeps a pattern below the 1,024 bytes that RabbitMQ accepts from 4.2.8 on.
+	// maxPatternBytes limits a regular expression for queue names. From 4.2.8 on, RabbitMQ accepts
+	// at most 1,024 bytes.
 	maxPatternBytes = 1000
 )
 
-// Backlogs returns the history of the named queues, going back by age. RabbitMQ keeps an hour by
-// default, so age must be from five minutes to an hour. The result omits queues that are missing or
-// have no statistics. An error wraps [ladder.ErrInvalidConfig] if the operator has no
-// ManagementURL.
+// Backlogs returns the recent history of the named queues. The age argument says how far back to
+// go. It must be from five minutes to an hour, which is all that RabbitMQ keeps by default. The
+// result omits queues that are missing or have no statistics. If the operator has no ManagementURL,
+// the error wraps [ladder.ErrInvalidConfig].
 func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...string) (map[string]Backlog, error) {
 	switch {
 	case o.client.Management == nil:

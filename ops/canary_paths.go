@@ -115,9 +115,9 @@ func outcomeOfStep(step string, err error) pathOutcome {
 }
 
 // testParking tests that an unroutable message reaches the parking queue, without reading that
-// queue. The message is mandatory, so it has arrived if the broker confirms it and does not return
-// it. It expires on arrival and needs no cleanup. The test uses its own connection, because an
-// alarm or a leaderless queue can block the publish.
+// queue. The message has the mandatory flag, so a confirm without a basic.return proves its
+// arrival. The message expires at once and needs no cleanup. The test uses its own connection,
+// because an alarm or a leaderless queue can block the publish.
 func (c *canary) testParking(ctx context.Context) pathOutcome {
 	ctx, cancel := context.WithTimeout(ctx, max(c.config.Tolerance, canaryStepTimeout))
 	defer cancel()

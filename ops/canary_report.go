@@ -14,8 +14,8 @@ type CanaryReport struct {
 	// Probes are the messages for the levels, shortest delay first.
 	Probes []Probe `json:"probes"`
 	// Lost counts messages that did not arrive, Early those that arrived before they were due, Late
-	// those that arrived more than the tolerance after it, and Doubled those that arrived more than
-	// once.
+	// those that were late by more than [CanaryConfig].Tolerance, and Doubled those that arrived
+	// more than once.
 	Lost    int `json:"lost"`
 	Early   int `json:"early"`
 	Late    int `json:"late"`
@@ -66,11 +66,11 @@ const (
 type PathReport struct {
 	Path   Path       `json:"path"`
 	Result PathResult `json:"result"`
-	// Detail says what was tested, what went wrong, or why the path was skipped. It is for people.
+	// Detail says in words what was tested, what went wrong, or why the path was skipped.
 	Detail string `json:"detail"`
 }
 
-// A pathOutcome is the result of a path, or of a part of it.
+// A pathOutcome is the result of testing a path, or of one step of that test.
 type pathOutcome struct {
 	result PathResult
 	detail string
@@ -122,7 +122,7 @@ func (c *canary) describeProblem(p Probe) string {
 	return ""
 }
 
-// evaluateProbes fails the path at the first probe that has a problem, and otherwise passes it.
+// evaluateProbes returns PathFailed for the first probe that has a problem, or else PathPassed.
 func (c *canary) evaluateProbes(probes []Probe, passedDetail string) pathOutcome {
 	for _, p := range probes {
 		route := fmt.Sprintf("%d levels", p.Hops)
@@ -174,9 +174,9 @@ func (c *canary) evaluateEntry() pathOutcome {
 	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
 }
 
-// evaluateParking combines two tests. One publishes straight into the parking queue. The other,
-// strayProbe, is dead-lettered through an alternate exchange. strayProbe travels along [PathEntry]
-// first, so its result counts only if that path works.
+// evaluateParking combines the results of two test messages. The first is unroutable and has no
+// delay. The second, strayProbe, is dead-lettered through an alternate exchange. Before that,
+// strayProbe travels along [PathEntry], so its result counts only if that path works.
 func (c *canary) evaluateParking(entry pathOutcome) pathOutcome {
 	switch fault := c.describeProblem(c.strayProbe); {
 	case c.parkingOutcome.result == PathFailed:

@@ -76,7 +76,6 @@ func run(ctx context.Context, out io.Writer, url, managementURL string) error {
 	return errors.Join(err, operator.RemoveByForce(cleanupCtx))
 }
 
-// deleteQueues deletes the queues and exchanges of a service.
 func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string) error {
 	conn, err := amqp.Dial(url)
 	if err != nil {
@@ -87,8 +86,8 @@ func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string
 	if err != nil {
 		return err
 	}
-	// Delete the entry queue, which ladder puts in front of the consumer's queue. Without the
-	// management API, RemoveByForce would not find it.
+	// Delete the entry queue, which ladder puts in front of the consumer's queue. RemoveByForce
+	// finds entry queues only with the management API.
 	entry := operator.Ladder().EntryQueue(queue)
 	if err := ch.ExchangeDelete(entry, false, false); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 
 // This file simulates a shop whose services fail in ways that the page helps to diagnose.
 
-// A service is a queue, its handler, and the messages that the shop sends to it.
+// A service describes a queue, its handler, and the messages that the shop sends to the queue.
 type service struct {
 	queue, destination string
 	publishInterval    time.Duration
@@ -69,7 +69,7 @@ func sendMail(int, time.Duration) error {
 	return nil
 }
 
-// consume runs the service's consumer until ctx ends, and sends it messages meanwhile.
+// consume runs the service's consumer and publishes sample messages until ctx ends.
 func (s service) consume(ctx context.Context, l *ladder.Ladder, rabbit *ladder.Connection, publisher *ladder.Publisher) error {
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: s.queue, Destinations: []string{s.destination}, Concurrency: 1})
 	if err != nil {
