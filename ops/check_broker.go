@@ -51,8 +51,9 @@ func (d *diagnosis) checkBroker() {
 	}
 }
 
-// checkTopicBindingFlag checks the feature flag that fixes how topic exchanges route empty keys.
-// RabbitMQ 4.3.0 has the bug, but not the flag.
+// checkTopicBindingFlag checks the feature flag that fixes a bug in how topic exchanges route empty
+// keys. RabbitMQ 4.3.0 has the bug but lacks this flag, so the check also looks at the flag that
+// introduced the bug.
 func (d *diagnosis) checkTopicBindingFlag() {
 	const faulty, repaired = "topic_binding_projection_v4", "topic_binding_projection_v5"
 	flags := d.snapshot.Broker.FeatureFlags
@@ -75,7 +76,7 @@ func (d *diagnosis) checkManagementAPI() {
 	d.add(Warning, ManagementUnreachable, "management API", "Most checks were skipped, because it could not be used: "+err.Error()+".", remedy)
 }
 
-// checkMembers reports all queues with too few members in one finding.
+// checkMembers warns about a cluster of two nodes, and about quorum queues with too few members.
 func (d *diagnosis) checkMembers() {
 	if d.snapshot.Broker.Nodes() == snapshot.FaultTolerantMembers-1 && d.ladder.Config().QueueType == ladder.Quorum {
 		d.add(Warning, FewMembers, "cluster", "It has two nodes. A quorum queue with a member on each stops when either node fails.",
@@ -113,8 +114,9 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 	}
 }
 
-// checkUnresponsiveQueues reports the queues that did not answer in time. That is a warning, as
-// they may just be slow. It is an error if the timeouts made the inspection skip other queues.
+// checkUnresponsiveQueues reports the queues that did not answer in time. The finding is a warning,
+// because the queues may just be slow. It is an error if the timeouts made the inspection skip
+// other queues.
 func (d *diagnosis) checkUnresponsiveQueues() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
 	s, object := d.snapshot, "ladder "+d.ladder.String()

@@ -44,9 +44,9 @@ func (d *diagnosis) checkDeadLetterKeys() {
 	}
 }
 
-// routesRetries reports whether a dead-letter exchange can route the routing keys of a queue's
-// retries and replays. An exchange without bindings also passes: it drops all messages, so the
-// retries' keys are not the problem.
+// routesRetries reports whether the dead-letter exchange e can route the messages that were retried
+// or replayed to queue. The result is also true if e has no bindings: e then drops every message,
+// so the routing keys of retries are not the problem.
 func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
 	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", ReportedPolicy: e.Policy}); p != nil && alternate == nil {
@@ -69,7 +69,7 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 }
 
 // keyLossReason explains why the retries of a queue cannot keep their original routing keys. It
-// returns "" if they can.
+// returns "" if the keys are kept.
 func (d *diagnosis) keyLossReason(queue string, q snapshot.DeadLetteringQueue) string {
 	if !topic.BindsExactly(d.ladder) {
 		return "In a ladder of this format, a retry cannot carry its first routing key."
@@ -104,7 +104,7 @@ func replaceWildcards(key, word string) string {
 }
 
 // deadLetterKeyRemedy suggests a policy that sets dead-letter-routing-key. RabbitMQ applies only
-// one policy to a queue, so the suggested policy includes the keys of the current one.
+// one policy to a queue, so the suggestion repeats the settings of the queue's current policy.
 func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.DeadLetteringQueue, e snapshot.DeadLetterExchange) string {
 	const advice = "Give the queue a dead-letter routing key that leads to its dead-letter queue. All its dead letters then have that key"
 	if len(e.Bindings) == 0 || !d.snapshot.Policies.Known() {

@@ -155,8 +155,8 @@ func (d *diagnosis) checkOverlaps(r *topic.Routes) {
 	}
 }
 
-// destinationOf returns the destination in a binding key, or the key itself if it does not have the
-// ladder's form.
+// destinationOf returns the destination in r's binding key. If the key does not have the ladder's
+// format, destinationOf returns the whole key.
 func (d *diagnosis) destinationOf(r *topic.Route) string {
 	if rest, ok := topic.DestinationIn(d.ladder, r.Words); ok {
 		return strings.Join(rest, ".")
@@ -164,7 +164,6 @@ func (d *diagnosis) destinationOf(r *topic.Route) string {
 	return r.Key
 }
 
-// checkUnboundDestinations finds destinations that must have a queue but have none.
 func (d *diagnosis) checkUnboundDestinations(r *topic.Routes) {
 	for _, destination := range d.requiredDestinations {
 		taken := r.To(destination)

@@ -13,7 +13,7 @@ import (
 )
 
 // checkEntries checks the entry queues and their bindings. An entry queue sits in front of a
-// consumer's queue, and buffers due messages while that queue is full or down.
+// consumer's queue, and buffers due messages while the consumer's queue is full or down.
 func (d *diagnosis) checkEntries() {
 	s := d.snapshot
 	bindings := map[string][]snapshot.DeliveryBinding{}
@@ -63,14 +63,14 @@ func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	}
 }
 
-// checkDuplicateRoutes finds bindings that deliver a message to a queue twice: directly and through
-// its entry queue.
+// checkDuplicateRoutes finds messages that reach a queue both directly and through its entry queue.
 func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindings []snapshot.DeliveryBinding) {
 	var doubled []string
 	for _, w := range bindings {
 		words := topic.WordsOf(w.Key)
-		// Retries have two addresses: one leads through the entry queue, the other directly to the
-		// queue. A binding on one route must not match the other route's address.
+		// Each queue has two destinations for retries: one leads through the entry queue, the other
+		// directly to the queue. If a binding on one route matches the other route's destination,
+		// retries arrive twice.
 		retries := names.Address()
 		if w.Isolated {
 			retries = d.ladder.RetryDestination(queue)
@@ -92,8 +92,8 @@ func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindin
 	}
 }
 
-// checkLeftovers reports the objects that deleted queues have left behind. They share one finding,
-// because a service with a queue for each pod can leave very many.
+// checkLeftovers reports the objects that deleted queues have left behind. All objects share one
+// finding, because a service with a queue for each pod can leave very many.
 func (d *diagnosis) checkLeftovers() {
 	var names []string
 	for _, e := range d.snapshot.Leftovers.Entries {

@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
-// checkFailedMessages finds messages in failed queues, and failed queues that do not run.
+// checkFailedMessages reports the consumers' failed queues that hold messages or are down.
 func (d *diagnosis) checkFailedMessages() {
 	consumedQueue := d.snapshot.SourceQueueFunc(d.ladder)
 	for _, q := range d.snapshot.Failed.Queues {
@@ -35,9 +35,9 @@ func (d *diagnosis) checkFailedMessages() {
 	}
 }
 
-// checkDeadLetterTargets finds queues that dead-letter into a missing queue. For example, consumers
-// of a temporary queue declare its failed queue only at the first failure. They cannot see that a
-// policy already dead-letters into the failed queue.
+// checkDeadLetterTargets finds queues that dead-letter into a missing queue. For example, a policy
+// may make a temporary queue dead-letter into its failed queue. Consumers cannot see the policy,
+// and declare that failed queue only when the first message fails.
 func (d *diagnosis) checkDeadLetterTargets() {
 	for queue, target := range d.snapshot.DeadLetterTargets.Missing {
 		remedy := fmt.Sprintf("Declare a durable queue %q, or correct the dead-letter routing key.", target)

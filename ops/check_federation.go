@@ -18,7 +18,7 @@ type federatedObjects struct {
 	exchanges, queues, failedQueues []string
 }
 
-// checkFederation finds policies that federate objects of the ladder, or failed queues.
+// checkFederation finds policies that federate failed queues or the ladder's objects.
 func (d *diagnosis) checkFederation() {
 	s, found := d.snapshot, map[string]*federatedObjects{}
 	by := func(title string) *federatedObjects {
@@ -76,7 +76,7 @@ func (f *federatedObjects) describe() (Severity, string) {
 }
 
 // objectPrefixes returns the name prefixes of the ladder's objects. A ladder in another library's
-// format has two: that library's prefix, and ours for the parking queue and its exchange.
+// format has two prefixes, because the parking queue and its exchange keep our names.
 func (d *diagnosis) objectPrefixes() []string {
 	ours, theirs := d.ladder.String()+".", d.ladder.DeliveryExchange()
 	for !strings.HasPrefix(d.ladder.Level(0), theirs) {

@@ -45,8 +45,9 @@ func (d *diagnosis) hasOrphanedHolding() bool {
 	})
 }
 
-// checkOrphanedHolding reports ladders that were removed except for their holding queues. It also
-// covers other ladders with the same name, so each remedy gets its own ladder's command-line flags.
+// checkOrphanedHolding reports ladders that were removed except for their holding queues. It checks
+// the inspected ladder and other ladders with the same name. The suggested commands therefore carry
+// the flags that select the affected ladder.
 func (d *diagnosis) checkOrphanedHolding() {
 	add := func(l *ladder.Ladder) {
 		content := "It may hold messages"

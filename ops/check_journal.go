@@ -9,8 +9,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// notesLostText describes the effect of a broken journal. Messages are not affected, so all
-// findings about the journal are warnings.
+// notesLostText describes the effect of a broken journal. Notes are the journal's records of what
+// happened to messages. The messages themselves are safe, so all journal findings are warnings.
 const notesLostText = " Notes are lost, but messages are not affected."
 
 func (d *diagnosis) checkJournal() {
@@ -38,7 +38,7 @@ func (d *diagnosis) checkJournal() {
 	}
 }
 
-// checkJournalRuns checks the replicas of the journal's stream, and reports whether it runs.
+// checkJournalRuns reports whether the journal's stream is up, and checks the stream's replicas.
 func (d *diagnosis) checkJournalRuns() bool {
 	s, q := d.snapshot, d.snapshot.Journal.Queue
 	object := "stream " + q.Name

@@ -11,7 +11,6 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// isLadderMissing reports whether all of the ladder's queues and exchanges are missing.
 func (d *diagnosis) isLadderMissing() bool {
 	t := d.ladder.Topology()
 	if !d.snapshot.UsedAPI {
@@ -74,8 +73,8 @@ func (d *diagnosis) checkQueues() {
 			d.checkRunning(object, got, "")
 			continue
 		}
-		// Compare the type apart from the arguments: a queue that was declared without x-queue-type
-		// has the virtual host's default.
+		// Compare the queue's actual type instead of its x-queue-type argument. A queue that was
+		// declared without that argument has the virtual host's default type.
 		var arguments []string
 		if !slices.Contains(d.snapshot.Legacy, want.Name) {
 			arguments = broker.CompareArguments(broker.WithoutType(want.Arguments), broker.WithoutType(got.Arguments))
@@ -111,9 +110,9 @@ func (d *diagnosis) checkBindings() {
 		for _, b := range d.snapshot.Bindings[e.Name] {
 			got[snapshot.BindingOf(b)] = true
 		}
-		// Early versions bound each level's exchange to the next, in a chain. That routes messages
-		// to the same queues as the current bindings. So an exchange may have the complete chain
-		// bindings, the current bindings, or both.
+		// Early versions of this library bound each level's exchange to the next, in a chain. The
+		// chain routes messages to the same queues as the current bindings do. So an exchange may
+		// have all of its chain bindings, the current bindings, or both.
 		chained := !slices.ContainsFunc(chain[e.Name], func(b ladder.Binding) bool { return !got[b] })
 		for _, want := range wanted[e.Name] {
 			if !got[want] && !chained && d.isTargetAvailable(want) {
@@ -179,7 +178,7 @@ func (d *diagnosis) checkParkingReachable() {
 	d.add(Error, ParkingUnreachable, "exchange "+name, "It is missing or leads to no queue, so nothing can be parked. Messages that no binding matches "+d.describeUnparked()+".", remedy)
 }
 
-// checkWithoutAPI reports the missing, different and forbidden objects that AMQP alone has shown.
+// checkWithoutAPI reports the objects that AMQP has shown to be missing, different or forbidden.
 func (d *diagnosis) checkWithoutAPI() {
 	if n := len(d.snapshot.Verification.Refused); n > 0 {
 		d.add(Error, AccessRefused, "the user's permissions", fmt.Sprintf("%d of %d objects of the ladder could not be checked: %s.", n, len(d.topology.Exchanges)+len(d.topology.Queues), d.snapshot.Verification.Reason),
@@ -209,7 +208,7 @@ func (d *diagnosis) checkParkedMessages() {
 	}
 }
 
-// checkSiblings reports each ladder with the same name but another unit or number of levels.
+// checkSiblings reports ladders with this ladder's name but a different unit or number of levels.
 func (d *diagnosis) checkSiblings() {
 	for _, sibling := range d.snapshot.Ladders.Siblings {
 		if sibling.Orphan {
@@ -227,7 +226,7 @@ func (d *diagnosis) checkSiblings() {
 	}
 }
 
-// legacyNotes returns a remark for the report if an early version declared some of the queues.
+// legacyNotes returns a line for Report.Notes if an early version of ladder declared any queue.
 func legacyNotes(s *snapshot.Snapshot) []string {
 	if len(s.Legacy) == 0 {
 		return nil

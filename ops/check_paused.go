@@ -35,7 +35,7 @@ func (d *diagnosis) checkPaused() {
 // broker needs about five seconds to end a pause, and clocks can differ.
 const pauseGracePeriod = time.Minute
 
-// describePause returns sentences on a pause's times, author and note. Each begins with a space.
+// describePause returns a pause's times, author and reason. Each sentence begins with a space.
 func describePause(p snapshot.Pause, now time.Time) string {
 	const layout = "2006-01-02 15:04:05 MST"
 	moment := func(t time.Time) string { return t.UTC().Format(layout) + " (" + commandline.FromNow(t.Sub(now)) + ")" }
@@ -79,7 +79,6 @@ func describePausedQueue(q management.Queue) string {
 	return fmt.Sprintf("%s, and %d consumers are still subscribed.%s", waiting, *q.Consumers, why)
 }
 
-// describePauseRisks says how a queue can lose the messages that wait in it.
 func (d *diagnosis) describePauseRisks(q management.Queue) string {
 	s := d.snapshot
 	var risks strings.Builder

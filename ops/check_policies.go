@@ -11,9 +11,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// Policies are checked in three steps. Package policy chooses the policy that applies to an object.
-// Package snapshot works out the effective values. The table rulesByPolicyKey, below, says which
-// values are findings.
+// Policies are checked in three steps. The policy package chooses the policy that applies to an
+// object. The snapshot package works out the effective values. The table rulesByPolicyKey, below,
+// says which values are harmful.
 
 // checkPolicies finds policies that change how the ladder's objects and the failed queues work.
 func (d *diagnosis) checkPolicies() {
@@ -35,7 +35,8 @@ func (d *diagnosis) checkPolicies() {
 	for _, name := range s.MissingFailedQueues(d.ladder) {
 		found.addQueue(s, management.Queue{Name: name, Type: string(ladder.Quorum)}, roleMissingFailed)
 	}
-	if d.format.Parks { // in other libraries' formats, such a policy is the intended way to park
+	// Other libraries' formats need an alternate-exchange policy for parking, so skip them.
+	if d.format.Parks {
 		for _, e := range d.ladder.Topology().Exchanges {
 			found.addExchange(s, e.Name, ladderAlternateExchangeRule)
 		}
@@ -48,7 +49,7 @@ func (d *diagnosis) checkPolicies() {
 	}
 }
 
-// A violation is a key and value of one policy that trigger a rule.
+// A violation is a policy setting that a policyRule considers harmful.
 type violation struct {
 	*policyRule
 	policyTitle, key, value string
@@ -165,7 +166,9 @@ const fullQueueText = "A full queue rejects messages: publishing can fail, and m
 
 // A lengthLimit compares a queue's size, in messages or bytes, with the limit from a policy.
 type lengthLimit struct {
-	largeThreshold int64 // a limit this high is too large for normal traffic to fill between inspections
+	// largeThreshold is the lowest limit that counts as large. Normal traffic cannot reach a large
+	// limit between two inspections.
+	largeThreshold int64
 	usage          func(*snapshot.Snapshot, management.Queue) int64
 }
 
@@ -185,8 +188,8 @@ func (l lengthLimit) hasHeadroom(s *snapshot.Snapshot, q management.Queue, value
 	return l.isLarge(s, q, value) && !l.isNearlyReached(s, q, value)
 }
 
-// messageCount returns the higher of two counts. AMQP's count is more recent, but only the
-// management API's includes messages in all states.
+// messageCount returns the length of q according to AMQP or the management API, whichever is
+// higher. AMQP's count is more recent, but only the API counts messages in all states.
 func messageCount(s *snapshot.Snapshot, q management.Queue) int64 {
 	return max(s.Depths.Ready[q.Name]+q.Held(), snapshot.OrZero(q.Messages))
 }
@@ -213,8 +216,8 @@ func disablesAtLeastOnce(_ *snapshot.Snapshot, q management.Queue, overflow any)
 	return q.Type == string(ladder.Quorum) && overflow != "reject-publish"
 }
 
-// dropsOldest reports whether a full queue drops its head. A quorum queue also does so with
-// reject-publish-dlx, because it does not support that mode.
+// dropsOldest reports whether q drops its oldest messages when it is full. Quorum queues do not
+// support reject-publish-dlx, and treat that mode as drop-head.
 func dropsOldest(s *snapshot.Snapshot, q management.Queue, _ any) bool {
 	return !s.RejectsOnOverflow(q) || disablesAtLeastOnce(s, q, s.Setting(q, "overflow"))
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// checkOverdueMessages finds messages that should have left their level.
 func (d *diagnosis) checkOverdueMessages() {
 	config := d.ladder.Config()
 	for k := range config.Levels {
@@ -82,8 +81,9 @@ var stuckCauseCodes = []Code{
 	ExchangeMissing, ParkingUnreachable, AlternateExchangeMissing, DestinationThroughExchange, DestinationRejects, DestinationStream,
 }
 
-// checkDeadLetters reports the stuck dead letters of levels and holding queues, and returns their
-// number by queue. It must run after the checks that find their causes.
+// checkDeadLetters reports the stuck dead letters of levels and holding queues, and returns how
+// many each queue has. It looks for causes in d.findings, so it must run after the checks that
+// report those causes.
 func (d *diagnosis) checkDeadLetters() map[string]int64 {
 	s := d.snapshot
 	suspects, full := s.RefusingQueues(d.ladder)
@@ -160,8 +160,9 @@ func (d *diagnosis) stuckRemedy(c snapshot.Cause, full, stuck []string) string {
 	return remedy + " " + d.restartWorkersRemedy(stuck...)
 }
 
-// restartWorkersRemedy says how to restart the dead-letter workers of queues. A new worker retries
-// all unconfirmed messages at once. Changing bindings or policies does not speed up that retry.
+// restartWorkersRemedy says how to restart the dead-letter workers of the given queues. A restart
+// helps because a new worker immediately retries all unconfirmed messages. A running worker waits
+// for minutes, even if bindings or policies change.
 func (d *diagnosis) restartWorkersRemedy(queues ...string) string {
 	var names, nodes []string
 	for _, name := range queues {

@@ -12,14 +12,14 @@ type Cleaned struct {
 	Exchanges []string `json:"exchanges"`
 }
 
-// Clean deletes the [Leftovers] of deleted queues: their failed queues and bindings, the entry
-// queues in front of them, and the exchanges that record their state. It keeps any queue that holds
-// messages. It also keeps a failed queue that has a consumer or a binding, is a dead-letter target,
-// or is named in Config.FailedQueues. Retries that still wait for a deleted queue are parked when
-// they fall due.
+// Clean deletes the [Leftovers] of deleted queues: each deleted queue's failed queue, entry queue
+// and bindings, and the exchanges that record its state. Clean keeps any queue that holds messages.
+// It also keeps a failed queue that has a consumer or a binding, is a dead-letter target, or is
+// named in Config.FailedQueues. Pending retries of a deleted queue are parked when they fall due.
 //
-// It also deletes the exchanges that interrupted replays have left. A replay that runs meanwhile
-// then reports errors, and its remaining messages stay in the failed queue.
+// Clean also deletes the exchanges that interrupted replays have left behind. A replay that is
+// still running loses its exchange too: the replay reports errors, and its remaining messages stay
+// in the failed queue.
 //
 // Clean takes 15 seconds if there are leftovers. If a queue is declared again during that time, its
 // objects stay. Clean needs the management API, [OperatorPermissions], and configure and read

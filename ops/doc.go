@@ -1,7 +1,7 @@
-// Package ops inspects, tests and repairs ladders. It is for programs that operate a ladder; the
-// command ladder is built on it.
+// Package ops inspects, tests and repairs ladders. It is for programs that operate a ladder, such
+// as the ladder command.
 //
-// Create an [Operator] with [New]. Most programs start with one of these, which have examples:
+// Create an [Operator] with [New]. These are the usual starting points, and each has an example:
 //
 //   - [Operator.Inspect] reports each problem as a [Finding] with a remedy. A ladder can fail
 //     silently: a policy can shorten a delay, or messages can be stuck in a dead-letter worker.

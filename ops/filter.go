@@ -23,17 +23,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// A Filter selects failed or parked messages. Its zero value selects all. Its methods can be passed
-// as choose to [Operator.ReplayFailed], [Operator.DropFailed] and [Operator.DropParked].
+// A Filter selects failed or parked messages. Its zero value selects all. Pass [Filter.Failed] or
+// [Filter.Parked] to [Operator.ReplayFailed], [Operator.DropFailed] or [Operator.DropParked].
 type Filter struct {
-	// Text is a string that a message must contain. Except is one that it must not contain. The
-	// filter searches the body, message ID, correlation ID, destination and failure reason. It also
-	// searches each header as "name: value", except the ladder's own. A match never spans two of
-	// these fields.
+	// A message is selected if it contains Text and does not contain Except. The filter searches
+	// the body, message ID, correlation ID, destination and failure reason. It also searches each
+	// header as "name: value", but skips the ladder's own headers. A match never spans two fields.
 	//
-	// Both are literal text in any letter case. All runs of white space are equal, and white space
-	// next to one of :,{}[] is optional. JSON escapes such as \u00fc also match the character that
-	// they stand for. If Text or Except has only white space, the filter selects no message.
+	// Text and Except are literal and case-insensitive. Consecutive white space counts as one
+	// space, and white space next to one of :,{}[] is optional. JSON escapes such as \u00fc also
+	// match the character that they stand for. If Text or Except has only white space, the filter
+	// selects no message.
 	//
 	// Compressed bodies and UTF-16 are searched after decoding. If Except is set, the filter skips
 	// messages that cannot be searched; see [ErrUnsearchable].
@@ -45,8 +45,8 @@ type Filter struct {
 
 // ErrUnsearchable means that a [Filter] cannot search a message's body. The body has a
 // ContentEncoding other than gzip or deflate, is damaged, has over 16 MiB after decoding, or has a
-// character set other than UTF-8 or UTF-16. With Except, the error also occurs if unreadable
-// headers were removed from the message.
+// character set other than UTF-8 or UTF-16. If Filter.Except is set, the error also occurs when
+// unreadable headers were removed from the message.
 var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
 
 // Failed reports whether the filter selects a failed message. Since and Until apply to the time of
@@ -207,9 +207,9 @@ func (s *searcher) matchField(field []byte) bool {
 	return bytes.Contains(s.normalizeBuf, s.needle)
 }
 
-// appendNormalized appends a text in the form that a [Filter] compares. Letters are in lower case,
-// and a run of white space is one space. JSON's punctuation gets a space on each side, so "a:17"
-// equals "a: 17". Spaces are added rather than removed so that a search for " 17" still matches.
+// appendNormalized appends text in the form that a [Filter] compares. Letters become lower case,
+// and consecutive white space becomes one space. JSON's punctuation gets a space on each side, so
+// "a:17" equals "a: 17". Removing those spaces instead would make a search for " 17" miss "a: 17".
 func appendNormalized(to, text []byte) []byte {
 	for i := 0; i < len(text); {
 		r, size := rune(text[i]), 1

@@ -18,8 +18,7 @@ type Severity string
 const (
 	// Error means that messages can be lost, late, early, blocked, duplicated or refused.
 	Error Severity = "error"
-	// Warning means that the ladder works, but that the problem can become an error or needs a
-	// person.
+	// Warning means that the ladder works, but the problem needs attention or can become an error.
 	Warning Severity = "warning"
 )
 
@@ -27,20 +26,18 @@ const (
 type Code string
 
 const (
-	// LadderMissing is a ladder of which no queue and no exchange exists.
+	// LadderMissing means that none of the ladder's queues and exchanges exist.
 	LadderMissing Code = "ladder-missing"
-	// AccessRefused means that the user has no permission for some objects of the ladder. It is
-	// only reported without the management API.
+	// AccessRefused means that the user has no permission for some objects of the ladder. Only an
+	// inspection without the management API reports this code.
 	AccessRefused Code = "access-refused"
 	// ExchangeMissing is an exchange of the ladder that does not exist.
 	ExchangeMissing Code = "exchange-missing"
-	// ExchangeDifferent is an exchange of the ladder with another type, other arguments or other
-	// properties.
+	// ExchangeDifferent is an exchange of the ladder with the wrong type, arguments or properties.
 	ExchangeDifferent Code = "exchange-different"
 	// QueueMissing is a queue of the ladder that does not exist.
 	QueueMissing Code = "queue-missing"
-	// QueueDifferent is a queue of the ladder with another type, other arguments or other
-	// properties.
+	// QueueDifferent is a queue of the ladder with the wrong type, arguments or properties.
 	QueueDifferent Code = "queue-different"
 	// BindingMissing is a missing binding within the ladder, or a [ladder.Ladder.EntryQueue] that
 	// leads to no queue.
@@ -51,35 +48,33 @@ const (
 	// ParkingUnreachable means that the exchange for unroutable messages is missing or leads to no
 	// queue. Messages that no binding matches are then lost, or block a level.
 	ParkingUnreachable Code = "parking-unreachable"
-	// AlternateExchangeMissing is a ladder in another library's format that has no parking queue
-	// for unroutable messages. Those libraries declare none.
+	// AlternateExchangeMissing means that unroutable messages are not parked, because the ladder is
+	// in another library's format and no policy sets an alternate exchange.
 	AlternateExchangeMissing Code = "alternate-exchange-missing"
 	// PolicyTTL is a policy that shortens the wait of a level or makes parked or failed messages
-	// expire. On a holding queue, it makes messages early if their publisher's clock is behind.
+	// expire. On a holding queue, a TTL makes messages early if their publisher's clock is behind.
 	PolicyTTL Code = "policy-ttl"
 	// PolicyExpires is a policy that sets expires on failed queues or on the ladder's queues. It is
 	// also reported for a failed queue that the policy may already have deleted.
 	PolicyExpires Code = "policy-expires"
 	// PolicyMaxLength is a policy that limits the length of failed queues or queues of the ladder.
-	// With reject-publish, a limit of at least 100,000 messages or 100 MB is a warning until a queue
-	// reaches 80 % of it.
+	// With reject-publish, a limit of at least 100,000 messages or 100 MB is only a warning while
+	// the queues stay below 80 % of the limit.
 	PolicyMaxLength Code = "policy-max-length"
 	// PolicyOverflow is a policy that overrides reject-publish on a queue of the ladder. That turns
 	// at-least-once dead-lettering off, so messages can be lost.
 	PolicyOverflow Code = "policy-overflow"
-	// PolicyDeadLetter is a policy that sets how queues of the ladder dead-letter.
+	// PolicyDeadLetter is a policy that sets dead-lettering options on queues of the ladder.
 	PolicyDeadLetter Code = "policy-dead-letter"
-	// PolicyDeliveryLimit is a policy that limits how often a message can be read and put back.
-	// After that, a level passes it on early, and the parking queue drops it.
+	// PolicyDeliveryLimit is a policy that limits how often a message can be read and put back. A
+	// message that exceeds the limit leaves its level early, or is dropped from the parking queue.
 	PolicyDeliveryLimit Code = "policy-delivery-limit"
 	// PolicyDelayedRetry is a policy that hides messages that are read and put back; see
 	// [ErrDelayedRetry].
 	PolicyDelayedRetry Code = "policy-delayed-retry"
-	// PolicyAlternateExchange is a policy that sets an alternate exchange for exchanges of the
-	// ladder.
+	// PolicyAlternateExchange is a policy that gives the ladder's exchanges an alternate exchange.
 	PolicyAlternateExchange Code = "policy-alternate-exchange"
-	// PolicyFederation is a policy that federates exchanges or queues of the ladder, or failed
-	// queues.
+	// PolicyFederation is a policy that federates failed queues or the ladder's objects.
 	PolicyFederation Code = "policy-federation"
 	// ManagementUnreachable is a management API at Config.ManagementURL that does not answer or
 	// refuses the user.
@@ -96,12 +91,13 @@ const (
 	DeadLettersStuck Code = "dead-letters-stuck"
 	// DeadLetteringStopped is a node whose dead-letter workers crashed and were not started again.
 	DeadLetteringStopped Code = "dead-lettering-stopped"
-	// DestinationStream is a stream that a ladder of quorum queues delivers to. Messages from other
-	// publishers than this library's can cause [DeadLetteringStopped].
+	// DestinationStream is a stream that a ladder of quorum queues delivers to. Messages for the
+	// stream can cause [DeadLetteringStopped], unless this library published them.
 	DestinationStream Code = "destination-stream"
 	// LevelConsumed is a level with messages that a client has left unacknowledged for some time.
 	LevelConsumed Code = "level-consumed"
-	// EntryStuck is a queue that refuses due messages, which pile up in the entry queue before it.
+	// EntryStuck is a queue that refuses due messages. They pile up in its
+	// [ladder.Ladder.EntryQueue].
 	EntryStuck Code = "entry-stuck"
 	// IsolationInterrupted is a queue for which [Operator.Isolate] did not finish.
 	IsolationInterrupted Code = "isolation-interrupted"
@@ -111,7 +107,8 @@ const (
 	// have left behind; see [Operator.Clean].
 	Leftovers Code = "leftovers"
 	// HoldingBlocked is a holding queue whose first ready message has not expired, and blocks the
-	// others. Its publisher's clock was behind, or the message took long to reach the broker.
+	// messages behind it. Either the publisher's clock was behind, or the message took a long time
+	// to reach the broker.
 	HoldingBlocked Code = "holding-blocked"
 	// HoldingConsumed is a holding queue with a consumer, on RabbitMQ 4.4 or later.
 	HoldingConsumed Code = "holding-consumed"
@@ -124,8 +121,7 @@ const (
 	FailedNotEmpty Code = "failed-not-empty"
 	// QueuePaused is a queue whose consumers were told to take no messages; see [Operator.Pause].
 	QueuePaused Code = "queue-paused"
-	// BrokerRestarted is a broker that was restarted while messages waited. Some of them can be
-	// late.
+	// BrokerRestarted is a broker that restarted while messages waited. Some of them can be late.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node
 	// is. A queue behind an entry queue is not reported; see [Operator.Isolate].
@@ -137,9 +133,8 @@ const (
 	// DestinationUnreachable is a binding of the delivery exchange that matches no key of the
 	// ladder.
 	DestinationUnreachable Code = "destination-unreachable"
-	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. That is
-	// normal in the formats of other libraries, where it is only reported if the exchange leads to
-	// no queue.
+	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. In other
+	// libraries' formats such an exchange is normal, and is reported only if it leads to no queue.
 	DestinationThroughExchange Code = "destination-through-exchange"
 	// DestinationRejects is a bound queue that rejects messages when it is full, and is not
 	// isolated; see [Operator.Isolate].
@@ -153,31 +148,32 @@ const (
 	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
 	// into a queue that does not exist.
 	DeadLetterQueueMissing Code = "dead-letter-queue-missing"
-	// NoMajority is a quorum queue with half of its members or more down. It is a queue of the
-	// ladder, or bound to it.
+	// NoMajority is a quorum queue with at least half of its members down. The check covers the
+	// ladder's queues, bound queues and failed queues.
 	NoMajority Code = "no-majority"
-	// MemberDown is a quorum queue with fewer than half of its members down. It is a queue of the
-	// ladder, or bound to it.
+	// MemberDown is a quorum queue that has a member down, but still has a majority. The check
+	// covers the same queues as for [NoMajority].
 	MemberDown Code = "member-down"
-	// FewMembers are quorum queues with fewer than three members, although the cluster has more
-	// nodes for them. They are queues of the ladder, bound queues or failed queues.
+	// FewMembers are quorum queues with fewer than three members, although the cluster has nodes
+	// for more. The check covers the same queues as for [NoMajority]. A cluster of two nodes is
+	// reported too.
 	FewMembers Code = "few-members"
 	// QueueNotRunning is a classic queue whose node is down, a quorum queue without a leader, or a
-	// queue that does not answer. It is a queue of the ladder, or bound to it.
+	// queue that does not answer. The check covers the same queues as for [NoMajority].
 	QueueNotRunning Code = "queue-not-running"
 	// OtherGeometry is a second ladder with the same name, but another unit or number of levels.
 	OtherGeometry Code = "other-geometry"
-	// SharedQueue is a queue that is also bound in a ladder of another name, such as that of
-	// another environment.
+	// SharedQueue is a queue that is also bound in a ladder with a different name, such as another
+	// environment's ladder.
 	SharedQueue Code = "shared-queue"
 	// JournalMissing is a journal without its stream, its exchange or the binding between them. A
-	// missing stream is only reported with [ladder.Config].Journal.
+	// missing stream is reported only if [ladder.Config].Journal is set.
 	JournalMissing Code = "journal-missing"
 	// JournalDifferent is a queue or an exchange that has the journal's name, but another type.
 	JournalDifferent Code = "journal-different"
 	// JournalDown is a journal whose stream does not run, or has half of its replicas or more down.
 	JournalDown Code = "journal-down"
-	// JournalReplicaMissing is a journal without a replica on a node that runs. Readers that connect
-	// to that node fail.
+	// JournalReplicaMissing means that a running node has no replica of the journal. Readers that
+	// connect to that node fail.
 	JournalReplicaMissing Code = "journal-replica-missing"
 )

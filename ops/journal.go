@@ -15,7 +15,7 @@ import (
 )
 
 // A Journal is a snapshot of a ladder's event log, whose records are called notes; see
-// [JournalReader]. It never changes, and is safe for concurrent use.
+// [JournalReader]. The snapshot never changes, and is safe for concurrent use.
 //
 // Notes can be missing. A killed program loses the notes of its last five seconds, and consumers
 // without [ladder.Config].Journal write none. The fields From, Dropped, Skipped and Note.Overdue
@@ -23,8 +23,8 @@ import (
 type Journal struct {
 	// At is when the journal was read.
 	At time.Time `json:"at"`
-	// From is normally zero. If the stream has deleted some of the requested notes, it is the time
-	// of the oldest remaining note. Retries that began to wait earlier are not listed.
+	// From is normally zero. If the journal's stream has deleted some of the requested notes, From
+	// is the time of the oldest remaining note. Retries that began to wait earlier are not listed.
 	From time.Time `json:"from,omitzero"`
 	// Dropped is the number of notes that programs discarded because the stream did not accept
 	// them.
@@ -65,8 +65,7 @@ const (
 	// NotePostponed means that the message waits, and the attempt was not counted. The handler
 	// returned [ladder.RetryAfter], or [ladder.Unavailable] during a [Hold].
 	NotePostponed NoteKind = "postponed"
-	// NoteFailed means that the message is in the failed queue, or waits for that queue to accept
-	// it.
+	// NoteFailed means that the message is in the failed queue, or is waiting to enter it.
 	NoteFailed NoteKind = "failed"
 	// NoteSucceeded means that a message was handled after a retry or a replay.
 	NoteSucceeded NoteKind = "succeeded"
@@ -79,30 +78,30 @@ const (
 	NoteDropped   NoteKind = "dropped"
 )
 
-// A Note says what happened to a message. Its times are by the clock of the program that wrote it.
+// A Note says what happened to a message. Its times come from the writing program's clock.
 type Note struct {
 	Time time.Time `json:"time"`
 	Kind NoteKind  `json:"kind"`
 	// Queue is the consumer's queue, or the parking queue.
 	Queue       string `json:"queue"`
 	Destination string `json:"destination"`
-	// MessageID is the message's identifier. A message without one gets one at its first failure.
+	// MessageID identifies the message. A message without an ID is given one at its first failure.
 	MessageID string `json:"message_id"`
 	// Attempt is the number of the attempt, or 0 if the note records an operator's action.
 	Attempt int `json:"attempt"`
 	// Reason is the handler's error, or the reason that an operator gave. It has at most 1 KiB.
 	Reason string `json:"reason"`
-	// Cause is Reason with its variable parts, such as numbers, replaced by "…". It keeps the hosts
-	// of URLs and HTTP status codes.
+	// Cause is Reason with its variable parts, such as numbers, replaced by "…". HTTP status codes
+	// and the hosts in URLs are kept.
 	Cause string `json:"cause"`
 	// Due is when the attempt was due, and Next when the next one is. Both can be zero.
 	Due  time.Time `json:"due,omitzero"`
 	Next time.Time `json:"next,omitzero"`
-	// Overdue means that the next attempt has no note, although it was due over Config.Allowance
-	// ago. The message waits in its queue or is stuck, or the note was lost. Only [Journal.Retries]
-	// sets this field.
+	// Overdue means that the next attempt was due more than Config.Allowance ago, but has no note.
+	// The message may be waiting in its queue or be stuck, or the note may be lost. Only
+	// [Journal.Retries] sets this field.
 	Overdue bool `json:"overdue,omitempty"`
-	// By is the operator, if it is known.
+	// By names the person who took the action, if known.
 	By string `json:"by,omitempty"`
 	// Program identifies the writer by its connection name and host name.
 	Program string `json:"program"`
@@ -153,10 +152,11 @@ func (j *Journal) History(q Query) iter.Seq[Note] {
 // handlers have returned [ladder.Unavailable].
 type Hold struct {
 	Queue string `json:"queue"`
-	// Since is when the first consumer began to hold back, and Reason is the error that caused it.
+	// Since is when the first consumer began to hold back. Reason is its handler's error.
 	Since  time.Time `json:"since"`
 	Reason string    `json:"reason"`
-	// Consumers is how many hold back. A killed consumer counts for up to three more minutes.
+	// Consumers is the number of consumers that hold back. A killed consumer is still counted for
+	// up to three minutes.
 	Consumers int `json:"consumers"`
 }
 
@@ -180,8 +180,9 @@ func (j *Journal) Holds(q Query) []Hold {
 	})
 }
 
-// Actions returns what operators have done, the oldest first. q.MessageIDs selects only actions
-// whose Filter mentions one of the IDs. For other actions on a message, use [Journal.History].
+// Actions returns what operators have done, the oldest first. If q.MessageIDs is set, an action is
+// returned only if its Filter mentions one of the IDs. To find other actions that affected a
+// message, use [Journal.History].
 func (j *Journal) Actions(q Query) []Action {
 	var all []Action
 	for _, e := range j.events(journal.Acted) {
@@ -208,12 +209,13 @@ func (j *Journal) events(kind journal.Kind) []journalindex.Event {
 
 // A Query selects notes of a [Journal]. Its zero value selects all.
 type Query struct {
-	// Queue is a consumer's queue, or its failed queue if that has the default name.
+	// Queue selects the notes of one consumer's queue. "mailer.failed" means the same as "mailer".
 	Queue string
 	// MessageIDs selects the messages with one of these identifiers.
 	MessageIDs []string
-	// Filters must all match a note. They check its Time, and search its Queue, Destination,
-	// MessageID, Reason and By, or all text fields of an [Action]. Notes have no bodies or headers.
+	// Filters must all match a note. They check the note's Time, and search its Queue, Destination,
+	// MessageID, Reason and By. For an [Action], they search all text fields. Notes do not contain
+	// message bodies or headers.
 	Filters []Filter
 }
 
@@ -242,7 +244,6 @@ func (q Query) matchesAction(a Action) bool {
 		q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
 }
 
-// mentionsID reports whether text contains id, either quoted or as a whole word.
 func mentionsID(text, id string) bool {
 	words := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' })
 	return strings.Contains(text, strconv.Quote(id)) || slices.Contains(words, id)
@@ -284,10 +285,10 @@ type Failures struct {
 // Attempts returns the sum of the three counts.
 func (f Failures) Attempts() int { return f.Retried + f.Postponed + f.Failed }
 
-// Failures counts attempts by period, queue and cause. Periods follow the given time zone (UTC if
-// nil), so a period of 24 hours is a calendar day. If period is not positive, all attempts fall in
-// one period. Rows are sorted by period, oldest first, and then by attempts, most first. Rows
-// without attempts are omitted.
+// Failures counts unsuccessful attempts by period, queue and cause. Periods follow the given time
+// zone (UTC if nil), so a period of 24 hours is a calendar day. If period is not positive, all
+// attempts fall in one period. The oldest period comes first, and within a period, the row with the
+// most attempts. Rows without attempts are omitted.
 func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) []Failures {
 	type key struct {
 		from         int64
@@ -347,6 +348,6 @@ func periodStart(t time.Time, period time.Duration, zone *time.Location) time.Ti
 	if period <= time.Hour {
 		return onClock.Add(-offset).In(zone)
 	}
-	// The zone's UTC offset may have changed since the period began.
+	// Let time.Date find the UTC offset, which may have been different when the period began.
 	return time.Date(onClock.Year(), onClock.Month(), onClock.Day(), onClock.Hour(), onClock.Minute(), onClock.Second(), 0, zone)
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/change"
 )
 
-// CopyJournal copies this ladder's journal into that of another ladder, which can be on another
-// broker. Call it after [Operator.Move] and before [Operator.Remove], so that the history and the
-// list of retries continue there. This journal stays as it is.
+// CopyJournal copies this ladder's journal into the journal of another ladder, which can be on
+// another broker. Call CopyJournal after [Operator.Move] and before [Operator.Remove], so that the
+// other ladder has the history and the list of retries. The source journal is not changed.
 //
-// It returns how many batches of records it has copied. It skips batches that the target already
-// has, so after an error or an interruption, call it again. The target stream treats the copies as
-// its newest records. If it exceeds its size limit, it therefore deletes its own records first.
+// CopyJournal returns how many batches of records it has copied. It skips batches that the target
+// already has, so you can call it again after an error or an interruption. The copies are appended
+// to the target stream. If that stream then exceeds its size limit, RabbitMQ deletes the stream's
+// earlier records before the copies.
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {

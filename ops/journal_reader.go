@@ -19,11 +19,11 @@ var ErrNoJournal = errors.New("ladder: there is no journal")
 
 // HasJournal reports whether the broker has the ladder's journal, whatever [ladder.Config].Journal
 // says. If that setting is off and there is no management API, the check needs configure permission
-// for the journal. A user who lacks it gets false.
+// for the journal. Without that permission, the result is false.
 func (o *Operator) HasJournal(ctx context.Context) (bool, error) { return o.client.HasJournal(ctx) }
 
-// A JournalReader reads the journal, and keeps each record ([Note]) in about 70 bytes of memory. It
-// is safe for concurrent use. It has no connection between two calls, and need not be closed.
+// A JournalReader reads the journal, and keeps each record ([Note]) in about 70 bytes of memory.
+// The reader is safe for concurrent use. It connects only during a call, and need not be closed.
 type JournalReader struct {
 	client       *broker.Client
 	since        time.Time
@@ -48,8 +48,8 @@ func (o *Operator) JournalReader(since time.Time) *JournalReader {
 	return &JournalReader{client: &o.client, since: since, overdueAfter: o.config.Allowance, lock: make(chan struct{}, 1)}
 }
 
-// clockSkewMargin makes a read start earlier, because notes are dated by their writers' clocks, but
-// a stream seeks by the broker's.
+// clockSkewMargin is how long before the requested time a read starts. Notes carry the time of
+// their writer's clock, but a stream seeks by the broker's clock, and the two can differ.
 const clockSkewMargin = 10 * time.Minute
 
 // Read returns the journal as it is now. It fetches only the notes added since the last call, and

@@ -19,10 +19,10 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// A ParkingPolicy is a RabbitMQ policy that adds a parking queue to a ladder of another format
-// ([ladder.Config].Format). The programs of these formats declare none. Without one, messages that
-// no binding matches stay in the last level that they waited in, and 32 of them block that level
-// for all destinations. The policy changes no object of the ladder and can be removed again.
+// A ParkingPolicy is a RabbitMQ policy that adds a parking queue to a ladder in another library's
+// format ([ladder.Config].Format). Those libraries declare no parking queue. Unroutable messages
+// then stay in the last level that they waited in, and 32 such messages block that level for all
+// destinations. The policy changes no object of the ladder and can be removed again.
 //
 // Messages are not parked if an exchange is bound to their destination, even if that exchange leads
 // to no queue. [Operator.Inspect] reports such exchanges as [DestinationThroughExchange].
@@ -41,7 +41,7 @@ func (p ParkingPolicy) Command() string {
 	return policy.Command(p.VHost, management.Policy{Name: p.Name, Pattern: p.Pattern, ApplyTo: p.ApplyTo, Priority: p.Priority, Definition: p.Definition})
 }
 
-// ParkingPolicy returns the policy for the ladder. It changes nothing. The error wraps
+// ParkingPolicy returns the policy for the ladder, without setting it. The error wraps
 // [ladder.ErrInvalidConfig] if the ladder has this library's own format, which needs no policy.
 func (o *Operator) ParkingPolicy() (ParkingPolicy, error) {
 	if o.client.Format.Parks {
@@ -52,12 +52,12 @@ func (o *Operator) ParkingPolicy() (ParkingPolicy, error) {
 
 // AddParkingPolicy declares the unroutable exchange and the parking queue, and sets the policy.
 // Messages that are already stuck in a level are parked when RabbitMQ retries, within three
-// minutes. It is safe to call again, and then adds only what is missing. The error wraps
+// minutes. A second call is safe, and adds only what is missing. The error wraps
 // [ladder.ErrTopologyMissing] if the delivery exchange does not exist.
 //
-// It needs the management API and a user with the tag policymaker. RabbitMQ applies only one policy
-// to each exchange. If another policy already applies to the delivery exchange, AddParkingPolicy
-// changes nothing, and its error says what to add to that policy. Do that and call it again.
+// AddParkingPolicy needs the management API and a user with the tag policymaker. RabbitMQ applies
+// only one policy to each exchange. If another policy already applies to the delivery exchange,
+// nothing is changed, and the error says what to add to that policy. Edit the policy, then retry.
 func (o *Operator) AddParkingPolicy(ctx context.Context) error {
 	if o.dryRun {
 		return errDryRunUnsupported
@@ -84,8 +84,7 @@ func (o *Operator) AddParkingPolicy(ctx context.Context) error {
 
 // RemoveParkingPolicy deletes the policy, the unroutable exchange and the parking queue. It ignores
 // objects that do not exist. While messages are parked, it changes nothing and returns a
-// [*ladder.NotEmptyError]: replay or drop them first. It takes 15 seconds, as [Operator.Remove]
-// does.
+// [*ladder.NotEmptyError]: replay or drop them first. It takes 15 seconds, like [Operator.Remove].
 func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
 	if o.dryRun {
 		return errDryRunUnsupported
@@ -111,7 +110,7 @@ func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
 	}); err != nil {
 		return broker.WrapError(ctx, "delete exchange "+o.client.Ladder.UnroutableExchange(), err)
 	}
-	// No new messages are routed to the queue, but some may still be on their way.
+	// The parking queue's exchange is gone, but messages that it has routed may still be arriving.
 	if err := await.Sleep(ctx, broker.SettleDelay); err != nil {
 		return err
 	}

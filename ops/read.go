@@ -21,22 +21,20 @@ import (
 type Result struct {
 	// Done is how many were moved, replayed or dropped.
 	Done int `json:"done"`
-	// Kept is how many stayed in their queue, because they were not chosen or could not be
-	// published.
+	// Kept is how many messages were not chosen or could not be published, and so stayed.
 	Kept int `json:"kept"`
 	// Errors says why chosen messages stayed in their queue. It has up to 100 errors.
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
 	// Shared is true if the operation may have missed messages because another client was reading
-	// the failed or parking queue. Repeat the operation then. An operation waits five seconds for
-	// the other client to requeue its messages, unless it is limited by [Operator.First].
+	// the failed or parking queue. In that case, repeat the operation. Unless [Operator.First] is
+	// used, an operation waits up to five seconds for the other client to requeue its messages.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
 }
 
-// addError counts a message that stays because of an error.
 func (r *Result) addError(err error) {
 	r.Kept++
 	if len(r.Errors) < maxResultErrors {
@@ -111,12 +109,11 @@ func (o *Operator) drop(
 	return result, err
 }
 
-// ErrDelayedRetry means that a queue was not read, because it uses RabbitMQ 4.3's delayed retry.
-// That feature hides each requeued message for a while. All operations that list, replay, drop or
-// move messages check for it, but only if they can reach the management API.
+// ErrDelayedRetry means that a queue was not read, because it uses RabbitMQ 4.3's delayed retry,
+// which hides each requeued message for a while. All operations that list, replay, drop or move
+// messages check for that feature, but only if they can reach the management API.
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
-// requireReadable returns [ErrDelayedRetry] if the management API shows a delayed retry.
 func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, queue string) error {
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
 	if o.client.Management == nil || version.Before(s.Broker.Version, 4, 3, 0) {
@@ -154,9 +151,9 @@ func (o *Operator) withoutManagementAPI() *Operator {
 type Scan struct {
 	// Read is the number of messages that were read.
 	Read int
-	// Unread is the number of further messages that the queue had at the beginning.
+	// Unread is the queue's length at the start of the scan, minus Read.
 	Unread int
-	// Shared is true if another client may have been reading, so that both numbers can be too low.
+	// Shared is true if another client may have been reading. Read and Unread can then be too low.
 	Shared bool
 }
 
@@ -201,13 +198,12 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, limit i
 // maxListBytes limits the total size of the bodies in a list, because the whole list is in memory.
 const maxListBytes = 64 << 20
 
-// readQueue calls f with a reader of a parking or failed queue, on its own connection. It sets
-// *shared if another client was reading too, so that messages may have been missed.
+// readQueue opens a connection, and calls f with a reader of a parking or failed queue. *shared is
+// set if f may have missed messages because another client was reading too.
 func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
 	return o.client.WithSession(ctx, func(s *session.Session) error {
 		settled := false
-		// Make sure that the broker receives all acknowledgements, even if f was interrupted or
-		// panics.
+		// Make sure that the broker receives all acknowledgements, even if f fails or panics.
 		defer func() {
 			if !settled {
 				session.Linger(context.WithoutCancel(ctx), s.Channel)

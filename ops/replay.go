@@ -21,14 +21,14 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// ErrNoRoom means that messages were not replayed because their queue would drop or reject some, or
-// let them expire. Result.Errors has it once for each queue and reason.
+// ErrNoRoom means that messages were not replayed because the target queue would drop or reject
+// messages, or let them expire. Result.Errors has this error once for each queue and reason.
 //
 // A replay fills a queue to half of its max-length or max-length-bytes, which leaves room for other
-// publishers. Then it waits for the consumers, and gives up after 30 seconds without progress. It
-// uses the other half only if the queue has no consumer and all remaining messages fit.
+// publishers. The replay then waits for the consumers, and gives up after 30 seconds without
+// progress. The other half is used only if there is no consumer and all remaining messages fit.
 //
-// If the queue has a message TTL, a replay lets only a few messages wait in it, and gives up if
+// If the queue has a message TTL, a replay sends only a few messages at a time, and gives up if
 // consumers take none within half of the TTL. Those few can expire. If such a queue has neither a
 // consumer nor a dead-letter exchange, the replay sends nothing. A consumer does not count while it
 // is unsubscribed because of [ladder.Unavailable] or a slow RateLimit.
@@ -79,7 +79,7 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 	return p.result, err
 }
 
-// replayQueue replays the messages of a queue. A message stays if prepare returns nil for it.
+// replayQueue replays a queue's messages, except those for which prepare returns nil or an error.
 func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayMessage, error)) error {
 	return p.from.readQueue(ctx, queue, &p.result.Shared, func(r *reader.Reader) error {
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
@@ -110,7 +110,6 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 	})
 }
 
-// sendThrottled sends messages in batches, as the limiter admits them.
 func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
 	loads := make([]backpressure.Load, len(outgoing))
 	for i, m := range outgoing {
@@ -134,8 +133,8 @@ func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing
 	return nil
 }
 
-// afterSend reports a sent batch to the limiter. It adds an error to the result for each queue that
-// may have dropped messages of the batch.
+// afterSend reports a sent batch to the limiter. For each queue that may have dropped messages of
+// the batch, afterSend adds an error to the result.
 func (p *replayer) afterSend(ctx context.Context, failed int) error {
 	endangered, err := p.limiter.Sent(ctx, failed)
 	for _, full := range endangered {
@@ -177,8 +176,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return nil
 	}
 	for i, m := range messages {
-		// A temporary exchange preserves the routing key. Consumers of earlier versions take that
-		// key for the destination, so use the exchange only if the key is the destination.
+		// A temporary exchange preserves the routing key. Consumers of earlier versions treat the
+		// key as the destination, so use the exchange only if key and destination are equal.
 		if key := m.Delivery.RoutingKey; m.Target == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
@@ -195,8 +194,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
-			// The limiter is told that nacked messages were sent. It then notices that the queue
-			// did not grow by as many.
+			// sendThrottled reports nacked messages to the limiter as sent. The limiter then
+			// notices that the queue grew by less than the number sent.
 			p.nacked++
 		}
 	}
@@ -238,8 +237,8 @@ func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 		err, wire.DescribeMessage(m.Delivery.MessageId), m.Queue)
 }
 
-// openPublisher opens a publisher that declares nothing, and fails if the broker is unreachable.
-// The publisher avoids holding queues, because messages in them could not be moved again.
+// openPublisher opens a publisher that declares nothing. An unreachable broker is an error. The
+// publisher avoids holding queues, because messages in them could not be moved again.
 func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error) {
 	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
 		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
@@ -257,7 +256,7 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	return p, nil
 }
 
-// settle acknowledges a message that was republished, or leaves it in its queue if that failed.
+// settle acknowledges raw if it was republished. If failure is not nil, raw stays in its queue.
 func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
 	if failure != nil {
 		r.Keep(raw)
@@ -269,8 +268,8 @@ func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) 
 	return raw.Ack(false)
 }
 
-// settleAll calls settle for each message and its publish error. With failFast, it returns any
-// error that is not the message's own fault, because the next batch would fail too.
+// settleAll calls settle for each message and its publish error. If failFast is set, an error that
+// is not the message's own fault is returned instead, because the next batch would fail too.
 func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, failFast bool) (failure error) {
 	for i, err := range errs {
 		if err != nil && failFast && !isMessageError(err) {
@@ -287,7 +286,6 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 	return failure
 }
 
-// isMessageError reports whether a publish failed because of the message itself.
 func isMessageError(err error) bool {
 	return errors.Is(err, ladder.ErrInvalidMessage) || errors.Is(err, ladder.ErrMessageTooLarge) ||
 		errors.Is(err, ladder.ErrDelayTooLong) || errors.Is(err, ladder.ErrInvalidDestination)
@@ -297,7 +295,6 @@ func isMessageError(err error) bool {
 // destination. The message would only have been parked.
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
-// resolveDestination returns the destination to publish a message to, or [ErrUnbound].
 func resolveDestination(resolver *snapshot.Resolver, destination string, d *ladder.Delivery) (string, error) {
 	destination, ok := resolver.Resolve(destination, d)
 	if !ok {
