@@ -11,8 +11,8 @@ import (
 // This file limits the backlog (the number of ready messages) that a replay builds up in a queue
 // with a message TTL or with unknown policies.
 //
-// The replay keeps the backlog small. It cannot just send as fast as the queue drains, because that
-// rate is misleading: even slow consumers fill their prefetch at once, and messages expire.
+// The replay cannot just send as fast as the queue drains, because that rate overstates the
+// consumers' speed. Even slow consumers fill their prefetch at once, and some messages expire.
 
 const (
 	// minTTL is the shortest TTL at which polling the queue's length can distinguish consumed
@@ -21,11 +21,11 @@ const (
 	// defaultBacklog is the backlog allowed in a queue with consumers and unknown policies.
 	defaultBacklog = 10
 	// slowConsumerTimeout is how long a replay waits for consumers before it exceeds
-	// defaultBacklog. At one message per timeout, the replay still acknowledges its 200 prefetched
-	// messages within RabbitMQ's default consumer_timeout.
+	// defaultBacklog. The replay itself prefetches 200 messages. Even if each of them waits this
+	// long, all are acknowledged within RabbitMQ's default consumer_timeout.
 	slowConsumerTimeout = 5 * time.Second
-	// growthDivisor limits a batch to 1/16 of the messages that the queue has accepted so far. If
-	// the queue has an unknown max-length, a whole batch can be dropped before we notice.
+	// growthDivisor limits a batch to 1/16 of the messages that the queue has accepted so far. This
+	// bounds the loss if an unknown max-length drops a whole batch before we notice.
 	growthDivisor = 16
 	// A queue with a TTL is allowed one more ready message for every sentPerExtraBacklog messages
 	// sent, up to maxExtraBacklog more. Consumers that have taken 500 messages must be making
@@ -33,9 +33,9 @@ const (
 	sentPerExtraBacklog, maxExtraBacklog = 500, 100
 )
 
-// mustPreventExpiry reports whether the replay must slow down so that messages do not expire. A
-// queue with a dead-letter exchange loses no messages, so the replay slows down for such a queue
-// only if consumers have a chance to take them in time.
+// mustPreventExpiry reports whether the replay must slow down so that messages do not expire. If
+// the queue has a dead-letter exchange, expired messages are not lost. The replay then slows down
+// only if consumers have a chance to take the messages in time.
 func (q *queue) mustPreventExpiry() bool {
 	return q.limits.hasTTL && (!q.limits.hasDeadLetterExchange || q.consumers > 0 && q.limits.ttl >= minTTL)
 }
@@ -73,7 +73,8 @@ func (q *queue) maxBacklog() int64 {
 // because the policies are unknown.
 func (q *queue) infersLimits() bool { return q.policiesUnknown && !q.uncountable && !q.limiter.DryRun }
 
-// mayBeAtLimit reports whether the queue once failed to reach a length, and has stayed below it.
+// mayBeAtLimit reports whether the queue may have hit an unknown max-length: it once grew by fewer
+// messages than were sent, and maxReady has not risen since.
 func (q *queue) mayBeAtLimit() bool { return q.maxReady < q.unreachedLength }
 
 // checkBacklogTimeout returns a [FullError] if the replay should stop waiting for the backlog to
@@ -96,7 +97,8 @@ func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 }
 
 // verifyAfterSend polls the queue after a batch, and returns a [FullError] if messages may expire
-// or were dropped. This cannot wait for the next batch, which may come after the expiry, or never.
+// or were dropped. The check cannot be left to the next batch, because that batch may come after
+// the messages have expired, or never.
 func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	expectGrowth := q.infersLimits() && (q.slowConsumers || q.consumers == 0 && !q.limits.hasTTL && !q.limiter.Indirect)
 	if q.limiter.DryRun || sent <= 0 || !expectGrowth && !q.mustPreventExpiry() {
@@ -127,9 +129,9 @@ func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 	return q.fullErr
 }
 
-// handleMissingGrowth handles a queue that grew by fewer messages than were sent. That is an error
-// if the queue has had no consumer. Otherwise a consumer may have taken the missing messages, so it
-// is an error only when the queue fails to reach the same length a second time.
+// handleMissingGrowth handles a queue that grew by fewer messages than were sent. It returns an
+// error if the queue has had no consumer. Otherwise a consumer may have taken the missing messages,
+// so the queue must stop growing at the same length twice to cause an error.
 func (q *queue) handleMissingGrowth(grown, sent int) error {
 	growth := fmt.Sprintf("grew by %d when it was sent %d", max(grown, 0), sent)
 	if !q.hadConsumer || q.mayBeAtLimit() {

@@ -31,8 +31,8 @@ type Limiter struct {
 	Unchecked   []string     // what could not be checked
 	OnUnchecked func(string) // is called with each new line of Unchecked; can be nil
 
-	// The limiter has its own connection, because the replay throttles the connection that it reads
-	// messages from while it handles a batch.
+	// The limiter needs its own connection, because the replay throttles its reading connection
+	// while it handles a batch.
 	session    *session.Session
 	queues     map[string]*queue
 	nextSendAt time.Time // when the rate allows the next message
@@ -41,13 +41,13 @@ type Limiter struct {
 // MinRate is the lowest Rate.
 const MinRate = 0.001
 
-// A Load is the size of a message and the queues that it goes to.
+// A Load has a message's size and target queues.
 type Load struct {
 	queues        []string
 	body, headers int64 // bytes
 }
 
-// LoadOf returns the load of a message that is republished to some queues.
+// LoadOf returns the Load of republishing d to the given queues.
 func LoadOf(d *amqp.Delivery, queues []string) Load {
 	const replayHeaderBytes = 256 // allowance for the headers that a replay adds
 	msg := wire.PublishingOf(d)
@@ -94,7 +94,7 @@ func pollInterval(began time.Time) time.Duration {
 	return min(2*time.Millisecond+time.Since(began)/4, 250*time.Millisecond)
 }
 
-// reserve reserves room for up to limit messages from the start of loads, and returns their number.
+// reserve reserves room for loads[:limit] in order, and returns how many of the loads fit.
 func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, numLater int) (int, error) {
 	measured := map[string]bool{}
 	for n, load := range loads[:limit] {
@@ -135,7 +135,7 @@ func (l *Limiter) Sent(ctx context.Context, failed int) (atRisk []FullError, err
 	return atRisk, nil
 }
 
-// queue returns the state of a queue, and loads its limits at the first call.
+// queue returns the state of the named queue. The first call for a name loads the queue's limits.
 func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) {
 	if l.session == nil {
 		if l.session, err = session.Open(ctx, l.Client.Session, l.Client.Logger); err != nil {
@@ -150,7 +150,7 @@ func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 		}
 		l.queues[name] = q
 	}
-	// A missing queue is refused even if it was declared later, because its limits are unknown.
+	// Refuse the queue even if it has been declared by now, because its limits were never loaded.
 	if q.missing {
 		return nil, ladder.ErrUnroutable
 	}

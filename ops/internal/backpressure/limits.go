@@ -35,7 +35,7 @@ type limits struct {
 // limitsOf returns a queue's limits. The callback looks up a key such as "max-length".
 func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)) limits {
 	limit := func(key string) int64 {
-		// A stream's limit is its retention: it always takes new messages.
+		// A stream is never full: its limits only decide when old messages are removed.
 		if value, ok := setting(key); ok && value >= 0 && kind != "stream" {
 			return value
 		}
@@ -72,8 +72,8 @@ func (l limits) size(load Load) amount {
 	return amount{1, load.body}
 }
 
-// loadLimits reads the queue's limits from the management API. It falls back to AMQP, which reveals
-// the queue's arguments but not its policies.
+// loadLimits reads the queue's limits from the management API. If the API is unavailable,
+// loadLimits uses AMQP, which reveals the queue's arguments but not its policies.
 func (q *queue) loadLimits(ctx context.Context) error {
 	l, why := q.limiter, "this needs the management API"
 	if l.Client.Management != nil {
@@ -107,7 +107,6 @@ func (q *queue) loadLimits(ctx context.Context) error {
 	return nil
 }
 
-// refreshFromAPI reads the limits and the statistics of a queue from the management API.
 func (q *queue) refreshFromAPI(ctx context.Context) error {
 	at := q.limiter.Client
 	found, err := at.Management.Queue(ctx, at.VHost, q.name)

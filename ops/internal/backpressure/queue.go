@@ -13,8 +13,8 @@ import (
 const (
 	// drainTimeout is how long consumers have to take a message out of a full queue.
 	drainTimeout = 30 * time.Second
-	// noConsumerTimeout is how long a replay waits for a full queue without consumers. A program
-	// may be polling the queue, or reconnecting.
+	// noConsumerTimeout is how long a replay waits for room in a full queue without consumers.
+	// Waiting can help, because a client may be polling the queue or reconnecting.
 	noConsumerTimeout = 2 * time.Second
 	// entryTransitTime is how long a confirmed message is assumed to stay in the entry queue, which
 	// buffers messages in front of the target queue.
@@ -25,7 +25,6 @@ const (
 
 const noConsumerHint = " (a consumer that holds back or has a slow RateLimit does not count)"
 
-// An amount is a number of messages with their size.
 type amount struct{ messages, bytes int64 }
 
 func (a amount) plus(b amount) amount { return amount{a.messages + b.messages, a.bytes + b.bytes} }
@@ -118,8 +117,8 @@ func (q *queue) count(ctx context.Context) error {
 // estimateUsed sets q.used and q.bytesKnown. The size in bytes is known if the queue is empty, if
 // it has only replayed messages, or if the statistics plus the recent batches cover its length.
 //
-// A queue can have other messages even if its length equals the number that the replay has sent:
-// consumers may have taken the replayed messages while another publisher added larger ones.
+// The second case requires that the queue has had no consumer. Otherwise consumers may have taken
+// the replayed messages while another publisher added the same number of larger ones.
 func (q *queue) estimateUsed() {
 	var inTransit amount
 	switch {
@@ -187,7 +186,6 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 	return false, q.fullErr
 }
 
-// checkFullTimeout returns a [FullError] if the replay has waited too long for room.
 func (q *queue) checkFullTimeout(waited time.Duration) error {
 	state := fmt.Sprintf("holds %d, while a replay leaves half of the room to other publishers", q.used.messages)
 	wait := noConsumerTimeout

@@ -57,7 +57,7 @@ func CanContinueWithoutAPI(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !errors.Is(err, ladder.ErrInvalidConfig)
 }
 
-// WithContextCause adds the cause of ctx to an error if ctx has ended.
+// WithContextCause adds context.Cause(ctx) to a non-nil err if ctx has ended.
 func WithContextCause(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
 		return err
@@ -73,8 +73,8 @@ func AsRefusal(err error) (*amqp.Error, bool) {
 	return refused, ok && refused.Server && refused.Recover
 }
 
-// WrapError prefixes err with the action that failed. If ctx has ended, its cause replaces err.
-// Otherwise WrapError adds [ladder.ErrNotConnected], except when the broker has refused the call.
+// WrapError prefixes err with the action that failed. If ctx has ended, context.Cause(ctx) replaces
+// err. Otherwise WrapError adds [ladder.ErrNotConnected], unless the broker refused the call.
 func WrapError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ladder: %s: %w", what, context.Cause(ctx))

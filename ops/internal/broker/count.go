@@ -19,8 +19,8 @@ const (
 	MaxTimedOutQueues = 3 // after this many queues have timed out, an inspection skips the rest
 )
 
-// DeclarePassively returns a queue's message and consumer counts. The broker reports zeros if it
-// times out waiting for the queue. The result late is true if the reply took long enough for that.
+// DeclarePassively returns a queue's message and consumer counts. The broker reports zeros if the
+// queue times out. The result late is true if the reply took long enough for such a timeout.
 func DeclarePassively(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
 	start := time.Now()
 	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {

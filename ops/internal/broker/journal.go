@@ -33,8 +33,8 @@ func (c *Client) Journal() journal.Stream {
 	return journal.Stream{Name: c.Ladder.JournalStream(), Session: c.Session, Logger: c.Logger}
 }
 
-// HasJournal reports whether the journal's stream exists. It declares the stream passively only if
-// a journal is likely to exist, because the broker logs each such call for a missing queue.
+// HasJournal reports whether the journal's stream exists. The broker logs an error for a passive
+// declaration of a missing queue, so HasJournal tries that call only if the stream probably exists.
 func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	name := c.Ladder.JournalStream()
 	if c.Management != nil {
@@ -48,8 +48,8 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	}
 	err = c.WithSession(ctx, func(s *session.Session) error {
 		if !c.Ladder.Config().Journal {
-			// A journal is likely if its exchange has a binding. Peek tests that without causing an
-			// error in the broker's log if the exchange is missing.
+			// The stream probably exists if the exchange of the same name has a binding. With Peek,
+			// a missing exchange causes no error in the broker's log.
 			var bound bool
 			err := s.Call(ctx, func() (err error) {
 				bound, err = entry.Mark(name).Peek(ctx, s, false)

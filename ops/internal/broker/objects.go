@@ -8,7 +8,7 @@ import (
 )
 
 // TopologyWithParking returns l.Topology, including the queue and the exchange that park unroutable
-// messages. The topologies of NServiceBus and Celery ladders lack these two.
+// messages. For NServiceBus and Celery ladders, l.Topology itself omits these two objects.
 func TopologyWithParking(l *ladder.Ladder) ladder.Topology {
 	t := l.Topology()
 	if hasParking(l, t) {
@@ -28,7 +28,7 @@ func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 	}
 }
 
-// HasEntries reports whether a ladder puts buffers, called entry queues, before consumers' queues.
+// HasEntries reports whether l supports entry queues, the buffers in front of consumers' queues.
 func HasEntries(l *ladder.Ladder) bool { return l.EntryQueue("any") != "" }
 
 // QueueNames returns the names of all queues of a topology.

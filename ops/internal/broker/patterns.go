@@ -16,7 +16,7 @@ func ObjectPattern(l *ladder.Ladder) string {
 	return regexp.QuoteMeta(l.String() + ".")
 }
 
-// PublishPattern matches the exchanges that publishers write to, and the queues that they bind.
+// PublishPattern matches the exchanges and queues that publishers write to or bind.
 func PublishPattern(l *ladder.Ladder) string {
 	if !FormatOf(l).Prefixed {
 		level := strings.TrimRight(l.Level(0), "0")
@@ -28,7 +28,7 @@ func PublishPattern(l *ladder.Ladder) string {
 	return ObjectPattern(l) + "(level-|delivery$)"
 }
 
-// RosterPattern matches the queues in which the consumers with a RateLimit count each other.
+// RosterPattern matches the queues that consumers with a RateLimit use to count each other.
 func RosterPattern(l *ladder.Ladder) string {
 	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
 }

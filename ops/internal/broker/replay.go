@@ -14,16 +14,16 @@ import (
 )
 
 // ReplayExchanges manages temporary exchanges that deliver replayed messages with their original
-// routing key. The default exchange would need the queue's name as the key, and the queue's
-// dead-letter exchange might then be unable to route the message.
+// routing key. Publishing through the default exchange would change the key to the queue's name. If
+// the message were dead-lettered later, the new key might match no binding.
 type ReplayExchanges struct {
 	Client    *Client
 	OnRefused func(queue string, err error) // is called if the user lacks a permission
 	byQueue   map[string]string             // exchange names; "" if the broker has refused the exchange
 }
 
-// For returns a fanout exchange that is bound only to queue, and declares it at the first call. It
-// returns "" if the queue is missing or the user lacks a permission.
+// For returns a fanout exchange that is bound only to the given queue. The first call for a queue
+// declares the exchange. For returns "" if the queue is missing or the user lacks a permission.
 func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue string) (string, error) {
 	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, sess.VHost()) {
 		return name, nil

@@ -21,7 +21,8 @@ import (
 const propagationDelay = 2 * time.Second
 
 // RequireSameCluster returns an error if the management API and the AMQP URLs provably belong to
-// different clusters. If the API does not show our connection, it tests with a temporary queue.
+// different clusters. It looks for our AMQP connection in the API. If the connection is not listed,
+// RequireSameCluster declares a temporary queue and looks for that queue.
 func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
 	overview, err := api.Overview(ctx)
 	if err != nil {
@@ -50,8 +51,8 @@ func areDifferentClusters(a, b string) bool {
 	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
 }
 
-// showsAddress reports whether the API lists a connection from the session's address and port. That
-// identifies the broker better than a name, which two clusters can share.
+// showsAddress reports whether the API lists a connection from the session's address and port. Such
+// a connection is better evidence than the cluster's name, which two clusters can share.
 func showsAddress(ctx context.Context, api *management.Client, s *session.Session) bool {
 	names, _ := api.Connections(ctx, s.VHost(), s.User)
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })
@@ -82,7 +83,8 @@ func (c *Client) mayUseToken() bool {
 }
 
 // tracksOurConnections reports whether the API shows our connections opening and closing. A load
-// balancer hides our address, so only the timing identifies them, and it must match twice in a row.
+// balancer hides our address, so we recognize a connection only by its timing. Another client could
+// match by chance, so two connections in a row must match.
 func (c *Client) tracksOurConnections(ctx context.Context, api *management.Client, user string) (tracks bool, err error) {
 	for lag := propagationDelay / 400; lag <= propagationDelay && !tracks && err == nil; lag *= 20 {
 		if tracks, err = c.tracksOneConnection(ctx, api, user, lag); tracks {
@@ -125,7 +127,7 @@ func (c *Client) RequireSameBroker(ctx context.Context) error {
 	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, c.Management)
 }
 
-// showsProbeQueue reports whether a queue that is declared through AMQP appears in the API in time.
+// showsProbeQueue declares a queue by AMQP, and reports whether the API shows that queue in time.
 func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
 		for range within / SettleDelay {
@@ -142,8 +144,8 @@ func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, wi
 	return shown, err
 }
 
-// SharesVHost reports whether two clients use the same virtual host of the same broker. URLs can
-// differ for the same broker, so c declares a queue and the other client looks for it.
+// SharesVHost reports whether two clients use the same virtual host of the same broker. A broker
+// can have many URLs, so c declares a queue and the other client looks for that queue.
 func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err error) {
 	err = c.withProbeQueue(ctx, func(probe string) error {
 		return other.WithSession(ctx, func(s *session.Session) error {

@@ -22,9 +22,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-// A Cleanup deletes the objects that remain after a consumer's queue (the "target") was deleted:
-// the entry queue ("entry") that buffered its messages, the entry's exchanges, and the queue for
-// its failed messages.
+// A Cleanup deletes the objects that remain after a consumer's queue, the "target", was deleted.
+// One of them is the entry queue, or "entry", which buffered messages in front of the target. The
+// others are the entry's exchanges and the queue for the target's failed messages.
 //
 // RabbitMQ cannot delete a quorum queue "if empty", and its statistics lag. So a Cleanup unbinds
 // the unused entries, waits for fresh statistics, and deletes only objects that are still unused.
@@ -62,8 +62,8 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
 }
 
-// deleteReplayExchanges deletes the temporary exchanges of replays. That is safe even while a
-// replay runs, because a replay leaves messages in their queue if it cannot publish them.
+// deleteReplayExchanges deletes the temporary exchanges of replays. A running replay loses nothing,
+// because a message that cannot be published stays in the failed or parking queue.
 func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	names, err := c.Management.Names(ctx, "exchanges", c.VHost, regexp.MustCompile("^"+regexp.QuoteMeta(c.Ladder.String()+wire.ReplayInfix)))
 	if err != nil || len(names) == 0 {
@@ -94,8 +94,8 @@ func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Bi
 	return bindingsByEntry
 }
 
-// unbindEntries unbinds the leftover entries. That loses no retries: without a target, they go to
-// the parking queue whether or not the entry is bound.
+// unbindEntries unbinds the leftover entries. No retry is lost, because retries for a missing
+// target go to the parking queue whether or not the entry is bound.
 func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
 	bindingsByEntry := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
@@ -139,9 +139,9 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// targetExists reports whether an entry's target queue has been declared since the snapshot. If
-// AMQP cannot check the name, for example because only its hash is known, targetExists lists all
-// queues. It caches the list for a second, because there can be many such entries.
+// targetExists reports whether an entry's target queue exists now. AMQP cannot check some targets,
+// for example if only a hash of the name is known. For these targets, targetExists lists all queues
+// through the management API. The list is cached for a second, because many entries may need it.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
@@ -209,9 +209,9 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 	return nil
 }
 
-// deleteEntry deletes an entry, and the failed queue if one is given. It deletes the entry's
-// exchange first, because the broker refuses that step if the entry is in use. It deletes the entry
-// queue last, so that the next cleanup finds the entry again after a failure.
+// deleteEntry deletes an entry, and also the target's failed queue unless failed is "". The entry's
+// exchange goes first, because the broker refuses to delete it if a target is bound to it. The
+// entry queue goes last, so that the next cleanup finds the entry again after a failure.
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })

@@ -70,7 +70,7 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 		if err := c.withWriteTimeout(func() error { return sess.Channel.Confirm(false) }); err != nil {
 			return err
 		}
-		// Keep write errors from eachBatch, which would report them as errors of the source stream.
+		// Write errors bypass eachBatch, which would report them as errors of the source stream.
 		var writeErr error
 		err := eachBatch(ctx, from, func(body []byte) error {
 			if !c.addIfNew(body) {
@@ -88,7 +88,6 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	})
 }
 
-// withWriteTimeout calls f, and drops the connection if f takes longer than writeTimeout.
 func (c *JournalCopy) withWriteTimeout(f func() error) error {
 	limit := time.AfterFunc(c.writeTimeout, func() { c.sess.Drop(context.DeadlineExceeded) })
 	err := f()

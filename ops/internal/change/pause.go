@@ -16,11 +16,11 @@ import (
 )
 
 // A Pause pauses the consumers of a queue by declaring marker exchanges, which the consumers poll
-// for. The markers of a timed pause are auto-delete. They are first bound to themselves, and then
-// only to a timer queue, so the broker deletes them when that queue expires.
+// for. Each marker is bound to itself. For a timed pause, the markers are auto-delete, and Set then
+// moves their bindings to a timer queue. When that queue expires, the broker deletes the markers.
 //
-// Each step is safe to repeat. If Set is interrupted, the queue stays paused indefinitely. The
-// exception is an interruption while setMarker replaces a marker, which can end the pause.
+// Each step is safe to repeat. If Set is interrupted, the queue can stay paused until it is
+// resumed. An interruption while setMarker replaces a marker can end the pause instead.
 type Pause struct {
 	*broker.Client
 	Names    entry.Names
@@ -95,9 +95,9 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	if argument, _, _, _ := declare.ParseDifference(err); argument != "auto_delete" {
 		return err
 	}
-	// The marker exists, and the pause changes from timed to indefinite or back. To keep an
-	// auto-delete marker indefinitely, it is enough to bind it to itself. In the other direction
-	// the marker must be replaced. That uses no-wait, so that the marker is missing only briefly.
+	// The marker exists with the other auto-delete setting. A timed pause becomes indefinite as
+	// soon as its marker is bound to itself. For an indefinite pause to become timed, the marker
+	// must be replaced. We use no-wait, so that the marker is missing only briefly.
 	return runStep(ctx, s, "change the pause, which may have ended: declare exchange "+marker, func(ch *amqp.Channel) error {
 		if p.For > 0 {
 			if err := errors.Join(ch.ExchangeDelete(marker, false, true), ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)); err != nil {
@@ -109,7 +109,8 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 }
 
 // storeNote stores By and Note in the arguments of an auto-delete exchange. That exchange is bound
-// only to the marker, so it is deleted with it. An empty Note keeps any earlier By and Note.
+// only to a marker, so deleting the marker also deletes the exchange. If Note is empty, any By and
+// Note that were stored earlier remain.
 func (p Pause) storeNote(ch *amqp.Channel) error {
 	name := p.Names.PauseNote()
 	if p.Note != "" {

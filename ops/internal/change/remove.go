@@ -20,7 +20,7 @@ import (
 )
 
 // ListEntries returns the ladder's entry queues, which buffer messages in front of consumers'
-// queues. It also returns all exchanges that the library declares for individual queues.
+// queues. It also returns the exchanges that the library declares per queue, such as for a pause.
 func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges []string, err error) {
 	if !client.Format.Prefixed && client.Management == nil {
 		return nil, nil, nil
@@ -63,8 +63,8 @@ func RemoveEntries(ctx context.Context, client *broker.Client) error {
 	return nil
 }
 
-// RemoveExpiring deletes the queues through which consumers share a RateLimit, and the queues that
-// time pauses. It ignores errors, because these queues expire by themselves.
+// RemoveExpiring deletes the queues through which consumers share a RateLimit, and the timer queues
+// of pauses. It ignores errors, because these queues expire by themselves.
 func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	if client.Management != nil {
 		timers := "^" + regexp.QuoteMeta(entry.Names{Ladder: client.Ladder.String()}.PauseTimer()) + "[.-]"
@@ -73,7 +73,6 @@ func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	}
 }
 
-// requireRemoved returns an error if the delivery exchange exists.
 func requireRemoved(ctx context.Context, client *broker.Client, s *session.Session) error {
 	name := client.Ladder.DeliveryExchange()
 	switch err := s.Do(ctx, func(ch *amqp.Channel) error {
@@ -115,8 +114,9 @@ func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges
 	})
 }
 
-// RemoveJournal deletes the journal stream of a removed ladder, if there is one. The exchange goes
-// last, because a second attempt needs it to find the stream without the management API.
+// RemoveJournal deletes a removed ladder's journal stream and the stream's exchange, if they exist.
+// The exchange is deleted last. If RemoveJournal fails halfway, the next attempt can then still
+// find the stream without the management API.
 func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	name, configured := []string{client.Ladder.JournalStream()}, client.Ladder.Config().Journal
 	switch exists, err := client.HasJournal(ctx); {
@@ -132,7 +132,6 @@ func RemoveJournal(ctx context.Context, client *broker.Client) error {
 	return nil
 }
 
-// hasUnboundExchange reports whether the management API shows the journal's exchange as unbound.
 func hasUnboundExchange(ctx context.Context, client *broker.Client) bool {
 	if client.Management == nil {
 		return false

@@ -1,6 +1,6 @@
-// Package export repairs a definitions file that RabbitMQ exported. It adds the internal exchanges
-// of ladders, which RabbitMQ omits, and drops bindings to transient objects that are not in the
-// file. It does no I/O.
+// Package export repairs a definitions file that RabbitMQ exported. The repair adds the internal
+// exchanges of ladders, which RabbitMQ omits, and drops bindings to transient objects that are not
+// in the file. The package does no I/O.
 package export
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// A File is a definitions file that RabbitMQ wrote. It can have millions of objects, so File keeps
-// little more than its text and their names.
+// A File is a definitions file that RabbitMQ wrote. The file can have millions of objects, so File
+// keeps little more than the text and the objects' names.
 type File struct {
 	// Dropped are the transient objects that have bindings but are not in the file.
 	Dropped []Reference
@@ -61,10 +61,12 @@ func Parse(file []byte) (*File, error) {
 	)
 }
 
-// objectVisitor returns a function that records an object as defined. If the object's argument
-// names an undefined exchange, the function records that too. Such an exchange can be needed even
-// though no binding mentions it: after a consumer's queue is deleted, the dead-letter exchange that
-// led to it still parks messages.
+// objectVisitor returns a function that records a queue or an exchange as defined. If the given
+// argument, such as x-dead-letter-exchange, names an undefined exchange, the function records that
+// exchange as missing.
+//
+// Bindings alone would not reveal every missing exchange. The exchange that delivered to a deleted
+// queue has no binding left, but is still needed to send messages to the parking queue.
 func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(object, span) {
 	return func(o object, _ span) {
 		f.defined[Reference{kind, o.VHost, o.Name}] = true
@@ -74,8 +76,8 @@ func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(ob
 	}
 }
 
-// bindingVisitor returns a function that records a binding's undefined source and destination. If
-// one of these is transient, the function cuts the binding instead.
+// bindingVisitor returns a function that records a binding's source and destination if they are
+// undefined. If an undefined object is transient, the function adds the binding to f.cuts instead.
 func (f *File) bindingVisitor() func(binding, span) {
 	dropped, bound := map[Reference]bool{}, map[Reference]bool{}
 	return func(b binding, at span) {
@@ -96,9 +98,9 @@ func (f *File) bindingVisitor() func(binding, span) {
 	}
 }
 
-// dropTransient cuts the parameter that RabbitMQ stores while it deletes an exchange, because a
-// broker that imports the parameter ignores declarations of that exchange. Exports can contain it
-// because our consumers regularly call exchange.delete to test whether they are paused.
+// dropTransient removes the parameter that RabbitMQ stores while deleting an exchange. A broker
+// that imported the parameter would ignore declarations of that exchange. Exports can contain the
+// parameter because our consumers regularly call exchange.delete to test whether they are paused.
 func (f *File) dropTransient(p parameter, at span) {
 	if p.Component == "exchange-delete-in-progress" {
 		f.cuts = append(f.cuts, at)

@@ -36,8 +36,8 @@ func valueSpans(text []byte) map[string]span {
 	return values
 }
 
-// decodeEach calls f with each element of a JSON array and its span, which can include the
-// preceding comma. The array can be missing or null.
+// decodeEach calls f for each element of a JSON array. The element's span can include the preceding
+// comma. A missing or null array counts as empty.
 func decodeEach[T object | binding | parameter](text []byte, list span, f func(T, span)) error {
 	d := json.NewDecoder(bytes.NewReader(text[list.from:list.to]))
 	if first, _ := d.Token(); first == nil {
@@ -59,7 +59,7 @@ func decodeEach[T object | binding | parameter](text []byte, list span, f func(T
 // indent joins pieces of JSON, and formats them as json.Indent does. It drops stray commas, so the
 // caller can cut elements out of a list. No piece may end within a string.
 //
-// json.Indent would need the joined pieces, which are another copy of a large file.
+// To use json.Indent, we would have to join the pieces first, and so copy a large file once more.
 func indent(pieces [][]byte) []byte {
 	size := 0
 	format(pieces, func(text []byte) { size += len(text) })

@@ -48,8 +48,8 @@ var (
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
-// argumentsOfInternalExchange reports whether a name is that of a ladder's internal fanout exchange, and
-// returns the arguments of that exchange.
+// argumentsOfInternalExchange returns the arguments of the named exchange. The result ours is false
+// if the exchange is not an internal fanout exchange of a ladder.
 func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bool) {
 	for _, at := range ownObject.FindAllStringIndex(name, -1) {
 		l := name[:at[1]-1]
@@ -72,16 +72,16 @@ const anyLadder = `(` + broker.SizePattern + `|^nsb\.v2\.|(^|_)celery_delayed\.)
 
 var (
 	// These patterns match the library's short-lived objects that have bindings. "echo-" queues are
-	// exclusive, so they are never exported. The others are missing if they were declared during
-	// the export, because RabbitMQ lists the bindings last.
+	// exclusive, so they are never exported. The other objects can be declared during the export,
+	// after RabbitMQ has listed the queues and exchanges but before it lists the bindings.
 	transientQueue    = regexp.MustCompile(anyLadder + `(echo-[A-Z2-7]+$|canary-)`)
 	transientExchange = regexp.MustCompile(anyLadder + `(` + regexp.QuoteMeta(wire.ReplayInfix[1:]) + `|pause-note[.-])`)
 
 	anyDelivery = regexp.MustCompile(`(` + broker.SizePattern + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
 )
 
-// isTransient reports whether an object at one end of binding b is useless on a restored broker.
-// That includes a server-named queue, because no program can declare it again.
+// isTransient reports whether an object at one end of binding b is useless on a restored broker. An
+// example is a server-named queue that is bound to a ladder: no client can declare that name again.
 func isTransient(end Reference, b binding) bool {
 	if end.kind == ladder.ToExchange {
 		return transientExchange.MatchString(end.Name)

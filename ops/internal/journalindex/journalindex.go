@@ -1,5 +1,6 @@
-// Package journalindex is a compact in-memory copy of a journal. A journal is a stream of notes,
-// written in batches, that record retries, failures and operators' actions.
+// Package journalindex is a compact in-memory copy of a journal. A journal is a stream that logs
+// retries, failures and operators' actions. Its records are called notes. Each message in the
+// stream is a batch of notes.
 package journalindex
 
 import (
@@ -23,7 +24,8 @@ type lastBatch struct{ number, offset int64 }
 
 // A View is a snapshot of an Index. Later batches do not change it.
 type View struct {
-	// Events has the latest note of each event. The key is Ref, the ID that an event's notes share.
+	// Events has the latest note of each action or circuit-breaker trip. The key is the note's Ref,
+	// an ID that all notes about the same action or trip share.
 	Events map[string]Event
 	Gaps   []Gap
 
@@ -79,7 +81,6 @@ func (x *Index) Add(batch *journal.Batch) {
 	}
 }
 
-// addEvent stores e. It returns false if that would exceed maxEvents.
 func (v *View) addEvent(e Event) bool {
 	if _, known := v.Events[e.Ref]; !known && len(v.Events) == maxEvents {
 		return false
@@ -91,7 +92,7 @@ func (v *View) addEvent(e Event) bool {
 	return true
 }
 
-// TrimBefore drops the notes before a stream offset, to follow the stream's retention.
+// TrimBefore drops the notes before a stream offset. Call it when the stream has discarded them.
 func (x *Index) TrimBefore(offset int64) {
 	v := &x.view
 	if offset <= v.minOffset {
@@ -119,7 +120,7 @@ func (x *Index) View() *View {
 // capacity returns an upper bound of the number of notes about messages.
 func (v *View) capacity() int { return len(v.pages) * notesPerPage }
 
-// All yields the notes about messages in the order of the stream. It reuses the Entry.
+// All yields the notes about messages in stream order. Each iteration overwrites the same Entry.
 func (v *View) All() iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		e := Entry{index: -1}
@@ -136,8 +137,8 @@ func (v *View) All() iter.Seq[*Entry] {
 	}
 }
 
-// Sorted yields entries ordered by the time that the callback returns, and in stream order for
-// equal times. It reuses the Entry.
+// Sorted yields the entries in order of time(entry). Entries with equal times are in stream order.
+// Each iteration overwrites the same Entry.
 func (v *View) Sorted(entries iter.Seq[*Entry], time func(*Entry) int64) iter.Seq[*Entry] {
 	type found struct {
 		time int64

@@ -30,11 +30,12 @@ type Source struct {
 	Slack                           float64
 }
 
-// A reasonGroup stands for error texts that differ only in details such as IDs. Its cause is the
-// text without these details. Its example is the first full text; notes store how they differ.
+// A reasonGroup stands for error texts that differ only in details such as IDs. The field cause is
+// the text without these details. The field example is the group's first full text. Each note
+// stores only how its own text differs from the example.
 type reasonGroup struct{ cause, example string }
 
-// An encoder appends notes to the last page. Its maps have indexes into that page's slices.
+// An encoder appends notes to the last page. The map values are indexes into that page's slices.
 type encoder struct {
 	sources map[Source]int
 	groups  map[string]int // by cause

@@ -9,12 +9,13 @@ import (
 
 // Waiting yields the notes (journal records) of retries that are still waiting, in stream order.
 //
-// A wait begins with a note that schedules a retry for the time Next. It ends with the note of that
-// retry, whose Due is the same time. Waiting pairs notes by this time, because consumers send their
-// notes in any order and their clocks differ. That also works for messages with the same ID.
+// A wait begins with a note that schedules a retry for the time Next. The wait ends with the note
+// about that retry, whose Due equals Next. Waiting pairs notes by these fields, because consumers
+// send notes in any order and their clocks differ. The pairing also works if messages share an ID.
 //
-// If a note is lost, one wait has no end and the next has no beginning. So an end without a
-// beginning also ends the same message's earlier waits, provided that they are overdue.
+// One note can both end a wait and begin the next. If that note is lost, the first wait has no end
+// and the second has no beginning. So an end without a beginning also ends the same message's
+// earlier waits, provided that they are overdue.
 func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		h := hasher{maphash.MakeSeed()}

@@ -86,7 +86,6 @@ func (l *List) choose(target Target) (chosen *Policy) {
 	return chosen
 }
 
-// kindsOf has the kinds of objects for each value of apply-to.
 var kindsOf = map[string][]string{
 	"all":            {"exchange", "classic", "quorum", "stream"},
 	"exchanges":      {"exchange"},

@@ -13,15 +13,17 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// This file separates the messages that were in the queue when reading began from new arrivals.
-// Counting up to the initial length is not enough, because a new message with a higher priority
-// overtakes old ones.
+// This file separates "old" messages, which were in the queue when reading began, from new
+// arrivals. Reading only as many messages as the queue's initial length is not enough, because a
+// new message with a higher priority overtakes old ones.
 //
-// The reader skips a message if its headers show a later arrival, or if it looks like a message
-// that was just republished. Both tests can be wrong, because clocks differ and messages can be
-// identical, so the initial length serves as a check. If the queue runs out too early, the reader
-// requeues skipped messages and reads them after all. If the reader may have mistaken a new arrival
-// for an old message, it reads beyond the initial length.
+// The reader skips a message whose headers show that it arrived after reading began. The reader
+// also skips a message that looks like one that was just republished. Both tests can be wrong,
+// because clocks differ and messages can be identical.
+//
+// The initial length serves as a check. If the queue has fewer old messages than expected, the
+// reader requeues skipped messages and reads them after all. If the reader may have mistaken a new
+// arrival for an old message, it reads beyond the initial length.
 
 type arrivalFilter struct {
 	OnlyDueMessages bool // messages enter the queue only once they are due; false for a delay level
@@ -39,13 +41,13 @@ type arrivalFilter struct {
 type skippedMessage struct {
 	tag, fingerprint uint64
 	arrived          time.Time
-	certain          bool // it both arrived late and looks like a republished message
+	certain          bool // the message both arrived late and looks like a republished one
 }
 
 const (
-	// defaultPriority is how quorum queues rank a message without a priority, from RabbitMQ 4.3.
+	// Since RabbitMQ 4.3, quorum queues assume defaultPriority for a message without a priority.
 	defaultPriority = 4
-	// clockTolerance allows for clock skew. Arrival times further in the future are ignored.
+	// To allow for clock skew, an arrival time may be up to clockTolerance in the future.
 	clockTolerance = 2 * time.Second
 	// redeliveryTimeout is how long the reader waits for the next message that it has requeued.
 	redeliveryTimeout = 2 * time.Second
@@ -59,7 +61,7 @@ func (r *Reader) MarkRepublished(raw amqp.Delivery) {
 	r.republished[fingerprint(raw)] = true
 }
 
-// admit reports whether a message is an old one, and counts it if so. It skips a new arrival.
+// admit reports whether a message is old. Old messages are counted, and new arrivals are skipped.
 func (r *Reader) admit(raw amqp.Delivery) bool {
 	s := skippedMessage{tag: raw.DeliveryTag, arrived: r.earliestArrival(raw)}
 	late := s.arrived.After(r.began) && time.Until(s.arrived) < clockTolerance
@@ -89,9 +91,9 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	return true
 }
 
-// earliestArrival returns the earliest time at which a message can have entered the queue. That is
-// the latest time in its headers: its last failure, its last dead-lettering and, with
-// OnlyDueMessages, its due time.
+// earliestArrival returns a lower bound for the time at which a message entered the queue. The
+// message cannot have arrived before its last failure or its last dead-lettering. With
+// OnlyDueMessages, it cannot have arrived before its due time either.
 func (r *Reader) earliestArrival(raw amqp.Delivery) time.Time {
 	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
 	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.OnlyDueMessages {
@@ -122,8 +124,8 @@ func (r *Reader) mayHaveMissed() bool {
 // countInDoubt reports whether r.remaining may differ from the number of messages left to fetch.
 func (r *Reader) countInDoubt() bool { return len(r.skipped) > 0 || r.remaining <= 0 }
 
-// requeueSkipped is called when the queue runs out too early. It requeues up to r.remaining skipped
-// messages, the oldest first, so that they are read again. It does so only once.
+// requeueSkipped requeues up to r.remaining skipped messages, the oldest first, to read them again.
+// Call it if the queue has fewer old messages than expected. Later calls do nothing.
 func (r *Reader) requeueSkipped() error {
 	if r.requeued != nil || len(r.skipped) == 0 {
 		return nil

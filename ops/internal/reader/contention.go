@@ -22,11 +22,11 @@ type contention struct {
 	Contended      bool          // another reader may have hidden messages from this one
 }
 
-// ContentionTimeout is how long a reader of a whole queue waits for another one.
+// ContentionTimeout is how long a reader of a whole queue waits for another reader.
 const ContentionTimeout = 5 * time.Second
 
-// AwaitOthers waits up to MaxWait until the queue has no consumer. A quorum queue counts a reader
-// as a consumer until its messages are requeued.
+// AwaitOthers waits up to MaxWait until the queue has no consumer. This detects other readers,
+// because a quorum queue counts any reader with unacknowledged messages as a consumer.
 func (r *Reader) AwaitOthers(ctx context.Context) error {
 	for end := time.Now().Add(r.MaxWait); ; {
 		state, err := broker.Count(ctx, r.Session, r.Queue)
@@ -43,8 +43,8 @@ func (r *Reader) AwaitOthers(ctx context.Context) error {
 	}
 }
 
-// get fetches one message with basic.get. If the queue runs out too early, another reader has taken
-// the remaining messages, and get waits until they are requeued.
+// get fetches one message with basic.get. If the queue is empty sooner than expected, another
+// reader may have the remaining messages, so get waits up to MaxWait for them to be requeued.
 func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err error) {
 	for end := time.Now().Add(r.MaxWait); ; {
 		err = r.Session.Call(ctx, func() (err error) {
@@ -71,8 +71,8 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 	}
 }
 
-// RequeueAndWait is like Requeue, but waits until the messages are ready again, because the next
-// reader would otherwise miss some. It reports whether all of them became ready.
+// RequeueAndWait is like Requeue, but waits until the messages are ready again, so that the next
+// reader misses none. The result back is true if all of the messages became ready.
 func (r *Reader) RequeueAndWait(ctx context.Context) (back bool, err error) {
 	if err := r.stopPrefetcher(ctx); err != nil || len(r.unacked) == 0 {
 		return err == nil, err

@@ -22,8 +22,8 @@ type Broker struct {
 	// MessageSurvivedRestart is true if a waiting message was published before Started. This
 	// package reads no messages, so the caller sets the field.
 	MessageSurvivedRestart bool
-	// statisticsOff is true if the broker collects no statistics. totals then has the message
-	// counts that the queues report directly, by queue name.
+	// statisticsOff is true if the broker collects no statistics. In that case, the totals map has
+	// the message counts that the queues report directly, by queue name.
 	statisticsOff bool
 	totals        map[string]management.Queue
 }
@@ -31,7 +31,7 @@ type Broker struct {
 // Nodes returns the number of nodes, or 0 if it is unknown.
 func (b *Broker) Nodes() int { return len(b.NodesUp) + len(b.NodesDown) }
 
-// ReadOverview reads the broker's version and name, and whether it has statistics.
+// ReadOverview reads RabbitMQ's version, the cluster's name, and whether statistics are enabled.
 func ReadOverview(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	overview, err := client.Management.Overview(ctx)
 	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = client.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
@@ -58,7 +58,7 @@ func readAlarms(ctx context.Context, client *broker.Client, s *Snapshot) (err er
 	return err
 }
 
-// ReadNodes reads which nodes run, and since when.
+// ReadNodes sets NodesUp, NodesDown and Started in s.Broker.
 func ReadNodes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	nodes, err := client.Management.Nodes(ctx)
 	if err != nil {

@@ -55,7 +55,7 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 }
 
 // boundQueueNames returns the users' queues that the delivery exchange routes to, directly or
-// through a buffer (an entry queue). A name is "" if the entry queue reveals only a hash of it.
+// through a buffer (an entry queue). A value is "" if only a hash of the queue's name is known.
 func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string {
 	bound := map[entry.Names]string{}
 	for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {

@@ -22,7 +22,7 @@ type DeadLetteringQueue struct {
 	Bindings []management.Binding // the bindings that lead to the queue
 }
 
-// A DeadLetterExchange is an exchange with its outgoing bindings. Type is "" if it does not exist.
+// A DeadLetterExchange is an exchange with its outgoing bindings. A missing exchange has Type "".
 type DeadLetterExchange struct {
 	management.Exchange
 	Bindings []management.Binding
@@ -71,8 +71,8 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 	return err
 }
 
-// DeadLetterTargets describes the dead-letter queues ("targets") that consumers' queues address by
-// name, through the default exchange.
+// DeadLetterTargets describes dead-lettering through the default exchange. A consumer's queue then
+// has a dead-letter routing key that names another queue, the "target".
 type DeadLetterTargets struct {
 	Missing map[string]string // maps a consumer's queue to its target, if the target does not exist
 }

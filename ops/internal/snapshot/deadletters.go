@@ -34,7 +34,6 @@ type DeadLetters struct {
 // delivering when it has this many unconfirmed messages.
 const WorkerPrefetch = 32
 
-// queuesWithDeadLetters returns the ladder's own queues that are available and have dead letters.
 func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	names := slices.Concat(broker.LevelsOf(l), s.Holding.Queues)
 	for _, e := range s.NonEmptyEntries() {
@@ -43,7 +42,6 @@ func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return OrZero(s.Queue[name].DeadLettering) == 0 || s.IsUnavailable(name) })
 }
 
-// readLevelHistories fills s.DeadLetters.History.
 func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	var mu sync.Mutex
 	var calls []func() error
@@ -68,7 +66,7 @@ func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot)
 }
 
 // findCrashedWorkers finds the nodes that have dead letters but no dead-letter workers. It ignores
-// a failed request: the stuck messages are then detected later, and reported without their cause.
+// failed requests, because later checks still find the stuck messages, though not the cause.
 func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.applyLeaders()
 	nodes := map[string]bool{}
@@ -88,9 +86,9 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	return context.Cause(ctx)
 }
 
-// needsSamples reports whether q is worth sampling, which takes seconds. It must lack a usable
-// history, and look suspicious: a few dead letters are normal in a busy queue. targetRefuses is
-// true if a queue that the levels deliver to is full or down.
+// needsSamples reports whether to poll q for stuck dead letters. Polling takes seconds, so q is
+// polled only if it has no usable history and looks suspicious. A few dead letters in a busy queue
+// are not suspicious. targetRefuses is true if the levels deliver to a queue that is full or down.
 func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	names, isEntry := entry.Parse(q.Name)
 	switch many := q.Held() >= WorkerPrefetch; {
@@ -184,7 +182,7 @@ func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
 // A Cause says how certain it is that something blocks dead letters.
 type Cause int
 
-// The causes, from the least certain.
+// The causes, from the least to the most certain.
 const (
 	NoCause       Cause = iota
 	PossibleCause       // such as a queue that may have been full
@@ -245,8 +243,8 @@ func DescribeUndecided(queue string, n int64) string {
 	return fmt.Sprintf("whether the due messages in %s (%d) are stuck: the broker may only be busy, so look again in a minute", queue, n)
 }
 
-// RefusingQueues returns the queues that can block the levels because they are full or down. The
-// first result has texts such as "orders (full)". The second names the users' queues that are full.
+// RefusingQueues returns the queues that can block the levels because they are full or down, as
+// texts such as "orders (full)". The second result has the names of users' queues that are full.
 func (s *Snapshot) RefusingQueues(l *ladder.Ladder) (all, full []string) {
 	for _, name := range UnisolatedQueues(l, s) {
 		why := s.RefusalReason(s.Queue[name])

@@ -22,8 +22,8 @@ type Depths struct {
 	Aborted       bool             // counting stopped after timeouts, and skipped the remaining queues
 }
 
-// ReadDepths counts the ready messages in the ladder's queues, in the failed queues, and in sibling
-// ladders, which have the same name but another size.
+// ReadDepths counts the ready messages in the ladder's queues, in the queues for failed messages,
+// and in sibling ladders. A sibling has the same name, but another unit or number of levels.
 func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	unknown, fullest := s.selectFailedQueuesToCount()
 	for _, name := range append(broker.QueueNames(broker.TopologyWithParking(client.Ladder)), unknown...) {
@@ -36,7 +36,7 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 		case !ok || ctx.Err() != nil:
 			return broker.WrapError(ctx, "look into queue "+name, err)
 		case session.NodeDown(refused):
-			// Before version 4, RabbitMQ's management API does not list such a queue.
+			// Before RabbitMQ 4, the management API does not list a queue whose node is down.
 			s.Queue[name] = management.Queue{Name: name, State: NodeDown}
 			s.Depths.Refused = append(s.Depths.Refused, name)
 		case refused.Code != amqp.NotFound:
@@ -61,8 +61,8 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 	return err
 }
 
-// refreshDepths counts queues by AMQP, because their statistics may be stale. It stops if the user
-// lacks a permission, because the broker logs each refusal.
+// refreshDepths counts the queues' messages by AMQP, because the statistics may be stale. It stops
+// at the first missing permission, so that the broker does not log an error for every queue.
 func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names []string) error {
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
@@ -120,7 +120,8 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 }
 
 // mayHideMessages reports whether a queue that AMQP shows as empty may have messages. If a member
-// is offline, our node may be cut off from the leader, so we trust 0 only if the statistics agree.
+// of a quorum queue is offline, our node may be cut off from the leader. We then distrust a count
+// of 0 if the statistics show ready messages.
 func (s *Snapshot) mayHideMessages(queue string) bool {
 	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
 	q := s.Quorum[queue]

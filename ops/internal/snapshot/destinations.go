@@ -56,8 +56,8 @@ func fetchExchange(ctx context.Context, client *broker.Client, name string) (e m
 	return e, onward, err
 }
 
-// isBoundFunc returns a function that reports whether the bindings lead to a queue, directly or
-// through the entry queue in front of it.
+// isBoundFunc returns a function that reports whether any of the bindings leads to a given queue,
+// directly or through that queue's buffer (its entry queue).
 func isBoundFunc(ladderName string, bindings []management.Binding) func(queue string) bool {
 	bound := map[string]bool{}
 	for _, b := range bindings {
@@ -66,15 +66,15 @@ func isBoundFunc(ladderName string, bindings []management.Binding) func(queue st
 	return func(queue string) bool { return bound[queue] || bound[entry.Of(ladderName, queue).Queue()] }
 }
 
-// A DeliveryBinding is a binding of the delivery exchange. If it leads to an entry queue, which
-// buffers messages in front of a user's queue, Destination names the user's queue instead.
+// A DeliveryBinding is a binding of the delivery exchange. If the binding leads to the entry queue
+// in front of a user's queue, Destination names the user's queue instead.
 type DeliveryBinding struct {
 	management.Binding
 	Isolated bool // messages pass through the entry queue
 }
 
-// DeliveryBindings returns the bindings of the delivery exchange as users know them. It omits each
-// entry queue's internal binding for retries, and entry queues that lead to no queue.
+// DeliveryBindings returns the bindings of the delivery exchange. It omits each entry queue's
+// internal binding for retries. If an entry queue leads to no queue, all its bindings are omitted.
 func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
 		names, ok := entryOfBinding(l.String(), b)
@@ -91,9 +91,9 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 	return all
 }
 
-// UnisolatedQueues returns the queues that get messages without an entry queue in between, sorted.
-// A queue with an entry queue also has a direct binding for retries. That binding does not count,
-// because it is there for earlier versions of this library.
+// UnisolatedQueues returns the sorted names of the queues that get messages without an entry queue
+// in between. If a queue has an entry queue, a direct binding for retries does not count, because
+// that binding only serves earlier versions of this library.
 func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
 	for _, w := range s.DeliveryBindings(l) {
@@ -113,7 +113,7 @@ func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	return slices.Compact(queues)
 }
 
-// IsRetryKey reports whether a binding key is that of a queue's retries.
+// IsRetryKey reports whether a binding key routes retries back to a queue.
 func IsRetryKey(l *ladder.Ladder, key string) bool {
 	words, ok := topic.DestinationIn(l, topic.WordsOf(key))
 	return ok && entry.IsRetry(strings.Join(words, "."))

@@ -18,18 +18,19 @@ import (
 )
 
 // Entries describes the ladder's entry queues. An entry queue ("entry") buffers due messages in
-// front of one consumer's queue, its target, so that a full target does not block the levels.
+// front of one consumer's queue (the "target"), so that a full target does not block the levels.
 type Entries struct {
 	Queues     map[entry.Names]management.Queue
 	BacklogAge map[entry.Names]time.Duration // how long each entry's messages have waited
-	// Switching has the entries whose bindings an operator is moving to or from the target. The
-	// value is true while that switchover runs, and false if it was interrupted.
+	// Switching has the entries with an unfinished switchover. In a switchover, an operator moves
+	// bindings from the target to the entry, or back. The value is true while the switchover runs,
+	// and false if it was interrupted.
 	Switching   map[entry.Names]bool
 	IsolatesNew bool // new queues get all their messages through an entry queue from the start
 }
 
-// entryOfBinding returns the entry that a binding leads to. The bypass exchange, which routes an
-// entry's messages during a switchover, counts as that entry.
+// entryOfBinding returns the entry that a binding leads to. During a switchover, bindings lead to
+// the entry's temporary bypass exchange. These bindings count as leading to the entry.
 func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool) {
 	name := b.Destination
 	if b.DestinationType == "exchange" {
@@ -57,7 +58,6 @@ func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 	})
 }
 
-// readEntries reads the markers, targets and backlog ages of the entries in s.Entries.Queues.
 func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	if !broker.HasEntries(client.Ladder) && len(s.Entries.Queues) == 0 {
 		return nil
@@ -83,8 +83,8 @@ func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot)
 
 var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
 
-// readMarkers fills IsolatesNew and Switching. Each flag is stored as a "marker" exchange that
-// exists while the flag is set. A running switchover also has a lock queue named like its marker.
+// readMarkers fills IsolatesNew and Switching. The broker has a "marker" exchange for each of these
+// flags that is set. A running switchover also has a lock queue with the same name as the marker.
 func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	markers, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
 	if err != nil {
@@ -208,8 +208,8 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 // workerRetryInterval is the default of RabbitMQ's dead_letter_worker_publisher_confirm_timeout.
 const workerRetryInterval = 3 * time.Minute
 
-// IsEntryStuck reports whether the messages of a non-empty entry are stuck. A busy entry always has
-// a few messages, so there must be a visible cause, such as a full target, or an old backlog.
+// IsEntryStuck reports whether an entry's messages are stuck. A busy entry always has a few, so
+// they count as stuck only if the backlog is old or has a visible cause, such as a full target.
 func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.BoundTarget(names)]
 	return s.RefusalReason(target) != "" || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
@@ -217,7 +217,8 @@ func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 }
 
 // EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
-// transit. Age alone is not enough: it restarts if the dead-letter worker delivers some of them.
+// transit. Checking only the backlog's age would miss some cases, because that age can restart when
+// the dead-letter worker delivers a few messages.
 func (s *Snapshot) EntryMayBeStuck(names entry.Names) bool {
 	const tolerated = 8
 	return s.Entries.BacklogAge[names] >= ShortWindow || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.BoundTarget(names)])

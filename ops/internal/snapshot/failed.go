@@ -25,7 +25,7 @@ type Failed struct {
 	listed []management.Queue // all queues named "*.failed" that are not in Config.FailedQueues
 }
 
-// A FailedQueue has the message counts of a failed queue. Package ops converts it to its own type.
+// A FailedQueue has the message counts of a failed queue. Its fields must match ops.FailedQueue.
 type FailedQueue struct {
 	Queue                 string
 	Ready, Unacknowledged int64
@@ -106,8 +106,9 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
 }
 
-// SourceQueueFunc returns a function that maps a failed queue to its source queue. A name that was
-// shortened with a hash can be mapped only if the source queue is bound to the ladder.
+// SourceQueueFunc returns a function that maps a failed queue to its source queue. A long name of a
+// failed queue is shortened with a hash. Such a name can be mapped only if the source queue is
+// bound to the ladder.
 func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string {
 	bound := map[string]string{}
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
@@ -121,16 +122,17 @@ func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string 
 }
 
 // findAbandoned returns the failed queues that may have messages and whose source queue does not
-// exist. A bound source queue must exist, so it lists all queues only if some source is unbound.
+// exist. A binding proves that a source queue exists. So findAbandoned asks the API for all queue
+// names only if some source queue is not bound.
 func findAbandoned(
 	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {
 	abandoned, bound := map[string]bool{}, isBoundFunc(client.Ladder.String(), bindings)
 	for _, q := range queues {
 		if bound(q.Name) || OrZero(q.Consumers) > 0 {
-			continue // it is in use
+			continue // the queue is in use
 		}
-		// Other programs also name queues "*.failed". The delivery limit identifies ours.
+		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
 		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && (q.Messages == nil || *q.Messages > 0) {
 			abandoned[q.Name] = true
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A history has the broker's measurements of a level queue, newest first. RabbitMQ has no counter
-// of delivered dead letters, so only the trend of these numbers shows whether they are stuck.
-// Measurements are assumed to be HistoryInterval apart. If the broker measures less often,
+// A history has the broker's measurements of a level queue, newest first. RabbitMQ does not count
+// delivered dead letters, so only the trend of the measurements shows whether dead letters are
+// stuck. Measurements are assumed to be HistoryInterval apart. If the broker measures less often,
 // detection takes longer.
 type history []measurement
 
@@ -50,7 +50,7 @@ type windowStats struct {
 	changed bool  // the measurements are not all equal
 }
 
-// Last summarizes the last d of the history. It returns the zero value if the history is shorter.
+// Last summarizes the latest period of length d. A history shorter than d gives the zero value.
 func (h history) Last(d time.Duration) windowStats {
 	steps := int(d / HistoryInterval)
 	if len(h) <= steps {
@@ -95,7 +95,7 @@ func (h history) mayBeStuck() bool {
 }
 
 // historyRanges are the time ranges that fetchHistory requests, in order. RabbitMQ keeps detailed
-// samples for ten minutes by default, but for less than one with its example configuration.
+// samples for ten minutes by default, but for less than a minute with its example configuration.
 var historyRanges = []struct{ age, step time.Duration }{{50 * time.Second, HistoryInterval}, {9 * time.Minute, HistoryInterval}, {time.Hour, time.Minute}}
 
 // fetchHistory returns a queue and its samples, newest first. It reads further back while needsMore

@@ -28,7 +28,8 @@ type Holding struct {
 }
 
 // holdingTopology returns the holding queues with their exchanges and bindings. It omits the
-// objects with which publishers test the feature: if these are broken, publishers use the levels.
+// objects that publishers use to test for native delays. Those objects need no check, because
+// publishers fall back to the levels if the test fails.
 func holdingTopology(l *ladder.Ladder) ladder.Topology {
 	t, names := l.Holding(), l.HoldingQueues()
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return !slices.Contains(names, e.Name) })
@@ -48,8 +49,8 @@ func (s *Snapshot) HeldMessages(l *ladder.Ladder) (n int64) {
 	return n
 }
 
-// readHoldingDepths reads the ready messages and the consumers of the holding queues. Without the
-// management API, it also finds out which of them exist.
+// readHoldingDepths counts the ready messages and the consumers of the holding queues. Without the
+// management API, it also finds out which holding queues exist.
 func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	if s.Ladders.hasListing {
 		_, err := countHoldingQueues(ctx, client, sess, s, s.Holding.Queues...)
@@ -71,7 +72,7 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 
 // countHoldingQueues counts messages and consumers by AMQP, and returns the queues that answered.
 func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
-	// Ignore consumers on older brokers: they do no harm, as publishers use only the levels there.
+	// Before RabbitMQ 4.4, publishers do not use the holding queues, so a consumer does no harm.
 	used := version.SupportsDeliveryTime(sess.Version()) || version.SupportsDeliveryTime(s.Broker.Version)
 	for _, name := range names {
 		state, err := countQueue(ctx, client, sess, s, name)
@@ -95,8 +96,8 @@ const (
 	readyInterval = 100 * time.Millisecond
 )
 
-// findBlockedHolding finds holding queues whose ready messages do not leave. A busy queue always
-// has some, but their number soon falls.
+// findBlockedHolding finds holding queues whose ready messages do not leave. A busy, healthy queue
+// has ready messages too, so a queue counts as blocked only if its ready count never falls.
 func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsUnavailable(name) })
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {

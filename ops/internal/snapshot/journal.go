@@ -17,8 +17,8 @@ import (
 )
 
 // Journal describes the stream and the exchange of the journal, which logs retries and failures.
-// They are not in Snapshot.Queue and Snapshot.Exchange, because the checks of those maps assume
-// objects that carry users' messages.
+// These two objects are not in Snapshot.Queue and Snapshot.Exchange, because the checks assume that
+// every object in those maps carries users' messages.
 type Journal struct {
 	// Known is true if the other fields could be read.
 	Known bool
@@ -106,7 +106,6 @@ func (s *Snapshot) Retention(q management.Queue) (age time.Duration, bytes int64
 
 const day = 24 * time.Hour
 
-// ageUnits are the units of a stream's max-age.
 var ageUnits = map[string]time.Duration{"Y": 365 * day, "M": 30 * day, "D": day, "h": time.Hour, "m": time.Minute, "s": time.Second}
 
 // parseAge parses a max-age, such as "7D". It returns 0 if the text is invalid or overflows.

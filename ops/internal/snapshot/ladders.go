@@ -28,7 +28,7 @@ type Ladders struct {
 	hasListing bool
 }
 
-// listLadders lists the queues of all ladders of this library's format.
+// listLadders lists the queues of all ladders, except for the ladders of NServiceBus and Celery.
 func listLadders(ctx context.Context, client *broker.Client, s *Snapshot) (err error) {
 	if s.Ladders.listed, err = listQueues(ctx, client, s, broker.SizePattern+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
@@ -68,7 +68,7 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
-// A Sibling is a ladder with the same name, but another unit or number of levels.
+// A Sibling is a ladder with the same name as ours, but another unit or number of levels.
 type Sibling struct {
 	Ladder          *ladder.Ladder
 	Orphan          bool   // its parking queue is gone, but its holding queues (RabbitMQ 4.4) still delay messages
@@ -77,7 +77,7 @@ type Sibling struct {
 }
 
 // findSiblings finds the siblings by their parking queues, or by holding queues that still have
-// messages. The snapshot must have the policies.
+// messages. The policies must have been read before.
 func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
 		l, ok := siblingOfQueue(client, q)

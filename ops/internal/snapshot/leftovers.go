@@ -19,21 +19,22 @@ import (
 // include queues with messages, or the exchanges that record a pause.
 type Leftovers struct {
 	Entries []LeftoverEntry // sorted by name
-	// Failed has the queues for failed messages that belong to Entries. A missing queue "payments"
-	// alone does not make "payments.failed" a leftover, because "payments-v2" may be using it.
+	// Failed has the unused "*.failed" queue of each leftover entry that has one. Such a queue can
+	// still be in use: "payments-v2" may have replaced "payments" but kept "payments.failed".
 	Failed map[entry.Names]management.Queue
 }
 
-// A LeftoverEntry has the remaining objects of an entry queue, which buffers due messages in front
-// of a consumer's queue.
+// A LeftoverEntry has the remaining objects of an entry queue. An entry queue ("entry") buffers due
+// messages in front of a consumer's queue.
 type LeftoverEntry struct {
 	Names     entry.Names
-	Queue     management.Queue // without a Name if it does not exist
+	Queue     management.Queue // has no Name if the entry queue does not exist
 	Exchanges []string         // the exchanges that the library declared for this entry queue
 }
 
-// KnownEmpty reports whether the entry queue is missing, or empty according to its statistics. A
-// leftover's statistics never show messages, so it is enough that they exist. New queues have none.
+// KnownEmpty reports whether the entry queue is missing, or empty according to its statistics.
+// findLeftovers has already excluded queues whose statistics show messages. So KnownEmpty only
+// checks that there are statistics, which a new queue lacks.
 func (e LeftoverEntry) KnownEmpty() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
 // findLeftovers fills s.Leftovers. If some entry queue seems to have lost its consumer's queue,
@@ -45,7 +46,7 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 	}
 	failed := map[string]management.Queue{}
 	for _, q := range s.Failed.listed {
-		// Other programs also name queues "*.failed". The delivery limit identifies ours.
+		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
 		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && isIdle(q) {
 			failed[q.Name] = q
 		}
@@ -84,9 +85,9 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 
 func sourceQueueOf(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
 
-// leftoverFailedQueues returns the failed queues of the leftover entries, unless a renamed queue
-// may still use them. For example, it omits "payments.failed" if there is a permanent queue
-// "payments-v2" but no "payments-v2.failed".
+// leftoverFailedQueues returns the "*.failed" queues of the leftover entries. It omits a queue that
+// may still be in use after a rename. For example, it omits "payments.failed" if there is a
+// permanent queue "payments-v2" but no "payments-v2.failed".
 func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
 	gone := map[entry.Names]bool{}
 	for _, e := range s.Leftovers.Entries {
@@ -105,7 +106,6 @@ func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]mana
 	return left
 }
 
-// isIdle reports whether a queue is up and has no messages or consumers in its statistics.
 func isIdle(q management.Queue) bool {
 	return OrZero(q.Messages)+q.Held()+OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
@@ -135,8 +135,8 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	return entries, err
 }
 
-// dropBoundQueues drops the queues that are bound to an exchange. A bound queue with a name such as
-// "payment.failed" is an ordinary queue, not a failed queue.
+// dropBoundQueues returns the list without the queues that are gone or bound to an exchange. A
+// bound queue is an ordinary queue, even if it has a name such as "payment.failed".
 func dropBoundQueues(ctx context.Context, client *broker.Client, queues []management.Queue) ([]management.Queue, error) {
 	calls := make([]func() error, len(queues))
 	for i, q := range queues {

@@ -14,13 +14,13 @@ import (
 // A Pause describes a queue whose consumers an operator has paused. If an earlier version of this
 // library set the pause, only Queue is filled.
 type Pause struct {
-	Queue        management.Queue // without a Name if it does not exist
+	Queue        management.Queue // has no Name if the queue does not exist
 	Since, Until time.Time        // Until is zero if the pause has no end
 	By, Note     string
 }
 
 // listPauses returns the pauses, with Pause.Queue unset. Each pause is stored as a marker exchange.
-// listPauses lists these exchanges, and then makes one request for each.
+// listPauses lists these exchanges, and then requests the bindings of each.
 func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
 	all := entry.Names{Ladder: client.Ladder.String()}
 	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyPrefix(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
@@ -47,9 +47,9 @@ func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[en
 	return pauses, nil
 }
 
-// endOfPause returns when a pause ends, or zero if it never does. A timed pause ends when its timer
-// queue expires: the marker exchange loses its last binding, and the broker deletes it. Any other
-// binding keeps the marker, and so the pause, in place.
+// endOfPause returns when a pause ends, or zero if it never does. A timed pause has an auto-delete
+// marker exchange that is bound only to a timer queue. When that queue expires, the broker deletes
+// the marker. If the marker has any other binding, the marker stays and the pause does not end.
 func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
 		return time.Time{}

@@ -54,7 +54,7 @@ func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (
 }
 
 // queuesReportPolicies reports whether the management API shows the policy of each queue. Some
-// RabbitMQ versions show it only with statistics.
+// RabbitMQ versions show a queue's policy only if the queue has statistics.
 func (s *Snapshot) queuesReportPolicies() bool {
 	for _, q := range s.Queue {
 		if q.Messages != nil && !s.Broker.statisticsOff || q.Policy != "" || q.OperatorPolicy != "" {
@@ -75,8 +75,9 @@ type PolicyValue struct {
 	Value  any
 }
 
-// PolicyValues returns the values that a queue's operator policy and regular policy give a key. For
-// a numeric limit it returns both, because the lower applies. Otherwise the operator policy wins.
+// PolicyValues returns a key's values in a queue's operator policy and regular policy. If both set
+// a numeric limit, both values are returned, because the lower one applies. If both set any other
+// key, only the operator policy's value is returned.
 func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []PolicyValue) {
 	if !s.Policies.Known() && q.Effective[key] != nil {
 		return []PolicyValue{{reportedPolicies(q), q.Effective[key]}}
@@ -135,8 +136,8 @@ func (s *Snapshot) UnsafeToRead(q management.Queue) bool {
 	return s.limitsDeliveries(q) || s.DelaysRequeues(q)
 }
 
-// limitsDeliveries reports whether a queue drops messages that were requeued too often. RabbitMQ 4
-// gives quorum queues a default limit of 20.
+// limitsDeliveries reports whether a queue may drop messages that were requeued too often. A quorum
+// queue without a delivery-limit counts too, because RabbitMQ 4 has a default limit of 20.
 func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
 	limit := s.Setting(q, "delivery-limit")
 	return q.Type == string(ladder.Quorum) && (limit == nil || IsEffectiveDeliveryLimit(limit))

@@ -87,9 +87,9 @@ func QueuePattern(client *broker.Client, queues []string) string {
 }
 
 // clearUnresponsiveLeaders clears Leader in the queues that RabbitMQ's health check reports as
-// leaderless. The check wrongly reports queues that have no member on the node that answers. Behind
-// a load balancer any node can answer, so we trust the check only for queues that have a member on
-// every running node.
+// leaderless. The check also reports a healthy queue if the answering node has no member of that
+// queue. Behind a load balancer any node can answer, so we trust the check only for queues that
+// have a member on every running node.
 func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues map[string]management.Queue) error {
 	names, err := client.Management.WithoutLeader(ctx, client.VHost)
 	if errors.Is(err, management.ErrNotFound) {
@@ -111,7 +111,7 @@ func clearUnresponsiveLeaders(ctx context.Context, client *broker.Client, queues
 	return nil
 }
 
-// applyLeaders replaces the leaders and members from the statistics with the current ones.
+// applyLeaders overwrites the statistics' leaders and members with the current ones in s.Quorum.
 func (s *Snapshot) applyLeaders() {
 	for name, q := range s.Queue {
 		s.Queue[name] = s.withLeader(q)
@@ -141,8 +141,8 @@ func (s *Snapshot) IsUnavailable(queue string) bool {
 	return len(q.Members) > 0 && q.Leader == "" || LacksMajority(q)
 }
 
-// ReadingCanBlock reports whether reading from a queue may hang. That includes any cluster with a
-// node down, because the node may only be partitioned and still accept our connection.
+// ReadingCanBlock reports whether reading from a queue may hang. The result is true whenever a node
+// is reported as down, because that node may only be partitioned, and we may be connected to it.
 func (s *Snapshot) ReadingCanBlock() bool {
 	return len(s.Broker.NodesDown) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsUnavailable)
 }
@@ -162,7 +162,7 @@ func (s *Snapshot) IsLeaderless(q management.Queue) bool {
 	return q.Leader == "" && q.Type != "stream" && 2*len(running) > len(q.Members)
 }
 
-// IsDown reports whether a classic queue's node does not run.
+// IsDown reports whether a classic queue, or the node that hosts it, is not running.
 func (s *Snapshot) IsDown(q management.Queue) bool {
 	if len(q.Members) > 0 {
 		return false
@@ -170,7 +170,7 @@ func (s *Snapshot) IsDown(q management.Queue) bool {
 	return slices.Contains(s.Broker.NodesDown, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
 }
 
-// NodeDown is the state of a classic queue whose node is down. Only its name is known then.
+// NodeDown is the state of a classic queue whose node is down. Only the queue's name is known then.
 const NodeDown = "down"
 
 // FaultTolerantMembers is the smallest size of a quorum queue that survives the loss of a node.
@@ -193,7 +193,7 @@ func (s *Snapshot) RosterQueues(l *ladder.Ladder) []string {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
 }
 
-// GrowAdvice returns instructions for an operator that bring the queues up to WantedMembers.
+// GrowAdvice returns the instructions that an operator needs to grow the queues to WantedMembers.
 func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 	var commands []string
 	added, verb := map[string]int{}, "Run "

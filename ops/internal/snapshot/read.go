@@ -39,7 +39,6 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 	})
 }
 
-// readFromAPI reads everything that the management API shows.
 func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	err := s.RunSteps(ctx, client,
 		ReadOverview, listLadders, readTopology, readDestinations,
@@ -124,8 +123,8 @@ func (s *Snapshot) RunSteps(ctx context.Context, client *broker.Client, steps ..
 	return nil
 }
 
-// Optional wraps a step so that a refusal or a timeout only adds a line to Snapshot.Unchecked. It
-// limits the step's time, because RabbitMQ's health checks hang while a node is frozen.
+// Optional wraps a step so that a refusal or a timeout only adds a line to Snapshot.Unchecked. The
+// step gets half a DialTimeout, because RabbitMQ's health checks hang while a node is frozen.
 func Optional(subject string, step Step) Step {
 	return func(ctx context.Context, client *broker.Client, s *Snapshot) error {
 		limited, cancel := deadline.Within(ctx, client.Session.DialTimeout/2)

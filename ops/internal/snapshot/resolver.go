@@ -15,8 +15,9 @@ import (
 
 // A Resolver maps the destinations of a ladder to the queues that are bound for them.
 //
-// A retry's destination can be an entry address. It leads to the entry queue in front of a
-// consumer's queue, and contains that queue's name or a hash of the name.
+// An entry queue buffers messages in front of a consumer's queue. An "entry address" is the
+// destination that routes retries to an entry queue. The address contains the name of the
+// consumer's queue, or a hash of that name.
 type Resolver struct {
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
@@ -75,8 +76,8 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 	}), nil
 }
 
-// Queues returns the queues that messages for a destination reach. complete is false if there may
-// be others.
+// Queues returns the queues that get the messages for a destination. The result complete is false
+// if more queues may get the messages.
 func (r *Resolver) Queues(destination string) (queues []string, complete bool) {
 	if r.routes == nil {
 		if queue, ok := strings.CutPrefix(destination, entry.RetryPrefix); ok {
@@ -114,8 +115,8 @@ func (r *Resolver) CopyQueueNames(ctx context.Context, from *broker.Client) erro
 }
 
 // Resolve returns the destination to publish a message to. The bool is false if it is certain that
-// no queue is bound for that destination. Resolve keeps an entry address that is known to be bound,
-// and replaces any other by the queue's RetryDestination.
+// no queue is bound for that destination. Resolve keeps an entry address that is known to be bound.
+// Any other entry address becomes the RetryDestination of the consumer's queue, if possible.
 func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool) {
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true
@@ -131,14 +132,14 @@ func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool
 	return destination, true
 }
 
-// ReplaceEntryAddress replaces an entry address by the queue's RetryDestination, as far as that is
-// possible without reading bindings.
+// ReplaceEntryAddress replaces an entry address by the RetryDestination of the consumer's queue. It
+// reads no bindings, so it replaces a hashed address only if the message names that queue.
 func ReplaceEntryAddress(l *ladder.Ladder, destination string, d *ladder.Delivery) string {
 	return (&Resolver{ladder: l}).replaceEntryAddress(destination, d)
 }
 
-// replaceEntryAddress replaces an entry address by the queue's RetryDestination. It returns a
-// hashed address unchanged if neither a binding nor the message reveals the queue's name.
+// replaceEntryAddress replaces an entry address by the RetryDestination of the consumer's queue. A
+// hashed address stays unchanged if neither a binding nor the message reveals that queue's name.
 func (r *Resolver) replaceEntryAddress(destination string, d *ladder.Delivery) string {
 	names, ok := entry.ParseAddress(r.ladder.String(), destination)
 	if !ok {
