@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. No verdict counts as an error.
+// A Verdict is the result of [Timers.Cancel] or [Timers.Move]. Every verdict has a nil error.
 type Verdict string
 
 const (
@@ -29,9 +29,9 @@ const (
 WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isDeletableSQL + ` RETURNING attempts)` + countCancelledSQL
 
-	// countCancelledSQL ends a statement that deletes waiting timers in the CTE "gone" and
-	// unsendable timers in the CTE "dropped". It selects the two counts of [Changes]. It reads
-	// "gone" first, so that rows of ladder.timers are locked before rows of ladder.outbox.
+	// countCancelledSQL is the end of a statement that deletes waiting timers in the CTE "gone" and
+	// unsendable timers in the CTE "dropped". The SELECT returns the two counts of [Changes]. It
+	// reads "gone" first, so that rows of ladder.timers are locked before rows of ladder.outbox.
 	countCancelledSQL = `
 SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts <= 1), (SELECT count(*) FROM dropped WHERE attempts > 1)`
 
@@ -41,8 +41,8 @@ SELECT count(*), 0 FROM moved`
 	countOutboxSQL = `SELECT count(*) FROM ladder.outbox WHERE destination = $1 AND key = $2`
 )
 
-// Cancel deletes a timer. In a transaction, it takes effect when the transaction commits. The
-// verdict is [Cancelled], [TooLate] or [Absent].
+// Cancel deletes a timer. If db is a transaction, the deletion takes effect on commit. The verdict
+// is [Cancelled], [TooLate] or [Absent].
 //
 // After [TooLate] or [Absent], the message may still be on its way to the handler. So a handler
 // should check whether the timer's reason still holds, for example whether the order is still
@@ -58,8 +58,8 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 	switch {
 	case err != nil:
 		return "", err
-	// TooLate wins: even if a waiting timer was deleted, an older one with its key may still
-	// arrive.
+	// Check TooLate first. Even if a waiting timer was deleted, a relay may be sending an older
+	// timer with the same key.
 	case changes.TooLate > 0:
 		return TooLate, nil
 	case changes.Changed > 0:
@@ -110,8 +110,8 @@ func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, du
 	return p.execChange(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
 }
 
-// execChange runs a statement that selects the two counts of [Changes]. It then runs the query
-// countOutbox to add the timers that are being sent.
+// execChange runs a statement that selects the two counts of [Changes]. Then execChange counts the
+// timers that are being sent, with the query countOutbox, and adds them to TooLate.
 func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (Changes, error) {
 	var c Changes
 	if err := p.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
@@ -140,9 +140,9 @@ type Changes struct {
 }
 
 // hasPrefixSQL returns the condition that a row has the destination $1 and a key with the prefix
-// $2. To limit the index scan, it looks up an upper bound: the first key beyond the prefix, or else
-// the destination's last key. A constant bound would need the highest character, which depends on
-// the database's encoding.
+// $2. To limit the index scan, the condition looks up an upper bound: the first key beyond the
+// prefix, or the destination's last key if there is none beyond. A constant bound would need the
+// highest character, which depends on the database's encoding.
 func hasPrefixSQL(table string) string { return hasPrefixInSQL(table, "$1::text") }
 
 // hasPrefixInSQL is hasPrefixSQL with another expression for the destination.
@@ -153,9 +153,9 @@ func hasPrefixInSQL(table, destination string) string {
 }
 
 // DELETE and UPDATE lock rows in any order, which can deadlock. So lockPrefixSQL first locks the
-// rows in key order, and the DELETE or UPDATE then selects them by prefix again. It cannot reuse a
-// list of the locked rows: a list of ctids would miss rows that were updated concurrently, and an
-// array of keys would be searched once for each such row.
+// rows in key order, and the DELETE or UPDATE then selects them by prefix again. Passing on a list
+// of the locked rows is no alternative: a list of ctids would miss rows that were updated
+// concurrently, and an array of keys would be searched once for each such row.
 var (
 	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + ` ORDER BY key FOR UPDATE) AS locked`
 
@@ -163,9 +163,9 @@ var (
 WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL("timers") + ` RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
 
-	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. It
-	// also selects that delay. All three values are microseconds. No timer moves to before the year
-	// 2000.
+	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. The
+	// statement also selects that delay. $3, $4 and the delay are in microseconds. No timer moves
+	// to before the year 2000.
 	moveAllSQL = `
 WITH longest AS (
     SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
@@ -200,9 +200,9 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 // them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
 // count as TooLate.
 //
-// If a timer would pass the Horizon, none moves, and the error wraps [ladder.ErrDelayTooLong].
-// After an error from the database, the timers may have moved, and a retry would move them again.
-// Use a transaction to rule that out.
+// If any timer's new delay would exceed Config.Horizon, no timer moves, and the error wraps
+// [ladder.ErrDelayTooLong]. After an error from the database, the timers may have moved, and a
+// retry would move them again. Use a transaction to avoid moving them twice.
 func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string, by time.Duration) (Changes, error) {
 	if err := checkSelection(destination, prefix); err != nil {
 		return Changes{}, err

@@ -43,8 +43,8 @@ type rowQuerier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// unwrapORM returns the database/sql handle that a bun or GORM handle embeds, and any other db
-// unchanged. The ORMs' own methods do not work here: bun ignores the arguments for placeholders
+// unwrapORM returns the database/sql handle that a bun or GORM handle embeds. It returns any other
+// db unchanged. The ORMs' own methods do not work here: bun ignores the arguments for placeholders
 // such as $1, and GORM loses the errors of prepared statements.
 func unwrapORM(db rowQuerier) rowQuerier {
 	handle := reflect.Indirect(reflect.ValueOf(db))
@@ -145,8 +145,8 @@ func sqlState(err error) string {
 }
 
 // withSizeComment appends an SQL comment that says how many digits the batch size n has. Small and
-// large batches then have different statements, and so get separate cached plans. A plan that was
-// cached while the table was tiny would read the whole table for each timer of a large import.
+// large batches then have different statements, and so get separate cached plans. Otherwise a large
+// import could reuse a plan made for a tiny table, and read the whole table for each timer.
 func withSizeComment(statement string, n int) string {
 	return fmt.Sprintf("%s /* %d digits */", statement, len(strconv.Itoa(n)))
 }

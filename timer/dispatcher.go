@@ -25,7 +25,7 @@ import (
 type dispatcher struct {
 	*Relay
 	claim claimFunc
-	// slots limits the messages that are claimed and whose outcome is not yet recorded.
+	// slots limits the number of claimed messages. Each holds a slot until its outcome is recorded.
 	slots    *semaphore.Weighted
 	outcomes chan outcome
 
@@ -43,9 +43,9 @@ func (d *dispatcher) addInFlight(destination string, change int) {
 }
 
 // congestedDestinations returns the destinations with at least maxInFlight/2 messages in flight.
-// The relay stops claiming their schedules, because one full queue could otherwise use up all
-// slots. The last claim can exceed the threshold by one batch, so the schedules of one destination
-// use at most three quarters of the slots.
+// The relay stops claiming recurring schedules for these destinations, because one full queue could
+// otherwise use up all slots. The last claim can exceed the threshold by one batch, so the
+// schedules of one destination use at most three quarters of the slots.
 func (d *dispatcher) congestedDestinations() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,8 +59,8 @@ func (d *dispatcher) congestedDestinations() []string {
 }
 
 // A claimFunc reserves up to batchSize due timers or schedules for this relay. It returns their
-// messages, and the number of rows that it has reserved. A schedule yields no message if it is
-// later than its SkipLate allows. The function may skip the rows of congested destinations.
+// messages, and the number of reserved rows. There can be fewer messages than rows, because
+// Recurring.SkipLate drops late messages. A claimFunc may skip the rows of congested destinations.
 type claimFunc func(ctx context.Context, congested []string) (batch []claimedTimer, rows int, err error)
 
 // A claimedTimer is a timer in the outbox table that this relay has reserved for sending.
@@ -77,14 +77,14 @@ type outcome struct {
 	err error
 }
 
-// runDispatcher creates a dispatcher, and calls step with it repeatedly until ctx ends. It returns
-// when all outcomes are recorded.
+// runDispatcher creates a dispatcher, and passes it to step repeatedly until ctx ends.
+// runDispatcher returns when all outcomes are recorded.
 func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, step func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
 	uncancelled := context.WithoutCancel(ctx)
 	go d.recordOutcomes(uncancelled)
 	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
-	// Acquiring all slots waits for all outcomes. It cannot fail, because this context never ends.
+	// All slots are free once all outcomes are recorded. Acquire cannot fail with this context.
 	_ = d.slots.Acquire(uncancelled, maxInFlight)
 	close(d.outcomes)
 }
@@ -101,14 +101,14 @@ func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFu
 		if claimed > 0 {
 			return 0, err
 		}
-		// Rows are due, but all are locked by others or have a congested destination. Skipping many
-		// rows is expensive, so the longer the claim took, the longer the relay waits.
+		// Each due row is locked by another transaction or has a congested destination. Skipping
+		// many rows is expensive, so the longer the claim took, the longer the relay waits.
 		return min(max(lockedRetryDelay, 4*took), maxWait) + rand.N(lockedRetryDelay), err
 	})
 }
 
-// publishBacklog polls for timers that publishOnTime does not see, and publishes them: timers that
-// are over ten seconds late, for example after an outage, or timers that need another attempt.
+// publishBacklog polls for timers that publishOnTime does not see, and publishes them. Those timers
+// either need another attempt, or are over ten seconds late, for example after an outage.
 func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		claimed, took, err := d.publishDue(ctx)
@@ -117,15 +117,15 @@ func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 			// rather than split the messages that one transaction has stored.
 			return 0, err
 		}
-		// A long transaction keeps dead rows around, which slows claims down. Poll less often then,
-		// to reduce the load on the database.
+		// Poll less often while claims are slow, to reduce the load on the database. Claims get
+		// slow when a long transaction keeps PostgreSQL from removing dead rows.
 		return min(max(pollInterval, 10*took), slowPollInterval), err
 	})
 }
 
-// publishDue claims and sends timers, until fewer than a batch are left. It returns the number of
-// claimed timers and the duration of the last claim. It claims nothing during an outage of the
-// broker, so that timers can still be cancelled.
+// publishDue claims and sends timers until a claim returns less than a full batch. The results are
+// the number of claimed rows and the duration of the last claim. During an outage of the broker,
+// publishDue claims nothing, because a claimed timer can no longer be cancelled.
 func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Duration, err error) {
 	for {
 		if err := d.slots.Acquire(ctx, batchSize); err != nil {
@@ -205,8 +205,8 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 }
 
 // finalNack is a publish option that returns the first nack as an error, so that the relay retries
-// with its own backoff. Quick retries by the publisher would each put a duplicate into the
-// destination's other queues.
+// with its own backoff. If one of a destination's queues is full, each quick retry by the publisher
+// would put a duplicate into the other queues.
 var finalNack = inside.Of(new(ladder.Ladder)).FinalNack()
 
 // send publishes the timers in the given order, and reports each outcome.

@@ -1,6 +1,6 @@
 // Package timer keeps messages in PostgreSQL until they are due, and then publishes them to
-// RabbitMQ. Until then they can be cancelled, moved and listed, and they commit together with your
-// data.
+// RabbitMQ. Waiting messages can be cancelled, moved and listed. You can store a message in the
+// same transaction as your own data.
 //
 // Most programs need only these names:
 //

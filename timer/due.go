@@ -13,8 +13,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// A Filter selects timers for [Timers.ListDue] and [Timers.CountDue], and schedules for
-// [Timers.Forecast]. Its zero value selects everything.
+// A Filter selects the timers for [Timers.ListDue] and [Timers.CountDue], or the recurring
+// schedules for [Timers.Forecast]. The zero Filter selects everything.
 type Filter struct {
 	// Destination selects one destination. Defaults to "", which selects all.
 	Destination string
@@ -29,7 +29,7 @@ type Filter struct {
 // DueOptions selects a page of [Timers.ListDue]. Its zero value selects the first page.
 type DueOptions struct {
 	// After is the last entry of the previous page. Only its Due, Destination, Key and MessageID
-	// matter, and the timer need not exist any more. Defaults to the first page.
+	// matter, and the timer need not exist any more. The zero value selects the first page.
 	After DueEntry
 	// Limit is the number of timers on a page. Defaults to 100.
 	Limit int
@@ -42,8 +42,8 @@ type DueOptions struct {
 type DueEntry struct {
 	Destination string `json:"destination"`
 	Entry
-	// ContentType, Headers and Body are set only if DueOptions.BodyBytes is set. Body is truncated
-	// to that many bytes.
+	// ContentType, Headers and Body are set only if DueOptions.BodyBytes is positive. Body is
+	// truncated to BodyBytes.
 	ContentType string            `json:"content_type,omitempty"`
 	Headers     map[string]string `json:"headers,omitempty"`
 	Body        []byte            `json:"body,omitempty"`
@@ -110,9 +110,9 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 	return both, both
 }
 
-// listDueFormat selects a page of ListDue. Its format arguments are the conditions for the two
-// tables, the limit, and the optional content columns. It clamps due times, because Go cannot parse
-// all times that PostgreSQL can store.
+// listDueFormat selects a page of ListDue. The format's arguments are the conditions for the two
+// tables, the limit, and the optional content columns. The query clamps due times, because
+// PostgreSQL can store times that Go cannot parse.
 const listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
     SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
@@ -126,7 +126,7 @@ SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')
 ) AS page`
 
 // textHeadersSQL converts all header values to strings. A row that was edited by hand can have
-// other values. Relays reject such a timer, but ListDue must still show it.
+// values of other JSON types. Relays reject such a timer, but ListDue must still show it.
 const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (SELECT jsonb_object_agg(h.key, h.value) FROM jsonb_each_text(headers) AS h) END AS headers`
 
 // ListDue returns a page of timers, including those that are being sent or are unsendable. They are
@@ -169,9 +169,9 @@ SELECT coalesce(json_object_agg(period, n), '{}')::text FROM (
     FROM (SELECT due FROM ladder.timers WHERE %[1]s UNION ALL SELECT due FROM ladder.outbox WHERE %[2]s) AS selected GROUP BY 1
 ) AS counted`
 
-// CountDue counts the timers that [Timers.ListDue] lists. The splits are sorted times that divide
-// the filter's period, such as the beginnings of days. The result has one number for each part: the
-// first counts the timers before the first split. Without splits, the only number is the total.
+// CountDue counts the timers that [Timers.ListDue] lists. The splits are sorted times, such as the
+// beginnings of days, that divide the filter's period into parts. The result has one count for each
+// part, starting with the part before splits[0]. Without splits, the only count is the total.
 //
 // CountDue reads every timer that it counts.
 func (t *Timers) CountDue(ctx context.Context, db DB, filter Filter, splits ...time.Time) ([]int, error) {

@@ -24,9 +24,9 @@ WITH first AS (
 SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
 )
 
-// FirstTime records a message as handled, and reports whether this is the first time. Call it in
-// the transaction that commits the handler's effect, and skip the effect if it returns false. Then
-// each message takes effect exactly once, however often it is delivered. If the transaction is
+// FirstTime records a message as handled, and reports whether the record is new. Call FirstTime in
+// the transaction that commits the handler's effect, and skip the effect if the result is false.
+// Then each message takes effect exactly once, however often it is delivered. If the transaction is
 // rolled back, the next attempt counts as the first again. Without a transaction, FirstTime records
 // nothing and returns [ErrNoTransaction].
 //

@@ -27,7 +27,8 @@ type Forecast struct {
 	// First lists each schedule's first run within the period, if there is one. The list is sorted
 	// by time, destination and key.
 	First []Run
-	// Runs counts the runs in each part of the period. It is nil if Filter.Until is not set.
+	// Runs has the number of runs in each part of the period, as divided by the splits of
+	// [Timers.Forecast]. Runs is nil if Filter.Until is not set.
 	Runs []int
 	// Incomplete is true if runs may be missing: the forecast has reached a limit, a Cron or Zone
 	// cannot be parsed, or the database user lacks permission to read the schedules.
@@ -41,14 +42,14 @@ type Run struct {
 	Due              time.Time
 }
 
-// Forecast returns the coming runs of schedules in the filter's period. splits divides that period
-// into parts, as for [Timers.CountDue]. An overdue schedule has a single run in place of all missed
-// runs. Filter.Unsendable does not apply to schedules. If the tables are too old to have schedules,
-// the forecast is empty.
+// Forecast returns the coming runs of schedules in the filter's period. The splits divide that
+// period into parts, as for [Timers.CountDue]. An overdue schedule has a single run in place of all
+// missed runs. Setting Filter.Unsendable is an error. If [Timers.Migrate] has not yet created the
+// table of schedules, the forecast is empty.
 //
 // Forecast reads at most 50,000 schedules, choosing those that run next. It computes up to a
-// million runs, beginning with the first part of the period. Schedules with the same Cron and Zone
-// share that work.
+// million runs, beginning with the first part of the period. Schedules with the same Cron, Zone and
+// next run are computed together, so their runs count only once toward the million.
 func (t *Timers) Forecast(ctx context.Context, db DB, filter Filter, splits ...time.Time) (Forecast, error) {
 	if err := filter.check(splits...); err != nil {
 		return Forecast{}, err
@@ -140,9 +141,9 @@ func (f *Forecast) countRuns(groups []*scheduleGroup, now, until time.Time, spli
 	}
 }
 
-// upcomingFormat selects the schedules that run next. Its format arguments are the condition on
-// destination and key, the condition on the next run, and the limit. It clamps the column "next" to
-// times that Go can decode from JSON.
+// upcomingFormat selects the schedules that run next. The format's arguments are the condition on
+// destination and key, the condition on the next run, and the limit. The query clamps the column
+// "next" to times that Go can decode from JSON.
 const upcomingFormat = `
 SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(active), '[]')::text, clock_timestamp() FROM (
     SELECT destination, key, cron, zone, least(greatest(next, '1970-01-01Z'), '9000-01-01Z') AS next

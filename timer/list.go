@@ -30,7 +30,7 @@ type ListOptions struct {
 	Stopped bool
 	// After is the last key of the previous page. Defaults to "", which selects the first page.
 	After string
-	// Limit is the number of timers on a page. Defaults to 100.
+	// Limit is the number of timers or schedules on a page. Defaults to 100.
 	Limit int
 }
 
@@ -46,8 +46,8 @@ type Entry struct {
 	// Error is the error of the last failed attempt. The relay tries again, and waits longer each
 	// time, unless the timer is unsendable.
 	Error string `json:"error,omitempty"`
-	// Unsendable is true if relays have given up on the timer, for the reason in Error. It stays
-	// until it is cancelled, replaced or resent; see [Timers.Resend].
+	// Unsendable is true if relays have given up on the timer, for the reason in Error. The timer
+	// stays until it is cancelled, replaced or resent; see [Timers.Resend].
 	Unsendable bool `json:"unsendable,omitempty"`
 }
 
@@ -57,8 +57,9 @@ type Entry struct {
 // outer WHERE drops the others. An upper bound for the scan would need the highest character, which
 // depends on the database's encoding.
 //
-// WITH TIES keeps rows with the same key on one page: a waiting timer, and an older timer that is
-// being sent. Each table has its own limit, or PostgreSQL would read all timers of the destination.
+// WITH TIES keeps rows with the same key on one page, such as a waiting timer and an older timer
+// that is being sent. Each table has its own limit, because PostgreSQL would otherwise read all
+// timers of the destination.
 const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
     SELECT key, message_id, due, attempts, error, unsendable FROM (
@@ -72,7 +73,6 @@ SELECT coalesce(json_agg(page), '[]')::text FROM (
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES
 ) AS page WHERE starts_with(key, $3::text)`
 
-// normalize validates the options, and fills in their defaults.
 func (o ListOptions) normalize(destination string) (ListOptions, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(o.Prefix), checkKey(o.Contains), checkKey(o.After)); err != nil {
 		return o, err
@@ -150,8 +150,8 @@ func (p postgres) TimerPage(ctx context.Context, db DB, destination string, opti
 	return scanJSON[[]Entry](p.queryRow(ctx, db, statement, args...))
 }
 
-// Count returns the number of timers whose keys begin with prefix, which may be empty. It includes
-// those that are being sent or are unsendable. Its cost grows with the result.
+// Count returns the number of timers whose keys begin with prefix, which may be empty. The number
+// includes timers that are being sent or are unsendable. Count reads every timer that it counts.
 func (t *Timers) Count(ctx context.Context, db DB, destination, prefix string) (int, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
@@ -177,8 +177,8 @@ type ScheduleEntry struct {
 	// Next has the times of the next three runs. The first time is in the past if that run is
 	// overdue, or fell due while the schedule was paused.
 	Next []time.Time `json:"next"`
-	// Error is set if this program cannot parse Cron or Zone, because a newer release has stored
-	// the schedule. Next then has only one time.
+	// Error is set if Cron or Zone cannot be parsed, for example because a newer release of this
+	// package has stored the schedule. Next then has only one element.
 	Error string `json:"error,omitempty"`
 }
 
@@ -186,8 +186,8 @@ type ScheduleEntry struct {
 // that they fill the page and stop the index scan early.
 const stoppedSQL = ` AND (paused OR next < clock_timestamp() - interval '1 minute' OR NOT starts_with(key, $3::text))`
 
-// schedulesFormat selects a page of Schedules, and handles the prefix as listFormat does. It clamps
-// the column "next" to times that Go can decode from JSON.
+// schedulesFormat selects a page of Schedules, and handles the prefix as listFormat does. The query
+// clamps the column "next" to times that Go can decode from JSON.
 const schedulesFormat = `
 SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
     SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused,
@@ -196,7 +196,7 @@ SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
 ) AS page WHERE starts_with(key, $3::text)`
 
 // Schedules returns a page of the schedules of a destination, sorted by key. An empty page is the
-// end of the list. ListOptions.Unsendable does not apply to schedules.
+// end of the list. Setting ListOptions.Unsendable is an error.
 func (t *Timers) Schedules(ctx context.Context, db DB, destination string, options ListOptions) ([]ScheduleEntry, error) {
 	options, err := options.normalize(destination)
 	if err != nil {

@@ -41,8 +41,8 @@ var schemaSteps = []schemaStep{
 	{sql: spansSchema, alters: "ladder.recurring"},
 }
 
-// spansVersion is the version that adds the columns span_from and span_for, which [Span] needs
-// after a schedule has changed.
+// spansVersion is the version that adds the columns span_from and span_for. [Span] needs them to
+// report the right period after a schedule has changed.
 const spansVersion = 3
 
 // lockOrder is the order in which handlers and relays use the tables.
@@ -66,8 +66,8 @@ func isBelowVersionSQL(version int) string {
 	return "to_regclass('" + versionRelation(version) + "') IS NULL"
 }
 
-// recordVersionSQL returns the statement that records a version. The view depends on a table, so
-// that it cannot outlive the tables.
+// recordVersionSQL returns the statement that records a version by creating a view. The view
+// selects from ladder.timers, so that the table cannot be dropped without the view.
 func recordVersionSQL(version int) string {
 	if version == 1 {
 		return ""
@@ -97,9 +97,9 @@ func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error
 // migrateRetryDelay lets other programs use the tables between two attempts to lock them.
 const migrateRetryDelay = time.Second
 
-// Migration returns SQL statements for a migration tool. They create the tables, or upgrade them
-// from any version. Running them again changes nothing. Unlike [Timers.Migrate], they always lock
-// the tables, and wait for that as long as the tool's lock_timeout allows.
+// Migration returns an SQL script for a migration tool. The script creates the tables, or upgrades
+// them from any version. Running it again changes nothing. Unlike [Timers.Migrate], the script
+// always locks the tables, and waits for the locks as long as the tool's lock_timeout allows.
 func (t *Timers) Migration() string { return t.migration(schemaSteps) }
 
 func (t *Timers) migration(steps []schemaStep) string {
@@ -113,17 +113,17 @@ func (t *Timers) migration(steps []schemaStep) string {
 	return t.inSchema(script.String())
 }
 
-// Migrate creates the tables, or upgrades them to the version of this release. If they are up to
-// date or newer, it locks nothing. Several programs can call it at the same time, and programs of
-// older releases keep working.
+// Migrate creates the tables, or upgrades them to the version of this release. If the tables are up
+// to date or newer, Migrate locks nothing. Several programs can call Migrate at the same time, and
+// programs that use older releases keep working.
 //
 // To create the tables, the user must own the schema, or be allowed to create it. To upgrade them,
 // the user must also own the tables. For other users, and on a read-only connection, Migrate leaves
 // existing tables as they are and returns nil. Only features that need the upgrade then fail.
 //
-// An upgrade takes effect completely or not at all. If open transactions block it, Migrate lets
-// other statements pass and retries until ctx ends. In a transaction, call Migrate first and commit
-// soon: changed tables stay locked until then.
+// An upgrade takes effect completely or not at all. If open transactions block it, Migrate retries
+// until ctx ends, and lets other sessions use the tables between attempts. In a transaction, call
+// Migrate first and commit soon, because changed tables stay locked until the commit.
 func (t *Timers) Migrate(ctx context.Context, db DB) error { return t.store.Upgrade(ctx, db) }
 
 func (p postgres) Upgrade(ctx context.Context, db DB) error { return p.migrate(ctx, db, schemaSteps) }
@@ -164,13 +164,13 @@ func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, 
 
 // beginAttemptSQL and endAttemptSQL enclose one attempt to migrate. They set a short lock_timeout,
 // because the statements of other sessions are blocked while the migration waits for a lock. The
-// timeout expires well before those sessions check for a deadlock. The exception handler then
-// releases all locks, and leaves the caller's transaction usable.
+// timeout expires well before those sessions check for a deadlock. After a timeout, the exception
+// handler releases the attempt's locks, and leaves the caller's transaction usable.
 //
-// An advisory lock, the same in all releases, serializes migrations. After waiting for it, a
+// An advisory lock, the same in all releases, serializes migrations. After waiting for that lock, a
 // session has a stale catalog cache, and would miss the tables that were created meanwhile. Taking
-// a new table lock refreshes that cache. So pg_relation_size is called only to lock a table
-// briefly, and it names a table that is hardly ever used.
+// a new table lock refreshes the cache. So pg_relation_size is called only to lock a table briefly.
+// The table is pg_ts_template because hardly anything else uses it.
 const (
 	beginAttemptSQL = `DECLARE callers_timeout text := current_setting('lock_timeout');
 BEGIN

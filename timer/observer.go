@@ -2,15 +2,15 @@ package timer
 
 import "time"
 
-// An Observer receives the events of a [Relay], for metrics. Package ladderotel has one for
-// OpenTelemetry. Its methods are called from the relay's goroutines and must return quickly. Embed
-// [NopObserver] to implement only some of them.
+// An Observer receives the events of a [Relay], for metrics. The methods are called from the
+// relay's goroutines and must return quickly. Embed [NopObserver] to implement only some methods.
+// Package ladderotel has an Observer for OpenTelemetry.
 //
-// Observer gets no new methods. New events come as optional interfaces that an Observer can also
-// implement.
+// Future releases will not add methods to Observer. New events will come as optional interfaces,
+// such as [SkipObserver].
 type Observer interface {
-	// TimerSent is called for each message that the broker has confirmed. late is the time since it
-	// was due.
+	// TimerSent is called for each message that the broker has confirmed. The argument late is the
+	// time since the message was due.
 	TimerSent(destination string, late time.Duration)
 	// TimerFailed is called for each failed attempt to send a message. The relay tries again,
 	// unless the message can never be sent.
@@ -34,8 +34,8 @@ func (NopObserver) TimerFailed(string, error) {}
 func (NopObserver) TimersWaiting(int64, time.Duration) {}
 
 // A StoppedObserver is an [Observer] that gets separate counts of unsendable timers and paused
-// schedules, which both need an operator's attention. If an Observer does not implement this
-// interface, TimersWaiting reports them as overdue instead.
+// schedules, which both need an operator's attention. For an Observer without this interface, such
+// timers and schedules count toward the overdue argument of TimersWaiting instead.
 type StoppedObserver interface {
 	// TimersStopped is called every 15 seconds. unsendable counts the timers that relays have given
 	// up on. paused counts the paused schedules that have missed a run.

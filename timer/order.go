@@ -15,8 +15,8 @@ import (
 // Any further messages of the transaction are ordinary timers.
 //
 // The id ends with the six digits of the due time's microseconds. After Timers.Move, the id and the
-// due time no longer match, so the message leaves its group. Otherwise, moving many messages to one
-// instant could build a group of any size.
+// due time no longer match, so the message leaves its group. Without this rule, moving many
+// messages to one instant could build a group of any size.
 const (
 	uuidVersionIndex = 14
 	groupUUIDVersion = '8'
@@ -25,8 +25,8 @@ const (
 	groupOrderSQL = `substr(message_id::text, 16, 3) COLLATE "C", message_id`
 )
 
-// reservePlacesSQL returns a query that reserves n places in the transaction's group. Its row has
-// the group's due time and the first of these places. There is no row if n is 0.
+// reservePlacesSQL returns a query that reserves n places in the transaction's group. The query
+// selects the group's due time and the first reserved place, or no row if n is 0.
 //
 // The query keeps the due time and a counter in settings that last until the transaction ends. It
 // formats the time with to_json, whose output does not depend on DateStyle.
@@ -79,9 +79,9 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// forceIndexScanSQL runs before lockDueTimersSQL, in the same transaction. Without it, PostgreSQL
-// could cache a sequential scan while the table is small. Once a backlog builds up, that plan would
-// read the whole table for each message.
+// forceIndexScanSQL keeps PostgreSQL from caching a sequential scan while the table is small. Once
+// a backlog builds up, such a plan would read the whole table for each message. The statement runs
+// before lockDueTimersSQL, in the same transaction.
 const forceIndexScanSQL = `
 SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 

@@ -11,26 +11,27 @@ import (
 )
 
 const (
-	// reserveDelay is how long a relay waits for a full pool before it opens its reserve connection.
+	// reserveDelay is how long a relay waits before opening an extra connection if the pool is
+	// full.
 	reserveDelay       = 100 * time.Millisecond
 	reserveIdleTimeout = time.Minute
 )
 
-// A relayPool runs the statements of a relay on the program's pool. While that pool is full, it
-// also uses a reserve connection, so that slow handlers cannot hold up timers.
+// A relayPool runs a relay's statements on the pool that is shared with the application. While that
+// pool is full, the relay also uses a reserve connection, so slow handlers cannot delay timers.
 type relayPool struct {
 	shared, reserve *pgxpool.Pool
 }
 
 // newRelayPool does not connect yet. The caller must close the reserve pool.
 func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
-	config := shared.Config() // a copy, with the program's hooks and tracers
+	config := shared.Config() // a copy, with the application's hooks and tracers
 	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdleTimeout
 	reserve, err := pgxpool.NewWithConfig(ctx, config)
 	return &relayPool{shared, reserve}, err
 }
 
-// acquire returns a connection of the program's pool or the reserve, whichever is free first.
+// acquire returns a connection of the shared pool or the reserve, whichever is free first.
 func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	waiting, stop := context.WithCancel(ctx)
 	var reserveConn *pgxpool.Conn
@@ -55,9 +56,9 @@ func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return conn, withoutPassword(err)
 }
 
-// acquireReserve returns the reserve connection once it is free and the program's pool is full. If
-// ctx ends first, the connection is nil. fullErr then says why the reserve was unavailable, or is
-// nil if the reserve was never needed.
+// acquireReserve waits until the shared pool is full and the reserve connection is free, and
+// returns that connection. If ctx ends first, the connection is nil. fullErr then says why the
+// reserve was unavailable, or is nil if the reserve was never needed.
 func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullErr error) {
 	wait := reserveDelay
 	if p.reserve.Stat().TotalConns() > 0 {
@@ -79,8 +80,8 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 		case err == nil:
 			return conn, nil
 		case ctx.Err() == nil:
-			// Include only the error's text. If the error were wrapped, Relay.Run could take its
-			// SQLSTATE for a permanent failure and stop.
+			// Include only the error's text. If the error were wrapped, Relay.Run could see the
+			// SQLSTATE, treat the failure as permanent, and stop.
 			fullErr, wait = fullPoolError(stat, "was refused ("+err.Error()+")"), time.Second
 		case fullErr == nil:
 			fullErr = fullPoolError(stat, "is busy or does not answer")
@@ -92,7 +93,7 @@ func fullPoolError(stat *pgxpool.Stat, reserve string) error {
 	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
 }
 
-// Reset replaces all connections of both pools. resetPoolIfReadOnly calls it.
+// Reset replaces all connections of both pools. It is called by resetPoolIfReadOnly.
 func (p *relayPool) Reset() {
 	p.shared.Reset()
 	p.reserve.Reset()
@@ -148,7 +149,7 @@ func (r pooledRows) Close() {
 	r.conn.Release()
 }
 
-// BeginTx starts a transaction whose connection is released only by Rollback. Use it through
+// BeginTx starts a transaction whose connection is released only by Rollback. Call BeginTx through
 // [pgx.BeginTxFunc], which always calls Rollback, even after Commit.
 func (p *relayPool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	conn, err := p.acquire(ctx)

@@ -26,18 +26,18 @@ const maxScheduleKeyBytes = 230
 type Recurring struct {
 	// Destination is the destination that consumers bind their queues to.
 	Destination string
-	// Key identifies the schedule within its destination, for example "digest:42". It is required,
-	// and has at most 230 bytes. A timer can have the same key. Each run has the key in its header
-	// recurring-key.
+	// Key identifies the schedule within its destination, for example "digest:42". The key is
+	// required, and has at most 230 bytes. It does not conflict with a timer that has the same key.
+	// Each run carries the key in the header "recurring-key".
 	Key string
 	// Cron says when runs are due, as in crontab(5): minute, hour, day of the month, month and day
 	// of the week. For example "30 8 * * MON" or "@daily". As in Spring and robfig/cron, a field
 	// for seconds can come first, "L" is the last day, and "MON#2" is the second Monday.
 	//
-	// Cron can also be an interval of a second or more, such as "@every 45m" or
-	// "@every 2w from 2027-01-04 09:00". If the start is in the past, the runs until now are
-	// skipped. The times of later runs do not depend on when Repeat is called.
-	// [Recurring.NextRuns] shows them, and docs/reference/schedules.md has the whole syntax.
+	// Cron can also be an interval of a second or more, such as "@every 45m" or "@every 2w from
+	// 2027-01-04 09:00". If the "from" time is in the past, the runs until now are skipped. The
+	// times of later runs do not depend on when Repeat is called. [Recurring.NextRuns] shows these
+	// times, and docs/reference/schedules.md has the whole syntax.
 	//
 	// If a clock change skips 02:30, a run for that time comes at 03:30. If 02:30 occurs twice, the
 	// run comes the first time. Only schedules that run in every hour also run in the repeated
@@ -46,10 +46,10 @@ type Recurring struct {
 	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC", unless Cron begins
 	// with a zone, as in "CRON_TZ=Europe/Berlin".
 	Zone string
-	// SkipLate drops runs that are more than this late when a relay finds them, for example after
-	// an outage. No [Span] covers the time of a dropped run. A run can still become late in its
-	// queue, which a handler detects with [Superseded]. SkipLate must be at least a second.
-	// Defaults to 0: a single run replaces all missed runs.
+	// SkipLate is how late a run may be when a relay finds it, for example after an outage. The
+	// relay drops older runs, and no [Span] covers their time. A run can still become late in its
+	// queue, which a handler detects with [Superseded]. If set, SkipLate must be at least a second.
+	// Defaults to 0, which means no limit: a single run then replaces all missed runs.
 	SkipLate time.Duration
 	// ContentType, Headers and Body are sent with each run, as for a [Timer].
 	ContentType string
@@ -59,9 +59,9 @@ type Recurring struct {
 
 const maxNextRuns = 10_000
 
-// NextRuns returns the first n runs of a schedule after a time, in the schedule's zone. It needs no
-// database, and looks only at Cron and Zone. Use it to check them, or to show them to a user before
-// you call [Timers.Repeat].
+// NextRuns returns the first n runs of a schedule after a time, in the schedule's zone. NextRuns
+// needs no database, and looks only at Cron and Zone. Use it to validate these fields, or to show
+// the runs to a user before you call [Timers.Repeat].
 //
 // The error wraps [ErrInvalidSchedule], or [ladder.ErrInvalidConfig] if n is not from 1 to 10,000.
 func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
@@ -80,17 +80,17 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 	return runs, nil
 }
 
-// Repeat stores a schedule, or changes the one with the same destination and key. It reports
-// whether anything has changed. In a transaction, it takes effect when the transaction commits.
+// Repeat stores a schedule, or changes the one with the same destination and key. The result says
+// whether anything has changed. If db is a transaction, the change takes effect on commit.
 //
 // A program can call Repeat at each start, because repeating a call changes nothing. The next run
-// moves only if Cron or Zone changes, and a run that is already due is still sent. The next [Span]
-// still begins where the last one has ended. A paused schedule stays paused. A schedule lasts until
-// [Timers.EndRepeat], even if no program calls Repeat any more. For schedules that are declared in
-// code, use [Timers.SyncSchedules].
+// moves only if Cron or Zone changes, and a run that is already due is still sent. After a change,
+// the next run's [Span] still begins where the previous Span ended. A paused schedule stays paused.
+// A schedule lasts until [Timers.EndRepeat], even if no program calls Repeat any more. For
+// schedules that are declared in code, use [Timers.SyncSchedules].
 //
-// In a transaction, even a call that changes nothing delays the schedule's runs until the commit.
-// If a transaction makes several calls, sort them by key, or two transactions can deadlock.
+// In a transaction, even a call that changes nothing locks the schedule, and so delays its runs
+// until the commit. If a transaction makes several calls, sort them by key to avoid deadlocks.
 //
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
@@ -130,11 +130,11 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 //
 // The caller supplies two runs of each schedule, "next" and "following". The time "next" can pass
 // while the statement waits for a row lock, and a relay may then have sent the old schedule's run
-// for that time. To avoid a duplicate, the statement stores "following" in that case. It looks that
-// value up in a JSON object, because searching "given" for each row would take quadratic time.
+// for that time. To avoid a duplicate, the statement stores "following" in that case. "following"
+// is read from a JSON object, because searching "given" for each row would take quadratic time.
 //
-// The format arguments are the names of the span columns, their values on insert, and their values
-// on update.
+// The format arguments add the columns span_for and span_from, which older tables lack. The
+// arguments are the column names, the values on insert, and the values on update.
 const upsertSchedulesFormat = `stored AS (
     INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next%[1]s)
     SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next%[2]s
@@ -209,7 +209,7 @@ func checkScheduleName(destination, key string) error {
 }
 
 // isDeletableRunSQL returns the condition that the outbox row "o" is a run of the given schedule,
-// and that no relay is sending it. destination and key are SQL expressions.
+// and that no relay is sending the run. Both arguments are SQL expressions.
 func isDeletableRunSQL(destination, key string) string {
 	return fmt.Sprintf(`o.destination = %[1]s AND o.key > %[2]s || '@' AND o.key < %[2]s || 'A'
     AND length(o.key) = length(%[2]s || '@2000-01-01T00:00:00Z') AND o.headers -> '%[3]s' IS NOT NULL AND %[4]s`, destination, key, headerSpanFrom, isDeletableSQL)
@@ -224,8 +224,8 @@ const pauseSQL = `
 WITH found AS (UPDATE ladder.recurring SET paused = $3::bool WHERE destination = $1::text AND key = $2::text RETURNING true)
 SELECT EXISTS (SELECT FROM found)`
 
-// EndRepeat deletes a schedule, and reports whether it existed. It also deletes the runs that
-// relays have given up sending. In a transaction, it takes effect when the transaction commits.
+// EndRepeat deletes a schedule, and reports whether it existed. EndRepeat also deletes the runs
+// that relays have given up sending. If db is a transaction, the deletion takes effect on commit.
 // Runs that are already on their way still arrive.
 func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
@@ -239,8 +239,9 @@ func (p postgres) DeleteSchedule(ctx context.Context, db DB, destination, key st
 	return ended, err
 }
 
-// PauseRepeat stops a schedule until [Timers.ResumeRepeat], and reports whether it exists. It is
-// meant for operators: once a paused schedule has missed a run, [StoppedObserver] counts it.
+// PauseRepeat stops a schedule until [Timers.ResumeRepeat], and reports whether the schedule
+// exists. A pause is meant as an operator's temporary measure, so relays report a paused schedule
+// to the [StoppedObserver] once the schedule has missed a run.
 func (t *Timers) PauseRepeat(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	return t.setPaused(ctx, db, destination, key, true)
 }
@@ -275,7 +276,7 @@ added AS (
 SELECT EXISTS (SELECT FROM found)`
 )
 
-// RunNow adds a run of a schedule, even if it is paused, and reports whether the schedule exists.
+// RunNow adds an immediate run, even to a paused schedule, and reports whether the schedule exists.
 // The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
 // covered twice. Two calls within the same second may result in only one run.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
@@ -319,15 +320,16 @@ type Synced struct {
 // schedules whose keys begin with prefix, as [Timers.EndRepeat] does. So an empty list deletes all
 // schedules with the prefix. The changes are atomic.
 //
-// The prefix is literal text, so end it with a separator: "job" also selects "jobless". It must not
-// be empty, and each key must begin with it. A key must not occur twice with the same destination.
-// The errors for these rules wrap [ErrInvalidKey]. If a schedule is invalid, nothing is sent to the
-// database, and the error names its index and key. The limits are those of [Timers.ScheduleMany]:
-// [MaxBatch] schedules and 64 MiB.
+// The prefix is literal text, so end it with a separator: "job" also selects "jobless". The prefix
+// must not be empty, and each key must begin with it. A key must not occur twice with the same
+// destination. The errors for these rules wrap [ErrInvalidKey]. If a schedule is invalid, nothing
+// is sent to the database, and the error names the schedule's index and key. The limits are those
+// of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
 //
-// Each replica can call it at each start. Calls with the same prefix wait for each other, and
-// cannot deadlock. The last call wins, also if an old replica makes it. If two calls overlap,
-// schedules that only the first one has added can stay until the next call.
+// Each replica of a program can call SyncSchedules at each start. Calls with the same prefix wait
+// for each other, and cannot deadlock. The last call wins, even if it comes from an outdated
+// replica. If two calls overlap, the second may miss schedules that the first has added. Those
+// schedules then stay until the next call.
 func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedules []Recurring) (Synced, error) {
 	records, err := t.checkSync(prefix, schedules)
 	if err != nil {

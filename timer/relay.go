@@ -22,8 +22,8 @@ type RelayConfig struct {
 	Observer Observer
 }
 
-// A Relay publishes timers when they are due. Run one in each replica of a service: they share the
-// work without a leader. [Timers.NewRelay] creates one.
+// A Relay publishes timers when they are due. Create it with [Timers.NewRelay]. Run a relay in each
+// replica of a service. The relays share the work without a leader.
 type Relay struct {
 	timers     *Timers
 	sharedPool *pgxpool.Pool // the pool that was passed to NewRelay
@@ -37,8 +37,8 @@ type Relay struct {
 // NewRelay returns a relay that takes timers from the database and publishes them. An error wraps
 // [ladder.ErrInvalidConfig].
 //
-// The relay can share the pool with handlers. While all connections of the pool are in use, it
-// opens one more, with the pool's configuration and hooks.
+// The relay can share the pool with handlers. While all connections of the pool are in use, the
+// relay opens one extra connection, with the pool's configuration and hooks.
 func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, config RelayConfig) (*Relay, error) {
 	if _, ok := t.store.(postgres); !ok {
 		return nil, fmt.Errorf("%w: the timers of package timertest take no relay: Broker.Advance and Broker.Drain send them", ladder.ErrInvalidConfig)
@@ -59,7 +59,7 @@ const (
 	maxInFlight = 2000
 
 	databaseTimeout = 10 * time.Second
-	publishTimeout  = 10 * time.Second // well below 30 s, when other relays may take the message over
+	publishTimeout  = 10 * time.Second // well below the 30 s after which other relays may take the message over
 
 	// outcomeFlushDelay is how long publish results are collected, to record them with one
 	// statement.
@@ -129,10 +129,10 @@ DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) 
 WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
 
 	// recordFailedSQL doubles the retry delay with each attempt, from one second to about an hour.
-	// It adds jitter, so that messages that a full queue has refused are not all retried together.
-	// After the last attempt, it marks the timer as unsendable by setting retry_at to -infinity.
-	// Relays of older releases treat that value as due, so they still send the timer after a
-	// downgrade.
+	// The delay has jitter, so that messages refused by a full queue are not all retried together.
+	// After the last attempt, retry_at is set to -infinity, which means that the timer is
+	// unsendable. Relays of older releases treat that value as due, so they still send the timer
+	// after a downgrade.
 	recordFailedSQL = `
 UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
     ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
@@ -140,8 +140,8 @@ FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )
 
-// resendAllSQL gives all unsendable timers another attempt. A relay runs it at startup, because its
-// message size limit may be higher than that of the relay that gave up.
+// resendAllSQL gives all unsendable timers another attempt. Each relay executes it at startup,
+// because the new relay may allow larger messages than the relay that gave up.
 const resendAllSQL = `
 UPDATE ladder.outbox ` + setRetryNowSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
@@ -149,13 +149,13 @@ WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infin
 const pruneHandledSQL = `
 DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days' ORDER BY seen LIMIT 10000))`
 
-// Run publishes timers and the runs of schedules until ctx ends. It then publishes the messages
-// that it has claimed and returns nil. That takes up to 30 seconds if the broker or the database
-// does not answer. Run survives outages of both.
+// Run publishes the messages of timers and recurring schedules until ctx ends. Run then finishes
+// sending the messages in progress, and returns nil. Finishing takes up to 30 seconds if the broker
+// or the database does not answer. Run survives outages of both.
 //
-// Start Run when the consumers have bound their queues, or the first messages can end up in the
-// parking queue. Wait for Run to return before you close its pool and publisher. [ladder.Run] does
-// both if you pass it this method as a [ladder.Task].
+// Start Run after the consumers have bound their queues. Otherwise the first messages can be
+// unroutable, and end up in the parking queue. Wait for Run to return before you close the pool and
+// the publisher. [ladder.Run] follows both rules if you pass it this method as a [ladder.Task].
 //
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
@@ -198,7 +198,8 @@ func (r *Relay) run(ctx context.Context) error {
 	return nil
 }
 
-// awaitTables waits for the database. It returns only errors that a retry cannot fix.
+// awaitTables waits until a query on the tables succeeds, or until ctx ends. It returns only errors
+// that a retry cannot fix.
 func (r *Relay) awaitTables(ctx context.Context) error {
 	var permanent error
 	first, cancel := context.WithCancel(ctx)
@@ -224,8 +225,9 @@ func isPermanent(err error) bool {
 // A stepFunc is one iteration of Relay.loop. It returns the delay before the next iteration.
 type stepFunc func(ctx context.Context) (wait time.Duration, err error)
 
-// loop repeats a step until ctx ends. An outage makes all loops fail, but only the first failure
-// and the first success after it are logged.
+// loop repeats a step until ctx ends. It logs only the first of consecutive failures, and the
+// recovery. An outage makes all of a relay's loops fail, so they share lastLogged to avoid logging
+// the same line again.
 func (r *Relay) loop(ctx context.Context, step stepFunc) {
 	failing := false
 	for ctx.Err() == nil {

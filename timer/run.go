@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/timer/internal/cron"
 )
 
-// The headers of a run. The times are in RFC 3339, with the offset of the schedule's zone.
+// The headers of a schedule's messages. Times are in RFC 3339, in the schedule's zone.
 const (
 	headerKey       = "recurring-key"
 	headerDue       = "recurring-due"
@@ -25,15 +25,15 @@ type run struct{ due, from, until, next time.Time }
 // has never run. A span normally begins at r.next, but changing a schedule can move r.next. So
 // Repeat saves the start in span_from, and the new r.next in span_for.
 //
-// Once a relay has advanced r.next, it differs from span_for. span_from is then only a lower bound
-// that prevents overlapping spans. So relays never need to update the two columns, and older relays
-// that do not know them still work. An infinite time, which only a manual edit can store, counts as
-// NULL.
+// Once a relay has advanced r.next, r.next differs from span_for. In that case span_from is only a
+// lower bound that prevents overlapping spans. So relays never need to update the two columns, and
+// older relays that do not know the columns still work. An infinite time, which only a manual edit
+// can store, counts as NULL.
 const spanStartSQL = `nullif(nullif(CASE WHEN r.span_for = r.next THEN r.span_from ELSE greatest(r.next, r.span_from) END, 'infinity'), '-infinity')`
 
 // dueRun returns the run to send for a schedule that is due. The argument start is the value of
-// spanStartSQL. Runs that are more than skipLate overdue are dropped, which sets the result
-// skipped. If no run is left to send, r.due equals r.next.
+// spanStartSQL. If skipLate is positive, dueRun drops the runs that are more than skipLate overdue,
+// and reports whether it dropped any. If no run is left to send, r.due equals r.next.
 func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, now time.Time) (r run, skipped bool) {
 	next := times.Next(now)
 	r = run{due: due, from: due, until: next, next: next}
@@ -72,13 +72,13 @@ func (r run) headersJSON(schedule string) string {
 	return jsonUnescaper.Replace(string(object))
 }
 
-// Span returns the time that a run of a schedule covers, in the schedule's zone. It begins where
-// the previous span has ended, and ends when the next run is due. So spans have no overlaps, and no
-// gaps unless SkipLate drops runs. After an outage, the span includes all runs that were missed. ok
-// is false if the message is not a run.
+// Span returns the period that a run of a schedule covers, in the schedule's zone. A span begins
+// where the previous span ended, and ends when the next run is due. So spans have no overlaps, and
+// no gaps unless SkipLate drops runs. After an outage, one span covers the periods of all missed
+// runs. ok is false if the message is not a run.
 //
-// The span normally begins at the run's due time. After a change of Cron or Zone, it can begin
-// earlier or later, so use [DueTime] if you need the due time.
+// The span normally begins at the run's due time. After a change of Cron or Zone, the span can
+// begin earlier or later, so use [DueTime] if you need the due time.
 //
 // The span is empty if [Timers.RunNow] has added the run, or if the schedule has changed and
 // earlier runs already cover the whole period. An empty span begins and ends at the due time.
@@ -94,9 +94,9 @@ func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	return from, until, true
 }
 
-// DueTime returns when a run of a schedule was due, in the schedule's zone. After an outage, that
-// is the time of the first run that was missed. Unlike [ladder.Delivery.FirstDue], it is exact, and
-// stays the same when the run is replayed. ok is false if the message is not a run.
+// DueTime returns when a run of a schedule was due, in the schedule's zone. After an outage, the
+// result is the time of the first missed run. Unlike [ladder.Delivery.FirstDue], DueTime is exact,
+// and stays the same when the run is replayed. ok is false if the message is not a run.
 func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {
 		return due, true
@@ -118,8 +118,8 @@ func headerTime(d *ladder.Delivery, name string) (time.Time, bool) {
 	return at, true
 }
 
-// Superseded reports whether a message is a run of a schedule, and the next run is already due.
-// That happens when runs have waited in the queue, or for a retry. The newest run's [Span] does not
+// Superseded reports whether a message is a run of a schedule whose next run is already due. That
+// happens when a run has waited in the queue or for a retry. The newest run's [Span] does not
 // include the spans of superseded runs, so a handler that needs every span must not skip any run.
 //
 // If messages wait in the queue for longer than the time between two runs, every run is superseded.

@@ -9,7 +9,7 @@ import (
 )
 
 // A scheduler is the part of a relay that turns due schedules into messages, called runs. Runs have
-// their own dispatcher, so that timers are not delayed when many schedules fire on the hour.
+// their own publishing loop, so that timers are not delayed when many schedules fire on the hour.
 type scheduler struct {
 	*Relay
 	hasAccess bool // the table of schedules exists, and the database user can read and update it
@@ -26,9 +26,9 @@ const (
 	nextRunSQL = `
 SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
 
-	// Before spansVersion, the table lacks span_from and span_for. These names then resolve to the
-	// NULL columns of the subquery "missing", so one statement works with all versions. PostgreSQL
-	// resolves the names again after Migrate, even in a prepared statement.
+	// If the table is older than spansVersion, it lacks span_from and span_for. These names then
+	// resolve to the NULL columns of the subquery "missing", so one statement works with all
+	// versions. PostgreSQL resolves the names again after Migrate, even in a prepared statement.
 	dueSchedulesSQL = `
 SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + spanStartSQL + `, next, now()
 FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
@@ -41,9 +41,9 @@ FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_f
 // Otherwise the transaction's locks would keep other relays from running the schedules.
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
-// claimRunsSQL advances schedules and inserts their runs into the outbox. Its arguments are the
-// slices of dueSchedules. It returns only ids: sending large bodies to a frozen relay would block
-// the server, and the idle timeout of beginSQL would never fire.
+// claimRunsSQL advances schedules and inserts their runs into the outbox. The arguments are the
+// slices of dueSchedules. The statement returns only ids, because sending large bodies to a frozen
+// relay would block the server, and the idle timeout of beginSQL would never fire.
 const claimRunsSQL = `
 WITH advanced AS (
     UPDATE ladder.recurring AS r SET next = a.next

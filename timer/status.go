@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Status says whether timers and schedules are being sent on time. Its zero value means that they
-// are.
+// Status says whether timers and schedules are being sent on time. The zero Status means that
+// nothing is late.
 type Status struct {
 	// Overdue is the lateness of the oldest unsent message of a timer or schedule. It ignores
 	// unsendable timers and paused schedules. Up to a few seconds are normal.
@@ -16,7 +16,7 @@ type Status struct {
 	Unsendable int64 `json:"unsendable"`
 	// Paused counts the paused schedules that have missed a run.
 	Paused int64 `json:"paused"`
-	// SchedulesUnseen is true if schedules may exist, but the user lacks permission to read them.
+	// SchedulesUnseen is true if schedules may exist, but the database user cannot read them.
 	SchedulesUnseen bool `json:"schedules_unseen"`
 }
 
@@ -41,8 +41,8 @@ SELECT extract(epoch FROM clock_timestamp())::float8,
     extract(epoch FROM min(next))::float8, count(*) FROM ladder.recurring WHERE paused AND next <= now()`
 )
 
-// Status returns the state of all destinations, as relays report it to their [Observer]. Its cost
-// does not grow with the number of timers and schedules that are not yet due.
+// Status returns the combined state of all destinations, which relays also report to their
+// [Observer]. Timers and schedules that are not yet due do not slow the call down.
 func (t *Timers) Status(ctx context.Context, db DB) (Status, error) {
 	return t.store.ReadStatus(ctx, db)
 }
@@ -105,8 +105,8 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	if !countsStopped {
 		overdue = max(overdue, m.status.stoppedLateness)
 	}
-	// If the relay lacks permission to run the schedules, report them as overdue. No other metric
-	// would show the problem.
+	// While the relay lacks permission to run the schedules, count that time as lateness. No other
+	// metric would show the problem.
 	if !m.deniedSince.IsZero() {
 		overdue = max(overdue, m.measuredAt.Sub(m.deniedSince))
 	}

@@ -11,13 +11,14 @@ const (
 	// isUnsendableSQL is true if relays have given up on a timer: its retry_at is '-infinity'. If
 	// they gave up after the first attempt, the message never reached the broker.
 	isUnsendableSQL = `NOT isfinite(retry_at)`
-	// isDeletableSQL is true if no relay is sending the timer, so that it can be deleted.
+	// isDeletableSQL is true if no relay is sending the timer: the timer is unsendable, or its
+	// attempts were reset to 0 by setRetryNowSQL.
 	isDeletableSQL = `(` + isUnsendableSQL + ` OR attempts = 0)`
 )
 
-// setRetryNowSQL makes an unsendable timer due again. If the timer had only one attempt, it never
-// reached the broker. The count then returns to 0, so that Cancel can still promise that the
-// message will not arrive.
+// setRetryNowSQL makes an unsendable timer due again. If the timer had only one attempt, its
+// message never reached the broker. The column "attempts" is then reset to 0, so that Cancel can
+// still promise that the message will not arrive.
 const setRetryNowSQL = `SET retry_at = now(), attempts = CASE attempts WHEN 1 THEN 0 ELSE attempts END`
 
 // lockOutboxPrefixSQL narrows the given SQL condition to the outbox rows with the destination $1
@@ -31,9 +32,9 @@ var resendSQL = `
 WITH resent AS (UPDATE ladder.outbox ` + setRetryNowSQL + ` WHERE ` + lockOutboxPrefixSQL(isUnsendableSQL) + ` RETURNING true)
 SELECT count(*) FROM resent`
 
-// Resend makes relays try unsendable timers again, for example after a limit was raised. It takes
-// those whose keys begin with prefix, which may be empty, and returns their number. The messages
-// keep their MessageId.
+// Resend makes relays try unsendable timers again, for example after a size limit was raised.
+// Resend selects the unsendable timers whose keys begin with prefix, and returns their number. The
+// prefix may be empty. The messages keep their MessageId.
 //
 // To correct a message, schedule it again with the same key instead.
 func (t *Timers) Resend(ctx context.Context, db DB, destination, prefix string) (int, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 )
 
-// A Snapshot is the state of a ladder as plain data. The checks of package ops only read it.
+// A Snapshot is the state of a ladder as plain data. The checks of package ops never change it.
 type Snapshot struct {
 	At    time.Time
 	VHost string
@@ -20,7 +20,8 @@ type Snapshot struct {
 	APIError  error
 	Unchecked []string // what could not be read, and why
 
-	// The ladder's objects and the users' objects bound to it, as the management API shows them.
+	// The ladder's exchanges and queues, and the users' objects that are bound to the ladder, as
+	// the management API shows them.
 
 	Exchange map[string]management.Exchange  // by name
 	Queue    map[string]management.Queue     // by name
@@ -45,7 +46,7 @@ type Snapshot struct {
 	DeadLetterTargets DeadLetterTargets
 }
 
-// New returns an empty snapshot of this instant.
+// New returns an empty snapshot with At set to the current time.
 func New() *Snapshot {
 	return &Snapshot{
 		At:       time.Now(),

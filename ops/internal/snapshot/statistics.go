@@ -43,7 +43,7 @@ func listQueues(ctx context.Context, client *broker.Client, s *Snapshot, pattern
 	return queues, err
 }
 
-// reportMissingStatistics adds to s.Unchecked what cannot be checked if statistics are disabled.
+// If statistics are off, reportMissingStatistics adds the checks that need them to s.Unchecked.
 func (s *Snapshot) reportMissingStatistics() {
 	if !s.Broker.statisticsOff {
 		return
@@ -56,8 +56,8 @@ func (s *Snapshot) reportMissingStatistics() {
 }
 
 // Unacknowledged returns how many of a queue's messages are unacknowledged or in a delayed retry.
-// The statistics lag. If AMQP shows more ready messages than they do, the extra messages are
-// assumed to have been requeued since, and are subtracted.
+// The count comes from the statistics, which lag. If AMQP shows more ready messages than the
+// statistics do, Unacknowledged assumes that the extra messages were requeued, and subtracts them.
 func (s *Snapshot) Unacknowledged(queue string) int64 {
 	q := s.Queue[queue]
 	ready, _ := s.Depth(queue)
@@ -65,9 +65,10 @@ func (s *Snapshot) Unacknowledged(queue string) int64 {
 	return max(0, OrZero(q.Unacknowledged)+OrZero(q.Delayed)-back)
 }
 
-// BeingRead is like [Snapshot.Unacknowledged] for a failed or parking queue. An operator who lists
-// such a queue leaves all messages unacknowledged, often too briefly for the statistics to show it.
-// The queue would look empty, so while it has a consumer, BeingRead counts every non-ready message.
+// BeingRead is like [Snapshot.Unacknowledged], but for a failed queue or a parking queue. While an
+// operator lists such a queue, its messages are unacknowledged, often too briefly for the
+// statistics to notice. The queue would then look empty. So if the queue has a consumer, BeingRead
+// counts every message that is not ready.
 func (s *Snapshot) BeingRead(queue string) int64 {
 	if !slices.Contains(s.Depths.WithConsumers, queue) {
 		return s.Unacknowledged(queue)
@@ -82,7 +83,7 @@ func (s *Snapshot) CountUnreadable(q management.Queue) (int64, error) {
 	return q.Held() + OrZero(q.Delayed), nil
 }
 
-// OrZero counts an unknown number as 0.
+// OrZero returns *n, or 0 if n is nil.
 func OrZero(n *int64) int64 {
 	if n == nil {
 		return 0

@@ -82,7 +82,7 @@ func readBindings(ctx context.Context, client *broker.Client, s *Snapshot, excha
 	return broker.Concurrently(calls)
 }
 
-// BindingOf converts a binding of the management API.
+// BindingOf converts a binding from the management API to a [ladder.Binding].
 func BindingOf(b management.Binding) ladder.Binding {
 	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
 }
@@ -111,7 +111,6 @@ type Verification struct {
 	Reason     string                          // the error for the last object in Refused
 }
 
-// verifyObjects checks each object of the ladder by AMQP.
 func verifyObjects(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	var errs map[string]error
 	errs, s.Legacy = broker.Internals.VerifyEach(ctx, client.Ladder, sess)

@@ -1,7 +1,7 @@
-// Package cron parses cron expressions and intervals, and finds their instants in a time zone.
+// Package cron parses cron expressions and intervals, and computes when they fire in a time zone.
 //
-// It exists because robfig, gronx, cronexpr and go-cron each lost or repeated a run when clocks
-// changed. Randomized tests compare it with a simple model that checks the clock every minute.
+// The libraries robfig, gronx, cronexpr and go-cron each lost or repeated a run when clocks
+// changed. Randomized tests compare this package with a model that checks the clock every minute.
 package cron
 
 import (
@@ -23,7 +23,7 @@ type Schedule struct {
 
 	days      days
 	weekdays  weekdays
-	eitherDay bool // a date matches if either its day or its weekday does; otherwise both must
+	eitherDay bool // if true, a date needs to match only days or weekdays; if false, both
 
 	interval interval // set for "@every", which uses none of the fields above
 	zone     *time.Location
@@ -41,8 +41,8 @@ func (s bitSet) nextMember(value, limit int) int {
 	return min(value+bits.TrailingZeros64(uint64(s>>value)), limit)
 }
 
-// Next returns the first instant strictly after the given one, in the schedule's zone. Only the
-// zero Schedule returns the zero time.
+// Next returns the schedule's first instant strictly after the given time, in the schedule's zone.
+// Only the zero Schedule returns the zero time.
 func (s Schedule) Next(after time.Time) time.Time {
 	if s.zone == nil {
 		return time.Time{}
@@ -55,8 +55,8 @@ func (s Schedule) Next(after time.Time) time.Time {
 		if at <= from+secondsPerDay {
 			return time.Unix(at, 0).In(s.zone)
 		}
-		// An estimate so far ahead can miss a clock change, but is wrong by less than two days.
-		// Estimate again from closer by.
+		// An estimate more than a day ahead can miss a clock change, but is wrong by less than two
+		// days. Estimate again, starting closer to the result.
 		from = max(from+secondsPerDay, at-2*secondsPerDay)
 	}
 }
@@ -65,8 +65,8 @@ func (s Schedule) Next(after time.Time) time.Time {
 // clock changes that are more than a day away. It relies on the fact that no zone changes its
 // clocks twice in two days, or by more than a day.
 //
-// It finds a change by comparing UTC offsets, because Time.ZoneBounds is unreliable where a zone's
-// list of transitions ends and its recurring rule takes over.
+// estimateNext finds a clock change by comparing UTC offsets. Time.ZoneBounds would be unreliable
+// at the point where a zone's list of transitions ends and its recurring rule takes over.
 func (s Schedule) estimateNext(from int64) int64 {
 	begin := from - secondsPerDay
 	before, after := s.offset(begin), s.offset(from+secondsPerDay)

@@ -75,8 +75,8 @@ func (s days) match(d date) bool {
 	}
 }
 
-// add parses and adds a list item. Besides values and ranges, it accepts L (the last day), L-2,
-// 15W, LW and L-2W.
+// add parses one item of a comma-separated list, and adds it to s. The item is a value, a range, or
+// has a form like L (the last day), L-2, 15W, LW or L-2W.
 func (s *days) add(item string) error {
 	text, near := strings.CutSuffix(strings.ToUpper(item), "W")
 	into := &s.daySet
@@ -106,7 +106,8 @@ func (s *days) add(item string) error {
 }
 
 // weekdays is the parsed weekday field. Bit 7*n+d stands for weekday d, where Sunday is 0. An n
-// from 0 to 4 means the first to fifth such weekday of a month, and lastWeek means the last.
+// from 0 to 4 means the first to fifth such weekday of a month, and n == lastWeek means the last.
+// For example, bit 8 is the second Monday.
 type weekdays bitSet
 
 const (
@@ -118,8 +119,8 @@ func (s weekdays) match(d date) bool {
 	return bitSet(s).has((d.day-1)/7*7+d.weekday) || d.day+7 > d.lastDay && bitSet(s).has(lastWeek*7+d.weekday)
 }
 
-// adder returns a function that parses and adds a list item. Besides values and ranges, it accepts
-// FRIL (the last Friday) and MON#2 (the second Monday). f.min is the number for Sunday.
+// adder returns a function that adds a list item to s. The item is a value, a range, or has a form
+// like FRIL (the last Friday) or MON#2 (the second Monday). f.min is the number for Sunday.
 func (s *weekdays) adder(f field) func(item string) error {
 	return func(item string) error {
 		name, ordinal, nth := strings.Cut(item, "#")

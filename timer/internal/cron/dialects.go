@@ -15,8 +15,8 @@ var (
 )
 
 // checkAmbiguity rejects a valid expression if well-known cron dialects disagree on its meaning. An
-// expression that is valid in crontab(5) always passes, and has crontab's meaning. prefixed says
-// whether the expression began with a zone, such as CRON_TZ=UTC.
+// expression that is valid in crontab(5) always passes, and has crontab's meaning. The argument
+// prefixed says whether the expression began with a zone, such as CRON_TZ=UTC.
 func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
 	differs := func(f field, theirs, ours string) error {

@@ -91,7 +91,7 @@ func (f field) parseRange(text string) (low, high int, err error) {
 		return 0, 0, f.valueError(text)
 	}
 	if low > high {
-		low = f.wrap(low) // Sunday is 0 at the start of a range
+		low = f.wrap(low) // the weekdays 7-3 become 0-3, because both 7 and 0 are Sunday
 	}
 	if low > high {
 		high += f.cycle

@@ -13,15 +13,15 @@ const (
 	maxIntervalSeconds = maxWeeks * 7 * secondsPerDay
 )
 
-// defaultOrigin is the wall-clock time from which an interval without "from" is counted. It is a
-// Sunday, so that "@every 1w" equals "@weekly". Stored schedules depend on it: never change it.
+// defaultOrigin is the wall-clock time from which an interval without "from" is counted. The date
+// is a Sunday, so that "@every 1w" equals "@weekly". Never change it: stored schedules would shift.
 var defaultOrigin = time.Date(2023, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // An interval is a parsed "@every" expression. Its instants are first + n*step, in seconds since
 // 1970. They depend only on the expression and the zone, so they never drift.
 type interval struct {
 	first, step int64
-	hasStart    bool // the expression has "from"; otherwise n can also be negative
+	hasStart    bool // the expression has "from", so there are no instants before first
 	isWallClock bool // the instants are local wall-clock times, not Unix times
 }
 
@@ -47,9 +47,9 @@ func parseInterval(words []string, zone *time.Location) (g interval, err error) 
 		}
 	}
 	g.first = first.Unix()
-	// Convert g.first from wall-clock time to Unix time. A clock change can skip or repeat that
-	// time. To apply the usual rules for this, take the first run of a daily schedule that starts
-	// then.
+	// Convert g.first from wall-clock time to Unix time. A clock change can skip or repeat the
+	// wall-clock time. Schedule.Next handles both cases, so ask it for the first run of a daily
+	// schedule that starts at g.first.
 	if !g.isWallClock {
 		daily := Schedule{interval: interval{first: g.first, step: secondsPerDay, hasStart: true, isWallClock: true}, zone: zone}
 		g.first = daily.Next(first.AddDate(0, 0, -2)).Unix()
@@ -65,7 +65,7 @@ var (
 	errLength = fmt.Errorf("must be whole seconds, from 1s to %dw", maxWeeks)
 )
 
-// parseLength returns an interval's length in seconds, and whether it is in days or weeks.
+// parseLength returns an interval's length in seconds. isWallClock is true for the units d and w.
 func parseLength(word string) (seconds int64, isWallClock bool, err error) {
 	text := strings.ToLower(word)
 	length, err := time.ParseDuration(text)

@@ -29,11 +29,11 @@ var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, 
 // Parse returns the schedule of an expression in a zone. If zone is empty, Parse uses the
 // expression's CRON_TZ prefix, or else UTC.
 //
-// It reads crontab(5), and what robfig/cron and Spring add to it. An expression beyond crontab(5)
-// is refused if well-known programs read it in different ways.
+// Parse accepts the syntax of crontab(5), with the extensions of robfig/cron and Spring. It refuses
+// an expression that uses an extension if well-known cron dialects disagree on the meaning.
 //
-// Relays of all versions read the stored expressions. So once a release has accepted an expression,
-// its meaning must never change.
+// Expressions are stored in a database that all releases of this library share. So once a release
+// has accepted an expression, the expression's meaning must never change.
 func Parse(expression, zone string) (Schedule, error) {
 	location, err := Zone(zone)
 	if err != nil {
@@ -110,8 +110,9 @@ func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error)
 
 // parseFields parses five fields, or six that begin with a field for seconds.
 //
-// A date matches if its day of month or its weekday does. If one of these two fields is "?" or
-// begins with "*", both must match: "0 0 */2 * MON" runs on Mondays with an odd date.
+// A date normally needs to match only the day-of-month field or the weekday field. But if one of
+// these fields is "?" or begins with "*", the date must match both: "0 0 */2 * MON" runs on Mondays
+// with an odd date.
 func parseFields(words []string) (s Schedule, err error) {
 	if len(words) == 5 {
 		words = append([]string{"0"}, words...)
@@ -153,7 +154,6 @@ func invalidError(name, value string, rule error) error {
 	return fmt.Errorf("%s %s: %w", name, quote(value), rule)
 }
 
-// quote quotes the start of a value, and adds dots if there is more.
 func quote(value string) string {
 	quoted := fmt.Sprintf("%.*q", maxQuoted, value)
 	if utf8.RuneCountInString(value) > maxQuoted {

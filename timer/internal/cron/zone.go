@@ -10,8 +10,8 @@ import (
 	_ "time/tzdata" // for machines without a zone database
 )
 
-// zoneCache maps names to locations. Each zone has one accepted spelling, so the zone database
-// bounds the size: about 600 entries.
+// zoneCache maps names to locations. Each name has only one accepted spelling, so the cache cannot
+// grow beyond the roughly 600 names in the zone database.
 var zoneCache sync.Map
 
 var (
@@ -31,7 +31,7 @@ var (
 	errZone = errors.New("must be an IANA time zone name, such as Europe/Berlin; letter case matters")
 )
 
-// Zone returns the location with an IANA name, or UTC for "". It refuses names that work on some
+// Zone returns the location for an IANA name, or UTC for "". It refuses names that work on some
 // machines only. It caches locations and is safe for concurrent use.
 func Zone(name string) (*time.Location, error) {
 	if name == "" {
@@ -44,7 +44,7 @@ func Zone(name string) (*time.Location, error) {
 	if !isPortable(name) {
 		return nil, invalidError("Zone", name, errZone)
 	}
-	name = strings.Clone(name) // the cache must not keep a larger string alive
+	name = strings.Clone(name) // a cached substring would keep the whole original string alive
 	zone, err := time.LoadLocation(name)
 	if err != nil {
 		return nil, invalidError("Zone", name, errZone)
