@@ -20,7 +20,7 @@ const (
 )
 
 // DeclarePassively returns a queue's message and consumer counts. The broker reports zeros if the
-// queue times out. The result late is true if the reply took long enough for such a timeout.
+// queue does not answer it in time. The boolean is true if the reply was slow enough for that.
 func DeclarePassively(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
 	start := time.Now()
 	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {

@@ -22,7 +22,8 @@ type page struct {
 	groups                  []reasonGroup
 }
 
-// A Source has the fields of a [journal.Note] and its batch header that many notes have in common.
+// A Source has the values that many journal notes share. They come from a [journal.Note] and from
+// the header of its batch.
 type Source struct {
 	Kind                            journal.Kind
 	Again                           bool

@@ -101,8 +101,8 @@ func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	case s.Broker.statisticsOff:
 		return many || targetRefuses
 	default:
-		// Holding queues (RabbitMQ 4.4) need samples, because their history mixes dead letters with
-		// delayed messages.
+		// In a holding queue, messages wait for their whole delay. Its past lengths count those
+		// messages together with dead letters, so only a new measurement shows what is stuck.
 		busy := OrZero(q.Ready) > 0 || q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
 		return slices.Contains(s.Holding.Queues, q.Name) && (many || targetRefuses || !busy)
 	}
