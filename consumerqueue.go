@@ -138,7 +138,7 @@ func queueArguments(defaultType QueueType, given map[string]any) (amqp.Table, er
 		}
 		arguments[key] = copied
 	}
-	arguments = declare.ConsumerArguments(string(defaultType), arguments)
+	arguments = declare.WithQueueDefaults(string(defaultType), arguments)
 	if t := arguments["x-queue-type"]; t != string(Classic) && t != string(Quorum) {
 		return nil, invalidConfig("QueueArguments", `"x-queue-type"`, "is %v: must be %q or %q", t, Quorum, Classic)
 	}

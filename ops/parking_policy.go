@@ -114,7 +114,7 @@ func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
 	if err := await.Sleep(ctx, broker.SettleDelay); err != nil {
 		return err
 	}
-	if err := change.RequireNoneReady(ctx, &o.client, queues); err != nil {
+	if err := change.RequireNoReadyMessages(ctx, &o.client, queues); err != nil {
 		return err
 	}
 	return o.client.WithSession(ctx, func(s *session.Session) error {

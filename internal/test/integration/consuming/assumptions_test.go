@@ -38,7 +38,7 @@ func forEachQueueType(t *testing.T, singleActive bool, test func(*testing.T, pla
 			conn := fixture.OpenConnection(t, brokertest.For(t).URL)
 			q := plainQueue{t: t, name: "plain-" + rand.Text(), kind: kind, conn: conn, channel: fixture.ChannelOn(t, conn)}
 			// A consumer's arguments have a delivery limit, without which a requeue can go to the end.
-			arguments := declare.ConsumerArguments(string(kind), amqp.Table{declare.SingleActive: singleActive})
+			arguments := declare.WithQueueDefaults(string(kind), amqp.Table{declare.SingleActive: singleActive})
 			_, err := q.channel.QueueDeclare(q.name, true, false, false, false, arguments)
 			require.NoError(t, err)
 			require.NoError(t, q.channel.Confirm(false))
