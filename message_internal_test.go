@@ -37,7 +37,8 @@ func write(t *testing.T, out *outgoing, generation uint64) amqp.Publishing {
 	var err error
 	out.Exchange, out.Key, err = out.Route()
 	require.NoError(t, err)
-	return out.Stamp()
+	_, msg := out.Stamp(out.Key)
+	return msg
 }
 
 func TestHeldMessageOnTheWire(t *testing.T) {

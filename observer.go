@@ -123,6 +123,9 @@ type OutgoingMessage struct {
 	// headers are checked for type, number and size like the caller's. If a check fails, the
 	// publish fails with [ErrInvalidMessage].
 	Headers amqp.Table
+	// Exchange is your exchange, if the message is for one; see PublisherConfig.Exchange.
+	// Destination is then the routing key.
+	Exchange string
 }
 
 // A PublishEvent is the outcome of one message.
@@ -143,6 +146,9 @@ type PublishEvent struct {
 	Duration time.Duration
 	// Err is what the publish returned, nil if the message is confirmed.
 	Err error
+	// Exchange is your exchange, if the message is for one; see PublisherConfig.Exchange.
+	// Destination is then the routing key.
+	Exchange string
 }
 
 // A HandleEvent is the outcome of a message that a consumer received. If the consumer republishes

@@ -48,7 +48,7 @@ type Message struct {
 
 	// Send sets the following fields.
 
-	// Exchange and Key are where the last attempt went.
+	// Exchange and Key are what Path.Route returned for the last attempt.
 	Exchange, Key string
 	// Attempts is the number of times the message was handed to a connection.
 	Attempts int
@@ -80,9 +80,10 @@ type Path interface {
 	// Route returns the exchange and the routing key, and must have no side effects. The result can
 	// depend on the time, so Send calls Route again right before the write, in another goroutine.
 	Route() (exchange, key string, err error)
-	// Stamp returns the properties and headers to publish, which can depend on the time and on
-	// Message.Exchange. Send calls Stamp right before the write. Stamp must have no side effects.
-	Stamp() amqp.Publishing
+	// Stamp returns the routing key, properties and headers to publish, which can depend on the
+	// time and on Message.Exchange. It gets the key from Route, which it may move into the header
+	// CC. Send calls Stamp right before the write. Stamp must have no side effects.
+	Stamp(key string) (routingKey string, msg amqp.Publishing)
 	// Avoid asks the Path to choose another route, because the exchange has refused the message or
 	// does not answer. Avoid is called only if Exchange.Optional is true. The call can come from
 	// another goroutine, even after Send has returned.

@@ -160,7 +160,7 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	}
 	if a.outcome != unsent {
 		m.Attempts++
-		m.Key, m.writtenAt = a.routingKey, a.writtenAt
+		m.Key, m.writtenAt = a.key, a.writtenAt
 	}
 	return a.outcome
 }
@@ -178,7 +178,8 @@ type attempt struct {
 	// caller gives up. If the caller is first, the message is not written.
 	claimed    atomic.Bool
 	done       chan struct{} // closed when the fields below are set
-	routingKey string
+	key        string        // from Path.Route
+	routingKey string        // from Path.Stamp
 	writtenAt  time.Time
 	outcome
 }
@@ -318,11 +319,12 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	if err != nil || exchange != a.message.Exchange {
 		return nil // the route has changed, so Send must route the message again
 	}
-	a.routingKey, a.writtenAt = key, time.Now()
+	a.key, a.writtenAt = key, time.Now()
 	pc.unconfirmed.Add(1)
-	msg := a.message.Path.Stamp()
+	var msg amqp.Publishing
+	a.routingKey, msg = a.message.Path.Stamp(key)
 	msg.Body, a.body = a.body, nil
-	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, key, true, false, msg)
+	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, a.routingKey, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel closed before the last frame was written, so the message was not sent.
 		pc.unconfirmed.Add(-1)

@@ -4,7 +4,6 @@ package pattern
 import (
 	"cmp"
 	"math/bits"
-	"slices"
 	"strings"
 	"time"
 )
@@ -77,12 +76,24 @@ func countWords(pattern string) (plain, stars, hashes int) {
 // RabbitMQ matches that word twice against each "*" of a binding. On 3.10.8, a key with 17 such
 // words delayed all other queues by two seconds.
 func BypassesLadder(key string, levels, level int) bool {
-	words := strings.Split(key, ".")
-	if slices.Contains(words, "*") {
-		return false
+	bypassed, ok := BypassedLevels(key, levels)
+	return ok && level < bypassed
+}
+
+// BypassedLevels returns how many of the lowest levels a key bypasses; see [BypassesLadder]. ok is
+// false if the key does not even bypass the delivery exchange.
+func BypassedLevels(key string, levels int) (bypassed int, ok bool) {
+	bypassed = levels
+	for word := range strings.SplitSeq(key, ".") {
+		levels-- // now the level that reads this word
+		switch {
+		case levels < 0 || word == "*":
+			return 0, false
+		case word == "0" || word == "1":
+			bypassed = levels
+		}
 	}
-	watched := words[min(levels-1-level, len(words)):]
-	return len(words) <= levels && !slices.ContainsFunc(watched, func(word string) bool { return word == "0" || word == "1" })
+	return bypassed, true
 }
 
 // BypassesLadderUpToHour calls BypassesLadder for the levels that a delay of up to an hour can use.

@@ -66,6 +66,15 @@ func (s *Session) StartSetUp(setup Setup) bool {
 	return isClosed(r.done) && r.err == nil
 }
 
+// ForgetSetUp makes the next call of SetUp repeat a setup that has succeeded.
+func (s *Session) ForgetSetUp(setup Setup) {
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	if r := s.setups[setup]; r != nil && isClosed(r.done) && r.err == nil {
+		delete(s.setups, setup)
+	}
+}
+
 func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()

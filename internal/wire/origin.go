@@ -111,7 +111,7 @@ func (o *Origin) AddTo(headers amqp.Table) {
 	if len(o.Deaths) > 0 {
 		deaths := make([]any, len(o.Deaths))
 		for i, d := range o.Deaths {
-			deaths[i] = d.table()
+			deaths[i] = d.Table()
 		}
 		t["deaths"] = deaths
 	}
@@ -172,7 +172,8 @@ func parseDeaths(value any) []Death {
 	return deaths
 }
 
-func (d Death) table() amqp.Table {
+// Table returns d as an entry of x-death.
+func (d Death) Table() amqp.Table {
 	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": Array(d.RoutingKeys), "count": int64(d.Count)}
 	if !d.Time.IsZero() {
 		t["time"] = d.Time

@@ -68,6 +68,9 @@ func copyHeaders(headers amqp.Table, ladderHeaders int) (amqp.Table, error) {
 			continue
 		}
 		if key == "CC" || key == "BCC" {
+			if _, ours := LadderCC(headers); ours && key == "CC" {
+				continue // the caller has copied the headers of a message that was delayed to an exchange
+			}
 			return nil, fmt.Errorf("%w: header %s: its keys would be routed through the ladder as well, at each level", confirm.ErrInvalidMessage, key)
 		}
 		copied, err := copier.Entry(key, value)

@@ -13,8 +13,10 @@ import (
 
 // A Republished is a received message that an operator publishes again.
 type Republished struct {
-	Delivery    *amqp.Delivery
-	Target      Target
+	Delivery *amqp.Delivery
+	Target   Target
+	// Destination can be an entry.ExchangeAddress, unless Target is ToQueue. The message then goes
+	// to that exchange, with Delivery.RoutingKey as its key.
 	Destination string
 	NotBefore   time.Time // when the message is due; the zero time means now
 

@@ -1,0 +1,231 @@
+package ladder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// This file delays messages to a user's exchange; see PublisherConfig.Exchange. Such a message
+// keeps its own routing key, and carries the ladder's key in the header CC. RabbitMQ routes by both
+// keys at every hop. BCC would hide the ladder's key from consumers, but RabbitMQ before 3.13.3
+// drops BCC when it tries a hop again.
+
+// exchangeObjects returns the objects that lead from the ladder to a user's exchange:
+//
+//	delivery -> entry queue -> entry exchange -> fork -+-> link -> the user's exchange
+//	                                                   +-> sink
+//
+// The entry queue keeps a full subscriber from blocking the levels. The sink is a queue that
+// discards everything. It makes each message routable, or 32 messages without a subscriber would
+// block the entry queue. If the user's exchange is deleted, the link has no binding, and its
+// alternate exchange parks the messages.
+//
+// The bindings must be declared in the order given, so that no message reaches only the sink.
+func (l *Ladder) exchangeObjects(exchange string) Topology {
+	names := entry.OfExchange(l.prefix, exchange)
+	name, fork, link := names.Queue(), names.Fork(), names.Link()
+	sink := Queue{Name: names.Sink(), Arguments: parkingArguments(Quorum)}
+	sink.Arguments["x-message-ttl"] = int64(0)
+	// No exchange has the sink's name. These two arguments only override policies, which could
+	// otherwise send a copy of each message to the user's dead-letter exchange.
+	sink.Arguments["x-dead-letter-exchange"] = sink.Name
+	sink.Arguments["x-dead-letter-strategy"] = "at-most-once"
+	key, _ := l.BindingKey(names.Address()) // checkExchange has accepted the name
+	return Topology{
+		Exchanges: []Exchange{
+			{Name: link, Kind: "fanout", Internal: true, Arguments: l.topicArguments()},
+			{Name: fork, Kind: "fanout", Internal: true},
+			{Name: name, Kind: "fanout", Internal: true},
+		},
+		Queues: []Queue{entryQueue(name), sink},
+		Bindings: []Binding{
+			{Source: link, Destination: exchange, Target: ToExchange},
+			{Source: fork, Destination: link, Target: ToExchange},
+			{Source: fork, Destination: sink.Name, Target: ToQueue},
+			{Source: name, Destination: fork, Target: ToExchange},
+			{Source: l.delivery, Destination: name, Target: ToQueue, Key: key},
+		},
+	}
+}
+
+// maxExchangeBytes is the limit of AMQP 0-9-1 for an exchange's name.
+const maxExchangeBytes = 127
+
+// checkExchange returns an error if the ladder cannot delay messages to an exchange of this name.
+func (l *Ladder) checkExchange(exchange string) error {
+	longest := min(maxExchangeBytes, maxShortString-len(l.prefix)-len(entry.ExchangeInfix))
+	switch {
+	case !l.hasEntryQueues():
+		return invalidConfig("Exchange", quote(exchange), "needs a ladder of quorum queues in the format %q, whose Name has at most 128 bytes", FormatLadder)
+	case exchange == "" || len(exchange) > longest:
+		return invalidConfig("Exchange", quote(exchange), "must have 1 to %d bytes", longest)
+	case strings.Contains(exchange, "~"):
+		return invalidConfig("Exchange", quote(exchange), `must not contain "~"`)
+	case exchange == "amq.default":
+		return invalidConfig("Exchange", quote(exchange), "RabbitMQ allows no binding to the default exchange; bind the queue to a destination instead")
+	case strings.HasPrefix(exchange, l.prefix+".") || l.isLadderObject(exchange):
+		return invalidConfig("Exchange", quote(exchange), "must not belong to a ladder")
+	}
+	return checkCharacters("Exchange", exchange)
+}
+
+// checkKey checks the routing key of a message for an exchange. The key must match no binding of
+// the ladder, or the message would be copied to a wrong level, and arrive twice or early. checkKey
+// returns the longest delay for which that holds.
+func (l *Ladder) checkKey(key string, delay time.Duration) (longest time.Duration, err error) {
+	refuse := func(rule string, args ...any) (time.Duration, error) {
+		return 0, fmt.Errorf("%w: routing key %s: %s", ErrInvalidDestination, quote(key), fmt.Sprintf(rule, args...))
+	}
+	if len(key) > maxShortString || !utf8.ValidString(key) {
+		return refuse("must be valid UTF-8 of at most %d bytes", maxShortString)
+	}
+	levels := l.config.Levels
+	usable, ok := pattern.BypassedLevels(key, levels)
+	if !ok {
+		return refuse(`must have at most %d words, as many as %s has levels, and no word may be "*"`, levels, l)
+	}
+	if longest = horizonOf(l.config.Unit, usable); delay > longest {
+		return refuse("%s would take word %d for a bit of the delay: if that word is 0 or 1, the delay must be at most %v, not %v",
+			l, levels-usable, longest, delay.Round(time.Millisecond))
+	}
+	return longest, nil
+}
+
+// An exchangeSetup connects the ladder to a user's exchange.
+type exchangeSetup struct {
+	ladderSetup
+	exchange string
+}
+
+// Needs returns the ladder's setup, which must run first.
+func (s exchangeSetup) Needs() session.Setup { return s.ladderSetup }
+
+// SetUp declares the objects for the exchange, or if passive checks that they were declared.
+func (s exchangeSetup) SetUp(ctx context.Context, on *session.Session) error {
+	if !s.passive {
+		return s.ladder.connectExchange(ctx, on, s.exchange)
+	}
+	err := checkExchangeExists(ctx, on, s.exchange)
+	if err == nil {
+		name := entry.OfExchange(s.ladder.prefix, s.exchange).Queue()
+		err = declare.WrapError("look for the entry of exchange "+s.exchange, lookForExchange(ctx, on, name))
+	}
+	return err
+}
+
+// connectExchange declares the objects that lead to a user's exchange. If that exchange is missing,
+// it declares nothing.
+func (l *Ladder) connectExchange(ctx context.Context, on *session.Session, exchange string) error {
+	if err := checkExchangeExists(ctx, on, exchange); err != nil {
+		return err
+	}
+	t := l.exchangeObjects(exchange)
+	operation, last := "connect exchange "+exchange, t.Bindings[len(t.Bindings)-1:]
+	return declare.Batch(ctx, on, operation, append(declareRequests(t), last[0].request()), func() error {
+		return on.Do(ctx, func(ch *amqp.Channel) error {
+			bind := declare.NewStep(operation, func() error { return declareBindings(ch, last) })
+			return declare.Run(ctx, append(declareSteps(ch, t), bind))
+		})
+	})
+}
+
+func checkExchangeExists(ctx context.Context, on *session.Session, exchange string) error {
+	err := declare.WrapError("look for exchange "+exchange, lookForExchange(ctx, on, exchange))
+	if errors.Is(err, ErrTopologyMissing) {
+		return fmt.Errorf("%w; %w", err, suggest.ErrUsersExchange)
+	}
+	return err
+}
+
+// lookForExchange returns an error if an exchange is missing. From RabbitMQ 4.3, asking needs a
+// permission. If the user lacks it, the exchange is assumed to exist.
+func lookForExchange(ctx context.Context, on *session.Session, name string) error {
+	err := on.PipelineForQueue(ctx, name, exchangeExistsRequest(name))
+	if errors.Is(session.Explain(err), ErrAccessRefused) {
+		return nil
+	}
+	return err
+}
+
+func exchangeExistsRequest(name string) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error {
+		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, noWait, nil) // the broker compares only the name
+	}
+}
+
+// exchangeCheckInterval is how often a publisher checks each exchange that it has published to.
+const exchangeCheckInterval = 10 * time.Second
+
+// watchExchange renews an exchange's bindings until the publisher is closed, because RabbitMQ does
+// not report that an exchange was deleted or declared anew. A passive publisher only checks that
+// the exchange exists. If something is missing, the next publish repeats the setup, which repairs
+// the objects or fails.
+func (p *Publisher) watchExchange(exchange string) {
+	if _, watched := p.exchanges.LoadOrStore(exchange, true); watched || p.session == nil {
+		return
+	}
+	requests := []session.Request{exchangeExistsRequest(exchange)}
+	if !p.config.Passive {
+		requests = nil
+		for _, b := range p.ladder.exchangeObjects(exchange).Bindings {
+			requests = append(requests, b.request())
+		}
+	}
+	go func() {
+		var denied *session.Session // asking again on this session would only fill the broker's log
+		for ctx := p.connectCtx; await.Sleep(ctx, exchangeCheckInterval) == nil; {
+			on, err := p.session(ctx)
+			if err != nil || on == denied {
+				continue
+			}
+			switch err := session.Explain(on.PipelineBestEffort(ctx, requests...)); {
+			case errors.Is(err, ErrTopologyMissing):
+				on.ForgetSetUp(p.builder.setupFor(exchange))
+			case errors.Is(err, ErrAccessRefused):
+				denied = on
+			}
+		}
+	}()
+}
+
+// asPublished returns a message that was delayed to an exchange as it would be after a direct
+// publish: with that exchange's name, and without the ladder's key and the ladder's entries in
+// x-death. It returns other messages unchanged.
+func (l *Ladder) asPublished(d amqp.Delivery) amqp.Delivery {
+	_, hasKey := wire.LadderCC(d.Headers)
+	// A queue with a dead-letter routing key removes CC, so look at x-death too.
+	if !hasKey && (l.ownsExchange(d.Exchange) || !wire.LeftExchangeEntry(d.Headers)) {
+		return d
+	}
+	var deaths []any
+	for _, death := range l.deathsOutsideLadders(d.Headers) {
+		death.Exchange = entry.UsersExchange(death.Exchange)
+		death.RoutingKeys = slices.DeleteFunc(death.RoutingKeys, func(key string) bool {
+			_, ours := wire.ExchangeInKey(key)
+			return ours
+		})
+		deaths = append(deaths, death.Table())
+	}
+	d.Exchange, d.Headers = entry.UsersExchange(d.Exchange), maps.Clone(d.Headers)
+	d.Headers["x-death"] = deaths
+	if hasKey {
+		delete(d.Headers, "CC")
+	}
+	return d
+}
