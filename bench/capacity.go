@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/rabbitladder/ladder"
 )
 
@@ -257,7 +259,11 @@ func sustained(ctx context.Context, load load, url string, of *system) (perSecon
 			}
 			delay := time.Duration(1+random.Int64N(capacityRange-1)) * capacityUnit
 			exchange, key, err := of.route(delay)
-			return letter{exchange: exchange, key: key, publishing: of.message(delay, 0)}, true, err
+			next := letter{exchange: exchange, key: key, publishing: of.message(delay, 0)}
+			if of.keyAsCC {
+				next.key, next.publishing.Headers = destination, amqp.Table{"CC": []any{key}}
+			}
+			return next, true, err
 		})
 		if err != nil {
 			failed(fmt.Errorf("sending: %w", err)) // nothing more will arrive

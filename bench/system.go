@@ -23,6 +23,7 @@ type system struct {
 	name     string
 	ours     bool
 	holds    bool // messages wait in holding queues
+	keyAsCC  bool // the key from route goes into the header CC, as for a user's exchange
 	topology ladder.Topology
 	// route returns the exchange and the routing key for a delay.
 	route func(time.Duration) (exchange, key string, err error)
