@@ -54,6 +54,11 @@ func TestGoldenEntry(t *testing.T) {
 	}
 }
 
+func TestGoldenExchange(t *testing.T) {
+	t.Parallel()
+	goldenFile(t, "exchange-4x1s.golden.json", topologyJSON(t, internals.ExchangeObjects(mustLadder(t, ladder.Config{Levels: 4}), "shop.events")))
+}
+
 // topologyJSON formats a topology as JSON with one object per line, which makes differences easy to
 // read.
 func topologyJSON(t *testing.T, topology ladder.Topology) []byte {

@@ -26,7 +26,7 @@ func TestNames(t *testing.T) {
 }
 
 func FuzzNames(f *testing.F) {
-	for _, queue := range []string{"orders", "a.level-entry.b", "*", "größe", "a\n", strings.Repeat("q", 64), strings.Repeat("q", 65)} {
+	for _, queue := range []string{"orders", "a.level-entry.b", "a.level-entry-exchange.b", "*", "größe", "a\n", strings.Repeat("q", 64), strings.Repeat("q", 65)} {
 		f.Add(queue)
 	}
 	f.Fuzz(func(t *testing.T, queue string) {
@@ -38,5 +38,14 @@ func FuzzNames(f *testing.F) {
 		assert.Contains(t, []string{queue, ""}, n.Target())
 		assert.LessOrEqual(t, len(n.Queue()), len(n.Ladder)+entry.MaxSuffix)
 		assert.False(t, strings.ContainsAny(n.Address(), "*#"))
+
+		if exchange := queue; exchange != "" && !strings.Contains(exchange, "~") {
+			n = entry.OfExchange(n.Ladder, exchange)
+			byName, _ = entry.Parse(n.Queue())
+			addressed, _ := entry.ParseExchangeAddress(n.Address())
+			assert.Equal(t, n, byName)
+			assert.Equal(t, exchange, addressed)
+			assert.NotContains(t, n.Address(), ".")
+		}
 	})
 }
