@@ -10,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
@@ -181,9 +182,12 @@ func (r *alertRules) parkingNotEmptyRule() alertRule {
 		"No queue is bound to the destinations of {{ $value }} messages. Run `ladder parking list` to see them.")
 }
 
-// failedNotEmptyRule covers every queue in the virtual host that is named QUEUE.failed.
+// failedNotEmptyRule covers every queue in the virtual host that is named QUEUE.failed. It omits
+// the entry queue and the sink of an exchange with such a name.
 func (r *alertRules) failedNotEmptyRule() alertRule {
-	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(".+"+regexp.QuoteMeta(ladder.FailedQueue("")))))
+	failed := ".+" + regexp.QuoteMeta(ladder.FailedQueue(""))
+	ours := ".+" + anyOf(entry.ExchangeInfix, entry.Names{}.Sink()) + ".+"
+	expr := fmt.Sprintf("max by (queue) (%s unless %s) > 0", lastInWindow(r.readyMessages(failed)), lastInWindow(r.readyMessages(ours)))
 	return r.newRule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
 		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
 }
@@ -225,7 +229,7 @@ func (r *alertRules) entryStuckRule() alertRule {
 	backlog := r.entryBacklog(lastInWindow)
 	return r.newRule("LadderEntryStuck", "critical", "5m", neverFalls(backlog)+"\nor "+r.backlogOverOneSecond(backlog), "{{ $labels.queue }} does not take its messages",
 		"{{ $value }} due messages wait in front of {{ $labels.queue }}. This began at least 5 minutes before the alert. Raise its length limit until all fit, or start its nodes. "+
-			"RabbitMQ retries after three to six minutes. `ladder inspect` prints a command that retries at once.")
+			"RabbitMQ retries after three to six minutes. `ladder inspect` prints a command that retries at once. For an exchange, it also names the queues that refuse messages.")
 }
 
 // neverFalls selects the queues for which an expression is positive and did not fall in the window.
@@ -258,12 +262,13 @@ func (r *alertRules) holdingMissingRule() alertRule {
 }
 
 // atMostOnceRule fires if messages expire without at-least-once dead-lettering. It covers all
-// quorum queues of the broker, because RabbitMQ does not count dead letters by queue.
+// quorum queues of the broker, because RabbitMQ does not count dead letters by queue. It ignores
+// the strategy "disabled", under which RabbitMQ counts the copies that an exchange's sink discards.
 func (r *alertRules) atMostOnceRule() alertRule {
-	expired := r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy=~"at_most_once|disabled"`)
+	expired := r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_most_once"`)
 	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
 	return r.newRule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
-		"The queue may not belong to the ladder. If it does, a policy or a missing exchange has turned at-least-once dead-lettering off. Run `ladder inspect`.")
+		"The queue may not belong to the ladder. If it does, a policy has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 
 func (r *alertRules) publishFailsRule() alertRule {

@@ -389,7 +389,7 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 		}), scenario{}},
 
 		"a policy took at-least-once":              {counts(letters("expired", "quorum", "at_most_once"), "0+1x1000"), scenario{alerts: []firing{{"LadderAtMostOnce", "", "40"}}}},
-		"a policy took at-least-once, each minute": {counts(letters("expired", "quorum", "disabled"), "0+4x1000"), scenario{interval: "1m", alerts: []firing{{"LadderAtMostOnce", "", "40"}}}},
+		"a policy took at-least-once, each minute": {counts(letters("expired", "quorum", "at_most_once"), "0+4x1000"), scenario{interval: "1m", alerts: []firing{{"LadderAtMostOnce", "", "40"}}}},
 		"no program is scraped": {func(s scraped) {
 			maps.DeleteFunc(s, func(series, _ string) bool { return strings.Contains(series, `job="shop"`) })
 		}, scenario{}},

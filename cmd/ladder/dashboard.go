@@ -329,7 +329,7 @@ func (q *queries) dashboard() dashboard {
 		row(8, deadLetters,
 			linePanel("Passed on between queues", perSecond, "Dead letters of all quorum queues of the broker. Unconfirmed ones can be lost when a node stops.",
 				newTarget("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),
-				newTarget("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `=~"at_most_once|disabled"`))),
+				newTarget("not confirmed", "sum(rate(%s[$__rate_interval]))", letters("expired", `="at_most_once"`))),
 		)
 	}
 	if q.supportsEntryQueues() {

@@ -154,10 +154,11 @@ func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String
 
 // entryBacklog counts the messages in each entry queue. It sets the label "queue" to the name of
 // the consumer's queue, which it takes from the entry queue's name. An entry queue that is named
-// with a hash instead keeps its label. The wrap function is applied to the series selector.
+// with a hash instead keeps its label, and that of an exchange gets a label such as "exchange
+// events". The wrap function is applied to the series selector.
 func (q *queries) entryBacklog(wrap func(series string) string) string {
-	return fmt.Sprintf(`max by (queue) (label_replace(%s, "queue", "$1", "queue", %q))`,
-		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`)
+	return fmt.Sprintf(`max by (queue) (label_replace(label_replace(%s, "queue", "$1", "queue", %q), "queue", "exchange $1", "queue", %q))`,
+		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`, regexp.QuoteMeta(q.ladder.String()+entry.ExchangeInfix)+"(.+)")
 }
 
 // levelsPattern matches the names of the level queues, from the given level upwards.
