@@ -96,7 +96,11 @@ func stuckWarning(report *ops.Report) string {
 		if !e.Stuck {
 			continue
 		}
-		b.WriteString("Queue " + cmp.Or(e.Target, e.Queue) + " does not take its messages: " + formatOptional(&e.Messages) + " waiting in front of it")
+		target := "Queue " + cmp.Or(e.Target, e.Queue)
+		if e.Exchange != "" {
+			target = "Exchange " + e.Exchange
+		}
+		b.WriteString(target + " does not take its messages: " + formatOptional(&e.Messages) + " waiting in front of it")
 		if e.Since != nil {
 			b.WriteString(" since " + formatUTC(*e.Since) + " UTC or earlier")
 		}

@@ -205,11 +205,16 @@ func (d *diagnosis) checkStreams() {
 	if len(s.DeadLetters.NodesWithoutWorkers) > 0 {
 		severity = Error
 	}
+	_, subscribers := s.Reachable(s.Entries.Exchanges...)
 	for _, name := range streams {
+		unroutable := d.describeUnroutable()
+		if slices.Contains(subscribers, name) {
+			unroutable = "are dropped, as after a direct publish"
+		}
 		d.add(severity, DestinationStream, "queue "+name,
 			"It is a stream. A message that a stream cannot hold, such as one with a decimal header, crashes the node's dead-letter workers. "+
 				"This library's Publisher prevents that, but other programs and early versions do not.",
-			"Bind a quorum queue instead, and "+d.unbindStreamRemedy(name)+". Messages without a queue "+d.describeUnroutable()+".")
+			"Bind a quorum queue instead, and "+d.unbindStreamRemedy(name)+". Messages without a queue "+unroutable+".")
 	}
 	why := "A known cause is a message that a stream cannot hold, in any virtual host. Another is a quorum queue that was deleted under load."
 	first := "Search the node's log for rabbit_fifo_dlx_worker, and unbind the stream if there is one."

@@ -25,6 +25,7 @@ func (d *diagnosis) checkEntries() {
 	for names, q := range s.Entries.Queues {
 		d.checkRunning("queue "+q.Name, q, blocksLevelText)
 		switch queue := s.BoundTarget(names); {
+		case names.Exchange() != "": // see checkExchangeObjects
 		case queue == "":
 			d.checkEntryWithoutTarget(names)
 		case !s.Entries.Switching[names]: // skip queues whose bindings Isolate is changing right now
@@ -97,6 +98,9 @@ func (d *diagnosis) checkDuplicateRoutes(names entry.Names, queue string, bindin
 func (d *diagnosis) checkLeftovers() {
 	var names []string
 	for _, e := range d.snapshot.Leftovers.Entries {
+		if e.Names.Exchange() != "" {
+			continue // checkExchangeObjects reports the missing exchange
+		}
 		if e.Queue.Name == "" {
 			names = append(names, e.Exchanges...)
 		} else if e.KnownEmpty() {

@@ -31,8 +31,13 @@ func (d *diagnosis) checkFederation() {
 	owned := func(name string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
+	// These internal exchanges are named after the users' exchanges, but are never federated.
+	var internal []string
+	for _, exchange := range s.Entries.Exchanges {
+		internal = append(internal, broker.ExchangesBefore(d.ladder, exchange)...)
+	}
 	for name := range s.Exchange {
-		if p := s.ExchangePolicy(name); owned(name) && federates(p) {
+		if p := s.ExchangePolicy(name); owned(name) && !slices.Contains(internal, name) && federates(p) {
 			by(p.Title).exchanges = append(by(p.Title).exchanges, name)
 		}
 	}

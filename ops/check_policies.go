@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
@@ -28,6 +29,9 @@ func (d *diagnosis) checkPolicies() {
 	}
 	for _, q := range s.Entries.Queues {
 		found.addQueue(s, q, roleEntry)
+	}
+	for _, exchange := range s.Entries.Exchanges {
+		found.addQueue(s, s.Queue[entry.OfExchange(d.ladder.String(), exchange).Sink()], roleSink)
 	}
 	for _, q := range s.Failed.Queues {
 		found.addQueue(s, s.Queue[q.Queue], roleFailed)
@@ -87,6 +91,7 @@ const (
 	roleParking
 	roleHolding
 	roleEntry
+	roleSink
 	roleFailed
 	roleMissingFailed // a failed queue that should exist but does not
 )
@@ -113,6 +118,7 @@ var rulesByPolicyKey = map[string][]policyRule{
 		{roleLevel | roleParking, nil, Error, PolicyExpires, "It deletes queues without a consumer, with all their messages. Levels never have a consumer."},
 		{roleHolding, nil, Error, PolicyExpires, "It deletes holding queues with all their messages, because they never have a consumer."},
 		{roleEntry, nil, Error, PolicyExpires, "It deletes entry queues with their messages and bindings, because they never have a consumer."},
+		{roleSink, nil, Error, PolicyExpires, "It deletes these queues, because they never have a consumer. Messages that match no binding of their exchange then block its other delayed messages."},
 		{roleFailed, nil, Error, PolicyExpires, "It deletes failed queues with all their messages, because they have no consumer."},
 		{roleMissingFailed, nil, Error, PolicyExpires, "These failed queues do not exist: it has probably deleted them with all their messages, and will do so again."},
 	},
@@ -157,6 +163,7 @@ func lengthLimitRules(limit lengthLimit) []policyRule {
 		{roleLevel | roleParking, nil, Error, PolicyMaxLength, "A full level rejects messages or passes them on early. A full parking queue loses them."},
 		{roleHolding, nil, Warning, PolicyMaxLength, "A full holding queue rejects messages, which then wait in the levels."},
 		{roleEntry, nil, Error, PolicyMaxLength, "A full entry queue rejects messages, and a level then stands still for all destinations."},
+		{roleSink, limit.rejectsBursts, Error, PolicyMaxLength, "A burst can fill these queues, and the delayed messages for their exchange then wait for minutes."},
 		{roleFailed, dropsOldest, Error, PolicyMaxLength, "A full failed queue drops its oldest messages, unless its overflow is reject-publish."},
 		{roleFailed, lacksOverflowPolicy, Warning, PolicyMaxLength, "A full failed queue refuses messages, which then wait in the ladder. If that is intended, add overflow reject-publish."},
 	}
@@ -186,6 +193,10 @@ func (l lengthLimit) isNearlyReached(s *snapshot.Snapshot, q management.Queue, v
 
 func (l lengthLimit) hasHeadroom(s *snapshot.Snapshot, q management.Queue, value any) bool {
 	return l.isLarge(s, q, value) && !l.isNearlyReached(s, q, value)
+}
+
+func (l lengthLimit) rejectsBursts(s *snapshot.Snapshot, q management.Queue, value any) bool {
+	return !dropsOldest(s, q, value) && !l.isLarge(s, q, value)
 }
 
 // messageCount returns the length of q according to AMQP or the management API, whichever is
@@ -244,7 +255,7 @@ func (r *policyRule) remedy() string {
 		return "Change the policy's pattern so that it does not match failed queues, for example by ending it with $. Or remove this key from it."
 	}
 	if r.roles == roleEntry {
-		return "An entry queue's name ends with that of its queue, so begin patterns for your queues with ^. " + changePolicyRemedy
+		return "An entry queue's name ends with that of its queue or exchange, so begin patterns for your queues with ^. " + changePolicyRemedy
 	}
 	return changePolicyRemedy
 }

@@ -41,8 +41,9 @@ func (d *diagnosis) checkOverdueMessages() {
 func (d *diagnosis) checkStuckEntries() {
 	s := d.snapshot
 	for _, e := range reportEntries(s) {
+		names, _ := entry.Parse(e.Queue)
 		if !e.Stuck {
-			if names, _ := entry.Parse(e.Queue); s.EntryMayBeStuck(names) {
+			if s.EntryMayBeStuck(names) {
 				d.unchecked = append(d.unchecked, snapshot.DescribeUndecided(e.Queue, e.Messages))
 			}
 			continue
@@ -63,6 +64,11 @@ func (d *diagnosis) checkStuckEntries() {
 		case snapshot.QueueDown:
 			problem, remedy = "It is down.", "Resolve its other finding first."
 		}
+		object := "queue " + cmp.Or(e.Target, e.Queue)
+		if e.Exchange != "" {
+			object = "exchange " + e.Exchange
+			problem, remedy = d.explainStuckExchange(names)
+		}
 		remedy += " " + d.restartWorkersRemedy(e.Queue)
 		if slices.Contains(s.DeadLetters.NodesWithoutWorkers, s.Queue[e.Queue].Leader) {
 			problem, remedy = "Its entry queue has no dead-letter worker.", workerCrashRemedy
@@ -71,7 +77,7 @@ func (d *diagnosis) checkStuckEntries() {
 		if e.Since != nil {
 			problem += fmt.Sprintf(", for at least %s (since %s)", s.At.Sub(*e.Since), e.Since.Format(commandline.WithOffset))
 		}
-		d.add(Error, EntryStuck, "queue "+cmp.Or(e.Target, e.Queue), problem+".", remedy)
+		d.add(Error, EntryStuck, object, problem+".", remedy)
 	}
 }
 

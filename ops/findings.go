@@ -31,16 +31,18 @@ const (
 	// AccessRefused means that the user has no permission for some objects of the ladder. Only an
 	// inspection without the management API reports this code.
 	AccessRefused Code = "access-refused"
-	// ExchangeMissing is an exchange of the ladder that does not exist.
+	// ExchangeMissing is an exchange of the ladder, or one of Report.Exchanges, that does not exist.
 	ExchangeMissing Code = "exchange-missing"
 	// ExchangeDifferent is an exchange of the ladder with the wrong type, arguments or properties.
+	// As a warning, it is an exchange of yours that gets delayed messages, and whose type is not
+	// topic, direct, fanout or headers.
 	ExchangeDifferent Code = "exchange-different"
 	// QueueMissing is a queue of the ladder that does not exist.
 	QueueMissing Code = "queue-missing"
 	// QueueDifferent is a queue of the ladder with the wrong type, arguments or properties.
 	QueueDifferent Code = "queue-different"
-	// BindingMissing is a missing binding within the ladder, or a [ladder.Ladder.EntryQueue] that
-	// leads to no queue.
+	// BindingMissing is a missing binding within the ladder or to one of Report.Exchanges, or a
+	// [ladder.Ladder.EntryQueue] that leads to no queue.
 	BindingMissing Code = "binding-missing"
 	// BindingSurplus is a binding that the ladder did not declare, on one of its level exchanges,
 	// holding exchanges or its exchange for unroutable messages.
@@ -97,7 +99,7 @@ const (
 	// LevelConsumed is a level with messages that a client has left unacknowledged for some time.
 	LevelConsumed Code = "level-consumed"
 	// EntryStuck is a queue that refuses due messages. They pile up in its
-	// [ladder.Ladder.EntryQueue].
+	// [ladder.Ladder.EntryQueue]. It is also reported for one of Report.Exchanges.
 	EntryStuck Code = "entry-stuck"
 	// IsolationInterrupted is a queue for which [Operator.Isolate] did not finish.
 	IsolationInterrupted Code = "isolation-interrupted"
@@ -140,7 +142,8 @@ const (
 	// isolated; see [Operator.Isolate].
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
-	// another destination, or retries of another queue.
+	// another destination, or retries of another queue. In one of Report.Exchanges or behind it, it
+	// is a topic binding that also matches the ladder's key, such as "*.*.#".
 	DestinationOverlap Code = "destination-overlap"
 	// DeadLetterKeyLost is a consumer's queue that has no dead-letter routing key, and whose
 	// dead-letter exchange cannot route the routing keys of retries.

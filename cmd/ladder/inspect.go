@@ -177,6 +177,9 @@ func printReport(out io.Writer, r *ops.Report, timerProblems ...string) error {
 			return err
 		}
 	}
+	if len(r.Exchanges) > 0 {
+		fmt.Fprintf(out, "\n  exchanges: %s\n", escapeControls(strings.Join(r.Exchanges, ", "), ""))
+	}
 	for _, note := range r.Notes {
 		fmt.Fprintf(out, "\nNOTE: %s\n", escapeControls(note, ""))
 	}
@@ -200,7 +203,11 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 		} else if e.Stuck {
 			stuck = "yes"
 		}
-		t.row(cmp.Or(e.Target, e.Queue), e.Messages, stuck)
+		target := cmp.Or(e.Target, e.Queue)
+		if e.Exchange != "" {
+			target = "exchange " + e.Exchange
+		}
+		t.row(target, e.Messages, stuck)
 	}
 	return t.Flush()
 }

@@ -31,6 +31,16 @@ func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 // HasEntries reports whether l supports entry queues, the buffers in front of consumers' queues.
 func HasEntries(l *ladder.Ladder) bool { return l.EntryQueue("any") != "" }
 
+// ExchangesBefore returns the names of the ladder's exchanges in front of a user's exchange, in the
+// order in which a message passes them. Delete them in this order too, or a message could reach
+// only the sink. If exchange is "", the result has the prefixes of all such names.
+func ExchangesBefore(l *ladder.Ladder, exchange string) (names []string) {
+	for _, e := range slices.Backward(Internals.ExchangeObjects(l, exchange).Exchanges) {
+		names = append(names, e.Name)
+	}
+	return names
+}
+
 // QueueNames returns the names of all queues of a topology.
 func QueueNames(t ladder.Topology) []string {
 	var names []string

@@ -24,7 +24,8 @@ import (
 
 // A Cleanup deletes the objects that remain after a consumer's queue, the "target", was deleted.
 // One of them is the entry queue, or "entry", which buffered messages in front of the target. The
-// others are the entry's exchanges and the queue for the target's failed messages.
+// others are the entry's exchanges and the queue for the target's failed messages. The target can
+// also be a user's exchange.
 //
 // RabbitMQ cannot delete a quorum queue "if empty", and its statistics lag. So a Cleanup unbinds
 // the unused entries, waits for fresh statistics, and deletes only objects that are still unused.
@@ -139,10 +140,17 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// targetExists reports whether an entry's target queue exists now. AMQP cannot check some targets,
+// targetExists reports whether an entry's target exists now. AMQP cannot check some targets,
 // for example if only a hash of the name is known. For these targets, targetExists lists all queues
 // through the management API. The list is cached for a second, because many entries may need it.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
+	if exchange := names.Exchange(); exchange != "" {
+		_, err := c.Management.Exchange(ctx, c.VHost, exchange)
+		if errors.Is(err, management.ErrNotFound) {
+			return false, nil
+		}
+		return err == nil, err
+	}
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
 		refused, _ := broker.AsRefusal(err)
@@ -199,7 +207,11 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 			failed.Name = ""
 		}
 		exists, err := c.targetExists(ctx, s, e.Names)
-		if err == nil && !exists {
+		switch {
+		case err != nil || exists:
+		case e.Names.Exchange() != "":
+			err = c.deleteExchangeEntry(ctx, s, e, after.Queue[e.Names.Sink()].Name)
+		default:
 			err = c.deleteEntry(ctx, s, e, failed.Name)
 		}
 		if err != nil {
@@ -229,7 +241,26 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 	if err := c.deleteExchanges(ctx, s, others); err != nil {
 		return err
 	}
-	for _, queue := range []string{failed, e.Queue.Name} {
+	return c.deleteQueues(ctx, s, failed, e.Queue.Name)
+}
+
+// deleteExchangeEntry deletes the entry of a user's exchange, and the sink unless that is "".
+func (c *Cleanup) deleteExchangeEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, sink string) error {
+	delete(c.removedBindings, e.Names.Queue()) // never rebind an entry that is partly deleted
+	if err := c.deleteExchanges(ctx, s, e.Exchanges); err != nil {
+		return err
+	}
+	if exists, err := c.targetExists(ctx, s, e.Names); err != nil {
+		return err
+	} else if exists { // a publisher may have just connected the exchange again
+		return broker.Internals.ConnectExchange(ctx, c.Ladder, s, e.Names.Exchange())
+	}
+	return c.deleteQueues(ctx, s, sink, e.Queue.Name)
+}
+
+// deleteQueues deletes the queues that are empty. It skips the name "".
+func (c *Cleanup) deleteQueues(ctx context.Context, s *session.Session, queues ...string) error {
+	for _, queue := range queues {
 		if queue == "" {
 			continue
 		}

@@ -21,6 +21,7 @@ import (
 
 // ListEntries returns the ladder's entry queues, which buffer messages in front of consumers'
 // queues. It also returns the exchanges that the library declares per queue, such as for a pause.
+// The objects in front of users' exchanges are included, in a safe order for deleting them.
 func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges []string, err error) {
 	if !client.Format.Prefixed && client.Management == nil {
 		return nil, nil, nil
@@ -30,7 +31,7 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 	}
 	list := func(kind string, prefixes ...string) ([]string, error) {
 		for i, prefix := range prefixes {
-			prefixes[i] = regexp.QuoteMeta(prefix)
+			prefixes[i] = regexp.QuoteMeta(strings.TrimSuffix(prefix, "."))
 		}
 		return client.Management.Names(ctx, kind, client.VHost, regexp.MustCompile(broker.AnyPrefix(prefixes...)+"([.-]|$)"))
 	}
@@ -41,10 +42,15 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 	if err != nil {
 		return nil, nil, err
 	}
-	if queues, err = list("queues", all.Queue()); err != nil {
+	// These come after the entries' exchanges. Otherwise a message could reach only the sink.
+	onward, err := list("exchanges", all.Fork(), all.Link())
+	if err != nil {
 		return nil, nil, err
 	}
-	return queues, exchanges, nil
+	if queues, err = list("queues", all.Queue(), all.Sink()); err != nil {
+		return nil, nil, err
+	}
+	return queues, append(exchanges, onward...), nil
 }
 
 // RemoveEntries deletes the entry queues of a ladder that was just removed, if all are empty. The

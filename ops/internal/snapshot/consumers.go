@@ -61,6 +61,7 @@ func boundQueueNames(client *broker.Client, s *Snapshot) map[entry.Names]string 
 	for _, b := range s.Bindings[client.Ladder.DeliveryExchange()] {
 		names, isEntry := entryOfBinding(client.Ladder.String(), b)
 		switch {
+		case names.Exchange() != "":
 		case isEntry && bound[names] == "":
 			bound[names] = names.Target()
 		case b.DestinationType == string(ladder.ToQueue) && !client.OwnsQueue(b.Destination):

@@ -27,6 +27,8 @@ type Entries struct {
 	// and false if it was interrupted.
 	Switching   map[entry.Names]bool
 	IsolatesNew bool // new queues get all their messages through an entry queue from the start
+	// Exchanges has the sorted names of the users' exchanges that have an entry, or a part of one.
+	Exchanges []string
 }
 
 // entryOfBinding returns the entry that a binding leads to. During a switchover, bindings lead to
@@ -53,6 +55,7 @@ func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 		}
 		if ok && names.Ladder == l.String() {
 			s.Entries.Queues[names], s.Queue[q.Name] = q, q
+			s.Entries.addExchange(names.Exchange())
 		}
 		return ok
 	})
@@ -76,6 +79,12 @@ func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot)
 	fullest := s.NonEmptyEntries()
 	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
 	if err := readEntryTargets(ctx, client, s, fullest); err != nil {
+		return err
+	}
+	exchanges := slices.DeleteFunc(slices.Clone(s.Entries.Exchanges), func(name string) bool {
+		return !slices.Contains(fullest, entry.OfExchange(client.Ladder.String(), name))
+	})
+	if err := readSubscribers(ctx, client, s, exchanges); err != nil {
 		return err
 	}
 	return readBacklogAges(ctx, client, s, fullest)
@@ -211,9 +220,11 @@ const workerRetryInterval = 3 * time.Minute
 // IsEntryStuck reports whether an entry's messages are stuck. A busy entry always has a few, so
 // they count as stuck only if the backlog is old or has a visible cause, such as a full target.
 func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
-	age, q, target := s.Entries.BacklogAge[names], s.Entries.Queues[names], s.Queue[s.BoundTarget(names)]
-	return s.RefusalReason(target) != "" || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
-		age > workerRetryInterval || age >= time.Minute && q.Held() >= WorkerPrefetch || age >= MediumWindow && s.CanBeFull(target)
+	age, q := s.Entries.BacklogAge[names], s.Entries.Queues[names]
+	// An exchange may route no delayed message to its full subscriber, so it needs more evidence.
+	refused := len(s.RefusingTargets(names)) > 0 && (names.Exchange() == "" || age > 0 || q.Held() >= WorkerPrefetch || s.Broker.statisticsOff)
+	return refused || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
+		age > workerRetryInterval || age >= time.Minute && q.Held() >= WorkerPrefetch || age >= MediumWindow && slices.ContainsFunc(s.targetsOf(names), s.CanBeFull)
 }
 
 // EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
@@ -221,5 +232,6 @@ func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 // the dead-letter worker delivers a few messages.
 func (s *Snapshot) EntryMayBeStuck(names entry.Names) bool {
 	const tolerated = 8
-	return s.Entries.BacklogAge[names] >= ShortWindow || s.Entries.Queues[names].Held() > tolerated && s.CanBeFull(s.Queue[s.BoundTarget(names)])
+	return s.Entries.BacklogAge[names] >= ShortWindow || len(s.RefusingTargets(names)) > 0 ||
+		s.Entries.Queues[names].Held() > tolerated && slices.ContainsFunc(s.targetsOf(names), s.CanBeFull)
 }

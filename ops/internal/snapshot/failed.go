@@ -94,7 +94,7 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	}
 	queues = slices.DeleteFunc(queues, func(q management.Queue) bool {
 		_, isEntry := entry.Parse(q.Name)
-		return isEntry || slices.Contains(client.FailedQueues, q.Name)
+		return isEntry || strings.Contains(q.Name, entry.Names{}.Sink()) || slices.Contains(client.FailedQueues, q.Name)
 	})
 	bindings := s.Bindings[client.Ladder.DeliveryExchange()]
 	sourceOf := s.SourceQueueFunc(client.Ladder)

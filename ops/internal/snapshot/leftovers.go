@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Leftovers are the library's objects that remain after consumers' queues were deleted. They never
-// include queues with messages, or the exchanges that record a pause.
+// Leftovers are the library's objects that remain after users' queues or exchanges were deleted.
+// They never include queues with messages, or the exchanges that record a pause.
 type Leftovers struct {
 	Entries []LeftoverEntry // sorted by name
 	// Failed has the unused "*.failed" queue of each leftover entry that has one. Such a queue can
@@ -72,7 +72,7 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 		markInUse(q)
 	}
 	s.Leftovers.Entries = slices.DeleteFunc(slices.Collect(maps.Values(entries)), func(e LeftoverEntry) bool {
-		return !isIdle(e.Queue) || len(s.Bindings[e.Names.Queue()]) > 0
+		return !isIdle(e.Queue) || e.Names.Exchange() == "" && len(s.Bindings[e.Names.Queue()]) > 0
 	})
 	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftoverEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
 	left, err := dropBoundQueues(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
@@ -110,14 +110,23 @@ func isIdle(q management.Queue) bool {
 	return OrZero(q.Messages)+q.Held()+OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
 
-// listEntryObjects returns every entry that still has its queue or one of its exchanges.
+// listEntryObjects returns every entry that still has its queue or one of its exchanges. It omits
+// the entry of a user's exchange that exists.
 func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
 	entries := map[entry.Names]LeftoverEntry{}
 	if !broker.HasEntries(client.Ladder) {
 		return entries, nil
 	}
 	for names, q := range s.Entries.Queues {
-		entries[names] = LeftoverEntry{Names: names, Queue: q}
+		if names.Exchange() == "" {
+			entries[names] = LeftoverEntry{Names: names, Queue: q}
+		}
+	}
+	isMissing := func(exchange string) bool { return s.Exchange[exchange].Name == "" }
+	for _, exchange := range s.Entries.Exchanges {
+		if names := entry.OfExchange(client.Ladder.String(), exchange); isMissing(exchange) {
+			entries[names] = LeftoverEntry{names, s.Entries.Queues[names], slices.DeleteFunc(broker.ExchangesBefore(client.Ladder, exchange), isMissing)}
+		}
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
 	prefixes := []string{all.Queue(), all.Bypass(), string(all.Isolated()), string(all.Switching())}

@@ -47,7 +47,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		Optional("which nodes run, and since when", ReadNodes),
 		Optional("policies", ReadPolicies),
 		Optional("where the consumers' queues dead-letter", readDeadLetterRoutes),
-		readOtherLadders, readFailedQueues, readConsumerQueues, findLeftovers,
+		readConnectedExchanges, readOtherLadders, readFailedQueues, readConsumerQueues, findLeftovers,
 		Optional("whether dead-letter queues exist", readDeadLetterTargets),
 		Optional("the journal", readJournal),
 		Optional("quorum queues without a leader", readLeaders),

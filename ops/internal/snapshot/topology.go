@@ -18,28 +18,14 @@ func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error
 	if len(s.Holding.Queues) > 0 {
 		t = broker.MergeTopologies(t, holdingTopology(client.Ladder))
 	}
-	var mu sync.Mutex
-	var calls []func() error
+	var exchanges []string
 	for _, e := range t.Exchanges {
-		calls = append(calls, func() error {
-			found, err := client.Management.Exchange(ctx, client.VHost, e.Name)
-			if errors.Is(err, management.ErrNotFound) {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			bindings, err := client.Management.BindingsFrom(ctx, client.VHost, e.Name)
-			if err != nil && !errors.Is(err, management.ErrNotFound) {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			s.Exchange[e.Name], s.Bindings[e.Name] = found, bindings
-			return nil
-		})
+		exchanges = append(exchanges, e.Name)
 	}
-	return broker.Concurrently(append(calls, ReadQueueFuncs(ctx, client, s, &mu, broker.QueueNames(t))...))
+	if err := readExchanges(ctx, client, s, exchanges); err != nil {
+		return err
+	}
+	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), broker.QueueNames(t)))
 }
 
 // ReadQueueFuncs returns one function per name. Each reads its queue, if it exists, into s.Queue.

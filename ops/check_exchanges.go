@@ -1,0 +1,98 @@
+package ops
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// This file checks the users' exchanges that get delayed messages; see Report.Exchanges.
+
+// checkExchangeObjects finds missing objects and bindings between the ladder and a user's exchange.
+func (d *diagnosis) checkExchangeObjects(exchange string) {
+	s, t := d.snapshot, broker.Internals.ExchangeObjects(d.ladder, exchange)
+	remedy := "Run " + commandline.For("declare "+suggest.Flag("--exchange", exchange)) + ", and then `ladder parking replay`."
+	if _, exists := s.Exchange[exchange]; !exists {
+		remedy = "Declare exchange " + exchange + " and bind its queues. " + remedy + " If the exchange is gone for good, run `ladder clean`."
+		d.add(Error, ExchangeMissing, "exchange "+exchange, "It does not exist. Delayed messages for it are parked when they are due.", remedy)
+	}
+	missing := "It does not exist. Messages for exchange " + exchange + " can be lost, stuck or parked."
+	for _, e := range t.Exchanges {
+		if _, exists := s.Exchange[e.Name]; !exists {
+			d.add(Error, ExchangeMissing, "exchange "+e.Name, missing, remedy)
+		}
+	}
+	for _, q := range t.Queues {
+		if _, exists := s.Queue[q.Name]; !exists {
+			d.add(Error, QueueMissing, "queue "+q.Name, missing, remedy)
+		}
+	}
+	for _, want := range t.Bindings {
+		bound := slices.ContainsFunc(s.Bindings[want.Source], func(b management.Binding) bool { return snapshot.BindingOf(b) == want })
+		switch _, hasSource := s.Exchange[want.Source]; {
+		case bound || !hasSource || !d.isTargetAvailable(want):
+		case want.Destination == exchange:
+			d.add(Error, BindingMissing, "exchange "+exchange,
+				"It is no longer bound to the ladder, probably because it was deleted and declared again. Delayed messages for it are parked when they are due.", remedy)
+		default:
+			d.add(Error, BindingMissing, describeBinding(want), missing, remedy)
+		}
+	}
+}
+
+// checkSubscribers checks the users' exchanges, their sinks, and all objects that they route to.
+func (d *diagnosis) checkSubscribers() {
+	s := d.snapshot
+	exchanges, queues := s.Reachable(s.Entries.Exchanges...)
+	for _, name := range exchanges {
+		d.checkRouting(s.Exchange[name])
+	}
+	for _, exchange := range s.Entries.Exchanges {
+		queues = append(queues, entry.OfExchange(d.ladder.String(), exchange).Sink())
+	}
+	for _, name := range queues {
+		if !d.checkedQueues[name] {
+			d.checkedQueues[name] = true
+			d.checkRunning("queue "+name, s.Queue[name], " While it is down, it can block all delayed messages for its exchange.")
+		}
+	}
+}
+
+// checkRouting reports an exchange that may route a delayed message differently from a direct one.
+func (d *diagnosis) checkRouting(e management.Exchange) {
+	switch object := "exchange " + e.Name; e.Type {
+	case "", "direct", "fanout", "headers": // a missing exchange has no type
+	case "topic":
+		for _, b := range d.snapshot.Bindings[e.Name] {
+			if topic.MatchesExchangeCC(d.ladder, topic.WordsOf(b.Key)) {
+				d.add(Warning, DestinationOverlap, describeBinding(snapshot.BindingOf(b)),
+					"It also matches the ladder's key, which delayed messages carry in the header CC. So it gets delayed messages whose routing key it does not match.",
+					`Use "#" alone, a key without "#", or a key with a word other than "*", "0" and "1".`)
+			}
+		}
+	case "x-delayed-message":
+		d.add(Warning, ExchangeDifferent, object, "It belongs to the delayed message plugin, which delays a message again if it has the header x-delay.",
+			"Replace it with an ordinary exchange, as docs/plugin.md describes.")
+	default:
+		d.add(Warning, ExchangeDifferent, object,
+			fmt.Sprintf("Its type is %s. Delayed messages carry a second routing key in the header CC, so it may send them to the wrong queues.", e.Type),
+			"Delay messages only to topic, direct, fanout and headers exchanges.")
+	}
+}
+
+// explainStuckExchange says why the entry queue of an exchange is stuck, and what to do.
+func (d *diagnosis) explainStuckExchange(names entry.Names) (problem, remedy string) {
+	if refusing := d.snapshot.RefusingTargets(names); len(refusing) > 0 {
+		return "It routes to queues that refuse messages: " + broker.Abbreviate(refusing) + ".",
+			"Make room in these queues for all waiting messages, or start their nodes."
+	}
+	return "None of its queues refuses messages now. One may have been full or down a short time ago, or was deleted or unbound before it had confirmed a message.",
+		"Resolve any errors above first. If a queue was deleted or unbound, waiting does not help, so run the command below."
+}

@@ -1,0 +1,87 @@
+package ops
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+)
+
+// diagnosisOfEvents has a connected exchange "events", to which the queue "orders" is bound.
+func diagnosisOfEvents(t *testing.T, kind, key string, orders management.Queue) *diagnosis {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	s := snapshot.New()
+	orders.Name = "orders"
+	s.Entries.Exchanges, s.Queue["orders"] = []string{"events"}, orders
+	s.Exchange["events"] = management.Exchange{Name: "events", Type: kind}
+	s.Bindings["events"] = []management.Binding{{Source: "events", Destination: "orders", DestinationType: "queue", Key: key}}
+	return &diagnosis{ladder: l, snapshot: s, checkedQueues: map[string]bool{}}
+}
+
+func TestSubscriberBindingsThatMatchTheLaddersKey(t *testing.T) {
+	t.Parallel()
+	for want, keys := range [][]string{
+		{"", "#", "#.#", "*", "*.*.*", "order.#", "#.order.#", "#.1", "0.1", "*.*.*.*.*.#", "*.*.*.0.#"},
+		{"*.*.#", "0.#", "#.1.#", "#.0.*", "*.*.*.*", "*.#"}, // "*.#" does not match the empty key
+	} {
+		for _, key := range keys {
+			d := diagnosisOfEvents(t, "topic", key, management.Queue{})
+			d.checkSubscribers()
+			assert.Len(t, d.findings, want, key)
+		}
+	}
+}
+
+func TestSubscriberAndExchangeTypes(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ exchange, queue, remedy string }{
+		{"direct", "classic", ""},
+		{"headers", "quorum", ""},
+		{"fanout", "stream", "unbind the stream from its exchange. Messages without a queue are dropped"},
+		{"x-delayed-message", "classic", "docs/plugin.md"},
+		{"x-consistent-hash", "classic", "only to topic"},
+	} {
+		d := diagnosisOfEvents(t, c.exchange, "*.*.#", management.Queue{Type: c.queue})
+		d.checkSubscribers()
+		d.checkStreams()
+		if c.remedy == "" {
+			assert.Empty(t, d.findings, c)
+		} else if assert.Len(t, d.findings, 1, c) {
+			assert.Contains(t, d.findings[0].Remedy, c.remedy)
+		}
+	}
+}
+
+func TestSubscriberExplainsAStuckEntry(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		state   string
+		age     time.Duration
+		problem string
+	}{
+		{"down", 0, ""}, // the messages may be on their way to other queues
+		{"down", snapshot.HistoryInterval, "orders (down)"},
+		{"running", 4 * time.Minute, "deleted or unbound"},
+	} {
+		d := diagnosisOfEvents(t, "fanout", "", management.Queue{State: c.state})
+		names := entry.OfExchange(d.ladder.String(), "events")
+		d.snapshot.Entries.Queues[names] = management.Queue{Name: names.Queue(), DeadLettering: new(int64(2))}
+		d.snapshot.Entries.BacklogAge[names] = c.age
+		d.checkStuckEntries()
+		if c.problem == "" {
+			assert.Empty(t, d.findings)
+			assert.Len(t, d.unchecked, 1)
+		} else if assert.Len(t, d.findings, 1, c) {
+			assert.Contains(t, d.findings[0].Problem, c.problem)
+			assert.Contains(t, d.findings[0].Remedy, names.Queue())
+		}
+	}
+}
