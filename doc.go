@@ -37,6 +37,9 @@
 // If no queue is bound to its destination, a due message goes to a parking queue. So bind
 // destinations, or start their consumers, before the first message is due.
 //
+// With PublisherConfig.Exchange, a due message goes to an exchange of yours instead, with its own
+// routing key. That exchange drops the message if no binding matches, as after a direct publish.
+//
 // # How a message waits
 //
 // A ladder has one queue, or level, for each power of two: queue k holds a message for 2^k units.

@@ -21,7 +21,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// A language says how to run one code block of the page.
+// A language says how to run its code blocks on the page.
 //
 // Its driver in testdata reads a line for each call: the number of a shape, the delay and the
 // destination, divided by tabs. It answers with a line of "ok" or the error. With a URL as its
@@ -146,8 +146,11 @@ func (lang language) requireInstalled(t *testing.T) {
 func (lang language) code(t *testing.T, l *ladder.Ladder) string {
 	t.Helper()
 	blocks := regexp.MustCompile("(?s)```"+lang.name+"\n(.*?)```").FindAllStringSubmatch(read(t, page), -1)
-	require.Len(t, blocks, 1)
-	code := blocks[0][1]
+	var joined strings.Builder
+	for _, block := range blocks {
+		joined.WriteString(block[1])
+	}
+	code := joined.String()
 	constants := regexp.MustCompile(`(?s)ladder\.25x1s(.{0,50}?)\b25\b(.{0,20}?)\b1000\b`)
 	require.Len(t, constants.FindAllString(code, -1), 1, "the constants must be in one place")
 	return constants.ReplaceAllString(code, fmt.Sprintf("%s${1}%d${2}%d", l, l.Config().Levels, l.Config().Unit.Milliseconds()))
