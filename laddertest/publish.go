@@ -25,7 +25,7 @@ func (b *Broker) Publisher() *ladder.Publisher {
 }
 
 // PublisherWith returns a new publisher to this broker with the given configuration, for example to
-// set MaxMessageBytes. In config.Connection, only Logger and Observer have an effect. A
+// set Exchange or MaxMessageBytes. In config.Connection, only Logger and Observer have an effect. A
 // configuration that [ladder.NewPublisher] would refuse fails the test.
 func (b *Broker) PublisherWith(config ladder.PublisherConfig) *ladder.Publisher {
 	b.t.Helper()
@@ -64,7 +64,11 @@ func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 		return err
 	}
 	m.Attempts, m.Publishing.Body = 1, slices.Clone(m.Publishing.Body)
-	return s.broker.accept(m.Exchange, m.Key, m.Publishing, s.consumerQueue, s.broker.originOf(ctx))
+	key, msg := m.Key, m.Publishing
+	if _, ok := wire.ExchangeInKey(key); ok {
+		key, msg = m.Path.Stamp(key)
+	}
+	return s.broker.accept(m.Exchange, key, msg, s.consumerQueue, s.broker.originOf(ctx))
 }
 
 func (sender) Ready(ctx context.Context, _ confirm.Setup) error { return ctx.Err() }
@@ -97,6 +101,9 @@ type Published struct {
 	// Publishing is the message as sent, with the headers and properties that the library adds. Do
 	// not modify its headers or body.
 	Publishing amqp.Publishing
+	// Exchange is your exchange, if the message was published to one. Destination is then the
+	// routing key. Exchange is empty for a retry or a failed message, which goes only to Queue.
+	Exchange string
 }
 
 // Published returns all messages sent so far, in order. That includes retries, and the messages
@@ -123,13 +130,16 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 		}
 		record.Queue = key
 	} else {
-		units, destination, err := b.ladder.ParseKey(key)
+		units, destination, err := b.ladder.ParseKey(wire.LadderKey(&amqp.Delivery{RoutingKey: key, Headers: msg.Headers}))
 		if err != nil {
 			return err
 		}
 		m.units, m.target = units, destination
 		m.due = now.Add(time.Duration(units) * b.ladder.Config().Unit)
-		record.Destination = destination
+		m.toExchange, _ = wire.ExchangeInKey(destination)
+		if record.Exchange = m.toExchange; m.toExchange == "" {
+			record.Destination = destination
+		}
 		if consumerQueue != nil {
 			record.Queue, record.Retry = consumerQueue.name, true
 		}
