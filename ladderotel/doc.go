@@ -78,6 +78,9 @@
 // attempt starts a new trace, so that no trace stays open during a delay of days. Retries keep the
 // headers, so all attempts link to the same publish.
 //
+// In the span of a publish to an exchange of yours, messaging.destination.name is that exchange.
+// The routing key is in messaging.rabbitmq.destination.routing_key, unless it is empty.
+//
 // If the context of a publish has no span, the publish continues any trace that it finds in the
 // message's headers. To keep a trace across a timer or the outbox of package timer, inject the
 // trace context into the timer's Headers.

@@ -1,6 +1,7 @@
 package ladderotel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ const (
 	keyOperationName = attribute.Key("messaging.operation.name")
 	keyOperationType = attribute.Key("messaging.operation.type")
 	keyDestination   = attribute.Key("messaging.destination.name")
+	keyRoutingKey    = attribute.Key("messaging.rabbitmq.destination.routing_key")
 	keyMessageID     = attribute.Key("messaging.message.id")
 	keyBodySize      = attribute.Key("messaging.message.body.size")
 	keyErrorType     = attribute.Key("error.type")
@@ -228,17 +230,20 @@ func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) con
 	case stored.TraceID() != current.TraceID():
 		links = append(links, trace.Link{SpanContext: stored})
 	}
-	spanned, span := o.startPublishSpan(ctx, m.Destination, m.MessageID, trace.WithLinks(links...),
+	spanned, span := o.startPublishSpan(ctx, m.Exchange, m.Destination, m.MessageID, trace.WithLinks(links...),
 		trace.WithAttributes(keyBodySize.Int(m.BodyBytes), keyNotBefore.String(m.NotBefore.UTC().Format(time.RFC3339Nano))))
 	o.propagator.Inject(spanned, headerCarrier(m.Headers))
 	return context.WithValue(spanned, publishSpanKey{}, span)
 }
 
-func (o *Observer) startPublishSpan(ctx context.Context, destination, id string, options ...trace.SpanStartOption) (context.Context, trace.Span) {
+func (o *Observer) startPublishSpan(ctx context.Context, exchange, destination, id string, options ...trace.SpanStartOption) (context.Context, trace.Span) {
 	options = append(options, trace.WithSpanKind(trace.SpanKindProducer), trace.WithAttributes(o.baseAttributes...), trace.WithAttributes(
 		keyOperationName.String("publish"), keyOperationType.String("send"),
-		keyDestination.String(destination), keyLadderDestination.String(destination),
+		keyDestination.String(cmp.Or(exchange, destination)), keyLadderDestination.String(destination),
 	))
+	if exchange != "" && destination != "" {
+		options = append(options, trace.WithAttributes(keyRoutingKey.String(destination)))
+	}
 	if id != "" {
 		options = append(options, trace.WithAttributes(keyMessageID.String(id)))
 	}
@@ -250,7 +255,7 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 	span, ok := ctx.Value(publishSpanKey{}).(trace.Span)
 	if !ok {
 		// The Publishing method has not started a span, for example for an invalid message.
-		_, span = o.startPublishSpan(ctx, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
+		_, span = o.startPublishSpan(ctx, e.Exchange, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
 	}
 	defer span.End()
 	span.SetAttributes(keyLevel.Int(e.Level), keyHops.Int(e.Hops), keyAttempts.Int(e.Attempts))
