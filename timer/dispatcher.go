@@ -216,7 +216,7 @@ func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
 	if c := sequence[0]; len(sequence) == 1 {
 		err := c.headersErr
 		if err == nil {
-			err = d.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing, finalNack)
+			err = d.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing, finalNack, toExchanges)
 		}
 		d.reportOutcome(c, err)
 		return
@@ -225,7 +225,7 @@ func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
 	for i, c := range sequence {
 		messages[i] = c.Message
 	}
-	err := d.publisher.PublishBatch(ctx, messages, finalNack)
+	err := d.publisher.PublishBatch(ctx, messages, finalNack, toExchanges)
 	if batch, ok := errors.AsType[*ladder.BatchError](err); ok {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err

@@ -86,8 +86,8 @@ const forceIndexScanSQL = `
 SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
 // splitIntoSequences divides a batch into sequences that can be sent concurrently. The messages of
-// one group with the same destination form one sorted sequence. Every other message is a sequence
-// of its own.
+// one group with the same destination or exchange form one sorted sequence. Every other message is
+// a sequence of its own.
 func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 	type name struct {
 		destination string
@@ -97,6 +97,9 @@ func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 	for i, c := range batch {
 		if c.Publishing.MessageId[uuidVersionIndex] == groupUUIDVersion && c.headersErr == nil {
 			group := name{c.Destination, c.dueMicros}
+			if exchange, _ := splitDestination(c.Destination); exchange != "" {
+				group.destination = ToExchange(exchange, "")
+			}
 			if index, ok := indexes[group]; ok {
 				sequences[index] = append(sequences[index], c)
 				continue

@@ -24,7 +24,8 @@ const maxScheduleKeyBytes = 230
 // Recurring is a schedule: a message to publish again and again. Each of these messages is a run,
 // and has its own MessageId.
 type Recurring struct {
-	// Destination is the destination that consumers bind their queues to.
+	// Destination is the destination that consumers bind their queues to, or a result of
+	// [ToExchange].
 	Destination string
 	// Key identifies the schedule within its destination, for example "digest:42". The key is
 	// required, and has at most 230 bytes. It does not conflict with a timer that has the same key.

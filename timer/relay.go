@@ -35,7 +35,7 @@ type Relay struct {
 }
 
 // NewRelay returns a relay that takes timers from the database and publishes them. An error wraps
-// [ladder.ErrInvalidConfig].
+// [ladder.ErrInvalidConfig]. The publisher must have no Exchange; use [ToExchange] instead.
 //
 // The relay can share the pool with handlers. While all connections of the pool are in use, the
 // relay opens one extra connection, with the pool's configuration and hooks.
@@ -45,6 +45,9 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 	}
 	if pool == nil || publisher == nil {
 		return nil, fmt.Errorf("%w: a relay needs a pool and a publisher", ladder.ErrInvalidConfig)
+	}
+	if err := checkPublisher(publisher); err != nil {
+		return nil, err
 	}
 	return &Relay{
 		timers: t, sharedPool: pool, publisher: publisher,

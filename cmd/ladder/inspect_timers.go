@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
@@ -87,12 +88,19 @@ func (s parkedSchedule) problem() string {
 		"\n  Start a consumer for them. If no program needs the schedule any more, run " + escapeControls(commandline.For("timers end", s.Destination, s.Key), "") + "."
 }
 
+// leadsToExchange reports whether the destination of a schedule or a parked message stands for a
+// user's exchange. Such a destination needs no queue.
+func leadsToExchange(destination string) bool {
+	_, isAddress := entry.ParseExchangeAddress(destination)
+	return isAddress || strings.Contains(destination, ".#.") // only timer.ToExchange adds this word
+}
+
 // parkedSchedules finds the schedules whose destination has no queue. It looks for their messages
 // in the report's sample of parked messages. It also searches the database, provided that messages
 // are parked, the database works and the bindings are known.
 func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
 	isBound := func(destination string) bool {
-		return slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
+		return leadsToExchange(destination) || slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
 	}
 	add := func(s parkedSchedule) {
 		if len(all) < maxParkedSchedules && !slices.Contains(all, s) {

@@ -69,7 +69,7 @@ func TestInspectNamesSchedulesWhoseRunsAreParked(t *testing.T) {
 		return report.ParkedSchedules
 	}
 	require.Zero(t, do("declare", "--consumer", "billing=billing").code)
-	for _, destination := range []string{"billing", "removed", "unread"} {
+	for _, destination := range []string{"billing", "removed", "unread", timer.ToExchange("events", "billing")} {
 		s.repeat(destination, "app:nightly")
 	}
 	assert.Empty(t, named("--database", s.url), "nothing is parked")
