@@ -15,11 +15,14 @@ type definitionsCommand struct {
 	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`
 	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
 	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to any destinations. Can be repeated." placeholder:"QUEUE[=DESTINATION,...]"`
+	exchangeFlag
 }
 
 func (definitionsCommand) Help() string {
 	return `Use --isolate only for queues that are new or already isolated. An import never removes a binding, so each message arrives
 twice if a queue is isolated in the file but not on the broker, or the other way round. "ladder isolate" repairs that.
+
+The file connects the ladder to each --exchange, but does not create that exchange. Declare it before the import.
 
 Use --complete for backups. RabbitMQ exports the bindings of internal exchanges, but not the exchanges. The import then fails with
 "resources_missing", and a node with load_definitions does not start. The command also drops the bindings of transient objects
@@ -40,8 +43,13 @@ func (c *definitionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	if err != nil {
 		return err
 	}
+	exchanges, err := c.exchanges(flags, l)
+	if err != nil {
+		return err
+	}
 	text, err := ops.Definitions(l, ops.DefinitionsConfig{
 		VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects(), Entries: true, Isolated: c.Isolate,
+		Exchanges: exchanges,
 	})
 	if err != nil {
 		return err
@@ -53,7 +61,7 @@ func (c *definitionsCommand) Run(flags *ladderFlags, stdio streams) error {
 // completeExport reads the definitions file that --complete names, adds the internal exchanges that
 // RabbitMQ omits from exports, and prints the result.
 func (c *definitionsCommand) completeExport(stdio streams) error {
-	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || c.VHost != "/" {
+	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || len(c.Exchange) > 0 || c.VHost != "/" {
 		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
 	}
 	// Collect garbage more often. With the default setting, garbage could take as much memory as

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -93,7 +94,8 @@ func (f *ladderFlags) describeTimeout(err error) string {
 
 // withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
 func withMissingLadderHint(l *ladder.Ladder, err error) error {
-	if !errors.Is(err, ladder.ErrTopologyMissing) {
+	// An error about a user's exchange or its entry already names the cause.
+	if !errors.Is(err, ladder.ErrTopologyMissing) || errors.Is(err, suggest.ErrUsersExchange) || strings.Contains(err.Error(), entry.ExchangeInfix) {
 		return err
 	}
 	return fmt.Errorf("%s does not exist or is incomplete: check --name, --unit and --levels: %w", l, err)

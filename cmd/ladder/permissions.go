@@ -14,11 +14,13 @@ type permissionsCommand struct {
 	Passive bool     `help:"For a passive publisher or consumer, which declares nothing."`
 	User    string   `help:"Print the rabbitmqctl command for this user." placeholder:"USER"`
 	VHost   string   `help:"The virtual host of --user. Default: that of --url." name:"vhost"`
+	exchangeFlag
 }
 
 func (permissionsCommand) Help() string {
 	return `Examples:
   ladder permissions publisher --passive
+  ladder permissions publisher --exchange events
   ladder permissions consumer --queue mailer --user shop
   ladder permissions reader --user support
 
@@ -26,12 +28,18 @@ The rabbitmqctl command replaces all permissions that the user has in the virtua
 monitoring, for the management API. With --queue, the operator can also declare and isolate those queues, and list and replay their
 failed messages. A reader can only read the journal. Add --journal for a consumer that writes to it.
 
+With --exchange, each role but the reader can write to that exchange. A consumer needs that only if its user also publishes there.
+
 If a pattern exceeds the 1,024 bytes that RabbitMQ accepts from 4.2.8 and 4.3.2, the command warns. It still prints the pattern,
 because older versions accept it.`
 }
 
 func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	l, err := flags.ladder()
+	if err != nil {
+		return err
+	}
+	exchanges, err := c.exchanges(flags, l)
 	if err != nil {
 		return err
 	}
@@ -47,6 +55,9 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 		return fmt.Errorf("%w: a consumer needs --queue", errUsage)
 	default:
 		p = ops.ConsumerPermissions(l, c.Queue, c.Passive)
+	}
+	if c.Role != "reader" {
+		p = p.WithExchanges(l, exchanges, c.Passive)
 	}
 	switch {
 	case flags.wantsJSON():

@@ -6,16 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 )
 
 type publishCommand struct {
-	Destination string            `arg:"" help:"The destination."`
+	Destination string            `arg:"" help:"The destination. With --exchange it is the routing key, which can be empty."`
 	Delay       duration          `arg:"" help:"The delay, such as 42s or 7d."`
 	Body        *string           `help:"The body, up to 16 MiB. Default: the standard input." xor:"body"`
 	BodyFile    string            `help:"Read the body from this file." type:"existingfile" xor:"body"`
@@ -23,7 +25,8 @@ type publishCommand struct {
 	Header      map[string]string `help:"A header, as NAME=VALUE. Separate several headers with semicolons. For a semicolon in a value, put a backslash before it." placeholder:"NAME=VALUE"`
 	MessageID   string            `help:"The message's identifier. Default: a random one."`
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
-	Declare     bool              `help:"Declare the ladder first. Adds only missing objects."`
+	Declare     bool              `help:"Declare the ladder first, and connect it to --exchange. Adds only missing objects."`
+	Exchange    *string           `help:"Send the message to this exchange of yours, which routes it when it is due." placeholder:"NAME"`
 }
 
 func (publishCommand) Help() string {
@@ -33,7 +36,20 @@ on RabbitMQ 4.4: a publisher must test the holding queues before it uses them, a
 
 Examples:
   ladder publish email.delivery 42s --body hello
+  ladder publish --exchange events order.expired 1h --body 17
   ladder publish billing 7d --content-type application/json < invoice.json`
+}
+
+// Validate is a kong hook. It refuses two slips that would send the message to a destination
+// instead of an exchange.
+func (c *publishCommand) Validate(parsed *kong.Context) error {
+	if c.Exchange != nil && *c.Exchange == "" {
+		return errors.New("--exchange must not be empty")
+	}
+	if c.Exchange == nil && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "exchanges" }) {
+		return errors.New("--exchanges does not say where a message goes: use --exchange")
+	}
+	return nil
 }
 
 func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
@@ -70,7 +86,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	ctx, cancel := flags.withTimeout(ctx)
 	defer cancel()
 	due := time.Now().Add(time.Duration(c.Delay))
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare, Exchange: valueOrZero(c.Exchange)})
 	if err != nil {
 		return err
 	}
@@ -79,10 +95,18 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	if err != nil {
 		return withMissingLadderHint(l, err)
 	}
-	if flags.wantsJSON() {
-		return writeJSON(stdio.out, map[string]any{"message_id": message.MessageId, "destination": c.Destination, "not_before": due})
+	return c.printConfirmed(stdio.out, flags, message.MessageId, due)
+}
+
+func (c *publishCommand) printConfirmed(out io.Writer, flags *ladderFlags, id string, due time.Time) error {
+	to, fields := c.Destination, map[string]any{"message_id": id, "destination": c.Destination, "not_before": due}
+	if c.Exchange != nil {
+		to, fields["exchange"] = fmt.Sprintf("exchange %s with key %q", *c.Exchange, c.Destination), *c.Exchange
 	}
-	_, err = fmt.Fprintf(stdio.out, "%s is confirmed, for %s at %s\n", message.MessageId, c.Destination, due.Format(time.DateTime))
+	if flags.wantsJSON() {
+		return writeJSON(out, fields)
+	}
+	_, err := fmt.Fprintf(out, "%s is confirmed, for %s at %s\n", id, to, due.Format(time.DateTime))
 	return err
 }
 

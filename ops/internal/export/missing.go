@@ -55,8 +55,12 @@ func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bo
 		l := name[:at[1]-1]
 		unroutable := l + ".unroutable"
 		names, ok := entry.Owner(l, name)
+		// With an empty exchange name, these names are prefixes. A fork has "~" before the ladder.
+		ofExchange, fork := entry.OfExchange(l, ""), entry.OfExchange(strings.TrimPrefix(l, "~"), "").Fork()
 		switch {
-		case ok && name == names.Queue():
+		case strings.HasPrefix(name, ofExchange.Queue()) || strings.HasPrefix(name, fork):
+			return nil, true
+		case ok && name == names.Queue() || strings.HasPrefix(name, ofExchange.Link()):
 			return map[string]any{topic.AlternateExchange: unroutable}, true
 		case ok && name == names.Bypass():
 			return map[string]any{topic.AlternateExchange: string(names.Switching())}, true

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"slices"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+)
+
+// exchangeFlag adds --exchange to the commands that prepare a deployment.
+type exchangeFlag struct {
+	Exchange []string `help:"An exchange of yours that gets delayed messages. Can be repeated. Default: those of --exchanges." placeholder:"NAME" sep:"none"`
+}
+
+// exchanges returns the sorted names of --exchange, or else those of the general flag --exchanges.
+func (f exchangeFlag) exchanges(flags *ladderFlags, l *ladder.Ladder) ([]string, error) {
+	names := f.Exchange
+	if len(names) == 0 {
+		names = flags.Exchanges
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names))), checkExchanges(l, names...)
+}
+
+// checkExchanges returns an error if l cannot delay messages to exchanges with these names.
+func checkExchanges(l *ladder.Ladder, names ...string) error {
+	for _, name := range names {
+		if err := inside.Of(l).CheckExchange(l, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

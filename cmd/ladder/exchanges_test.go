@@ -1,0 +1,231 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/shelltest"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// An eventsHost is a virtual host with the topic exchange "shop.events", and a queue that gets all
+// of its messages. Commands use a ladder of two levels.
+type eventsHost struct {
+	t                *testing.T
+	broker           *brokertest.Broker
+	ch               *amqp.Channel
+	vhost, url, user string
+}
+
+func newEventsHost(t *testing.T) eventsHost {
+	t.Helper()
+	_, address := at(t)
+	uri, err := amqp.ParseURI(address)
+	require.NoError(t, err)
+	h := eventsHost{t: t, broker: brokertest.For(t).Broker, ch: channel(t, address), vhost: uri.Vhost, url: address}
+	_, err = h.ch.QueueDeclare("subscriber", true, false, false, false, nil)
+	require.NoError(t, err)
+	h.addExchange("shop.events")
+	return h
+}
+
+func (h eventsHost) addExchange(name string) {
+	h.t.Helper()
+	require.NoError(h.t, h.ch.ExchangeDeclare(name, "topic", true, false, false, false, nil))
+	require.NoError(h.t, h.ch.QueueBind("subscriber", "#", name, false, nil))
+}
+
+// run runs the words of line, followed by the arguments. The standard input is "input".
+func (h eventsHost) run(line string, arguments ...string) ran {
+	h.t.Helper()
+	flags := []string{"--levels", "2", "--unit", "100ms", "--url", h.url, "--management-url", h.broker.ManagementURL(), patient}
+	return commandWith(h.t, "input", slices.Concat(flags, strings.Fields(line), arguments)...)
+}
+
+func (h eventsHost) do(line string, arguments ...string) ran {
+	h.t.Helper()
+	r := h.run(line, arguments...)
+	require.Equal(h.t, exitOK, r.code, r.out+r.err)
+	return r
+}
+
+// as returns h with a new user, who has the permissions that the given command prints.
+func (h eventsHost) as(line string, arguments ...string) eventsHost {
+	h.t.Helper()
+	var p ops.Permissions
+	require.NoError(h.t, json.Unmarshal([]byte(h.do("-o json "+line, arguments...).out), &p))
+	h.user = rand.Text()
+	require.NoError(h.t, h.broker.AddUser(h.t.Context(), h.user, "secret", h.vhost, p.Configure, p.Write, p.Read))
+	h.t.Cleanup(func() { assert.NoError(h.t, h.broker.DeleteUser(context.Background(), h.user)) })
+	h.url = h.broker.UserURL(h.user, "secret", h.vhost)
+	return h
+}
+
+// suggestion returns the arguments of the command that a failed command has suggested.
+func (h eventsHost) suggestion(r ran) []string {
+	h.t.Helper()
+	found := regexp.MustCompile("try `ladder (.*)`").FindStringSubmatch(r.err)
+	require.NotNil(h.t, found, r.err)
+	return shelltest.Words(h.t, found[1])
+}
+
+func (h eventsHost) expect(key, body string) {
+	h.t.Helper()
+	eventually(h.t, func() bool {
+		d, found, err := h.ch.Get("subscriber", true)
+		require.NoError(h.t, err)
+		if found {
+			assert.Equal(h.t, []string{key, body}, []string{d.RoutingKey, string(d.Body)})
+		}
+		return found
+	})
+}
+
+// objects returns the names of all exchanges and queues.
+func (h eventsHost) objects() string {
+	h.t.Helper()
+	queues, err := h.broker.Queues(h.t.Context(), h.vhost)
+	require.NoError(h.t, err)
+	return strings.Join(append(queues, exchangesAt(h.t, h.url)...), "\n")
+}
+
+func fileForExchanges(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "ladder.json")
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+func TestExchangeFlagDeclaresAndPublishes(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	assert.Equal(t, exitUsage, h.run("declare --exchange a~b").code)
+	assert.NotContains(t, h.objects(), "ladder")
+	for _, line := range []string{"declare", "publish a 0s", "publish a 0s --declare"} {
+		r := h.run(line + " --exchange typo")
+		assert.Equal(t, exitFailed, r.code)
+		assert.Regexp(t, "exchange typo.*never creates it", r.err)
+		assert.NotRegexp(t, "try `|--levels", r.err)
+	}
+	assert.NotContains(t, h.objects(), "typo")
+
+	config := fileForExchanges(t, `{"exchanges": ["shop.events"]}`)
+	assert.Regexp(t, `(?s)exchange shop.events is connected\n.*set_permissions.*shop\\.events`, h.do("declare --user shop --config", config).out)
+	assert.Contains(t, h.do("publish --exchange shop.events order.expired 300ms").out, `for exchange shop.events with key "order.expired" at`)
+	h.expect("order.expired", "input")
+	assert.Contains(t, h.do("publish -o json --body text --exchange shop.events", "", "100ms").out, `"exchange": "shop.events"`)
+	h.expect("", "text")
+	h.do("publish --exchange shop.events a 0s --body-file", fileForExchanges(t, "file"))
+	h.expect("a", "file")
+	assert.Equal(t, exitUsage, h.run("publish --exchange shop.events a.* 0s").code)
+
+	h.do("bind subscriber plain")
+	h.do("publish plain 0s --config", config)
+	h.expect("0.0.plain", "input")
+
+	require.NoError(t, h.ch.ExchangeDelete("shop.events", false, false))
+	h.addExchange("shop.events")
+	h.do("declare --exchange shop.events")
+	h.do("publish --exchange shop.events again 0s")
+	h.expect("again", "input")
+}
+
+func TestExchangeFlagAndItsSetting(t *testing.T) {
+	t.Parallel()
+	config := fileForExchanges(t, `{"exchanges": ["b", "a,c", "b"]}`)
+	configured, plain := succeeding(t, []string{"--config", config}), succeeding(t, nil)
+	for _, line := range []string{"definitions", "permissions publisher", "permissions operator", "permissions consumer --queue q"} {
+		assert.Contains(t, configured(line).out, "a,c")
+		assert.Equal(t, plain(line+" --exchange a,c --exchange b"), configured(line))
+	}
+	for _, line := range []string{"definitions --exchange other", "definitions --format celery", "permissions reader"} {
+		assert.Equal(t, plain(line), configured(line))
+	}
+	assert.NotContains(t, configured("permissions publisher --passive").out, "~")
+	assert.Zero(t, commandWith(t, `{"exchanges": []}`, "--config", config, "definitions", "--complete", "-").code)
+	assert.Contains(t, withConfig(t, `{"exchanges": [1]}`).err, `line 1: "exchanges" must be a list`)
+
+	for line, want := range map[string]string{
+		"publish a 1s --url= --exchanges events":                     "use --exchange",
+		"publish a 1s --url= --exchange=":                            "must not be empty",
+		"permissions publisher --exchange=":                          "must have 1 to",
+		"definitions --exchange a --queue-type classic":              "quorum queues",
+		"definitions --exchanges a --format celery":                  "quorum queues",
+		"definitions --exchange a --complete -":                      "leave out",
+		"definitions --consumer ladder.25x1s.exchange-sink.a":        "belongs to the ladder",
+		"definitions --consumer ladder.25x1s.level-entry-exchange.a": "belongs to the ladder",
+	} {
+		r := command(t, strings.Fields(line)...)
+		assert.Equal(t, exitUsage, r.code, line)
+		assert.Contains(t, r.err, want, line)
+	}
+}
+
+func TestExchangeFlagOfPermissions(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	h.do("declare")
+	const odd = "-a,b (it's)"
+	h.addExchange(odd)
+	flag := "--exchange=" + odd
+
+	// Each failure suggests the command that repairs it.
+	passive, earlier := h.as("permissions publisher --passive --exchange typo", flag), h.as("permissions publisher --passive")
+	assert.Regexp(t, "exchange typo.*never creates it", passive.run("publish a 0s --exchange typo").err)
+	r := passive.run("publish a 0s", flag)
+	assert.NotContains(t, r.err, "check --name")
+	declare := h.suggestion(r)
+	assert.Equal(t, declare, h.suggestion(earlier.run("publish a 0s", flag)))
+	h.as("", h.suggestion(h.as("permissions operator").run("", declare...))...).do("", declare...)
+	for _, user := range []eventsHost{passive, earlier, h.as("permissions consumer --queue q --passive", flag)} {
+		user.do("publish a 100ms", flag)
+		h.expect("a", "input")
+	}
+
+	const publish = "publish --declare --exchange shop.events b 100ms"
+	publisher := h.as("", h.suggestion(h.as("permissions publisher").run(publish))...)
+	for _, user := range []eventsHost{publisher, h.as("permissions consumer --queue q --exchange shop.events")} {
+		user.do(publish)
+		h.expect("b", "input")
+		assert.ErrorContains(t, channel(t, user.url).ExchangeDelete("shop.events", false, false), "ACCESS_REFUSED")
+	}
+	assert.NoError(t, channel(t, h.as("permissions operator --queue q").url).ExchangeDelete("~ladder.2x100ms.exchange-fork.shop.events", false, false))
+}
+
+func TestExchangeFlagWithTopicPermissions(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	user := h.as("permissions publisher --exchange shop.events")
+	permit := func(exchange, write string) {
+		require.NoError(t, h.broker.PermitTopics(t.Context(), user.user, h.vhost, exchange, write, ".*"))
+	}
+	// Those of the user's exchange apply neither to our binding nor to delayed messages.
+	permit("shop.events", "^allowed$")
+	user.do("publish --declare --exchange shop.events other 100ms")
+	h.expect("other", "input")
+
+	// Those of the ladder's exchanges apply to the message's own key, and from RabbitMQ 4.0.3 to CC.
+	permit("ladder.2x100ms.delivery", `^allowed$|^[01.]+ladder-exchange~shop~events$`)
+	assert.Contains(t, user.run("publish --exchange shop.events other 0s").err, "access to topic 'other'")
+	user.do("publish --exchange shop.events allowed 0s")
+	h.expect("allowed", "input")
+	permit("ladder.2x100ms.delivery", "^allowed$")
+	switch r := user.run("publish --exchange shop.events allowed 0s"); {
+	case strings.HasPrefix(h.broker.Version(), "3.10."):
+		h.expect("allowed", "input")
+	case h.broker.Version() >= "4.0.3":
+		assert.Contains(t, r.err, "access to topic '0.0.ladder-exchange~shop~events'")
+	}
+}
