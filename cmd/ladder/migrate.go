@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -32,6 +33,8 @@ them. Run the command again after that.
 Queues that are isolated in the old ladder are isolated in the new one, too. The first call also copies
 the pauses. If the old ladder has a journal, the first call declares one for the new ladder, and
 --switched copies the notes into it.
+
+Both calls connect the new ladder to the exchanges of yours that the old one delivers to.
 
 Examples:
   ladder --levels 26 --unit 500ms migrate --from-levels 25 --from-unit 1s
@@ -59,6 +62,9 @@ func (c *migrateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	report, err := from.Survey(ctx)
 	if err != nil {
 		return err
+	}
+	if err := checkExchanges(l, report.Exchanges...); err != nil {
+		return fmt.Errorf("%s cannot take over the exchanges of %s: %w", l, old, err)
 	}
 	journal := hasJournal(ctx, from, report)
 	to, _, err := flags.operator(func(config *ops.Config) {
@@ -113,8 +119,9 @@ func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 		if d.Destination == old.RetryDestination(d.Target) {
 			d.Destination = l.RetryDestination(d.Target) // the name depends on the ladder's format
 		}
-		_, err := l.BindingKey(d.Destination) // fails for a destination with wildcards
-		if err == nil && !strings.HasPrefix(d.Destination, "ladder-canary.") {
+		_, err := l.BindingKey(d.Destination)                      // fails for a destination with wildcards
+		_, ofExchange := entry.ParseExchangeAddress(d.Destination) // connectExchanges binds these
+		if err == nil && !ofExchange && !strings.HasPrefix(d.Destination, "ladder-canary.") {
 			all = append(all, d.Destination)
 		}
 	}
@@ -126,6 +133,9 @@ func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 // what to do next.
 func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, flags *ladderFlags, stdio streams) error {
 	if err := to.Declare(ctx); err != nil {
+		return err
+	}
+	if err := connectExchanges(ctx, to, old, stdio); err != nil {
 		return err
 	}
 	if err := copyPauses(ctx, to, old, stdio); err != nil {
@@ -180,6 +190,21 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 		return errors.Join(errFindings, errReported)
 	}
 	return err
+}
+
+// connectExchanges connects the new ladder to the user's exchanges that the old ladder delivers to.
+func connectExchanges(ctx context.Context, to *ops.Operator, old *ops.Report, stdio streams) error {
+	for _, exchange := range old.Exchanges {
+		err := to.ConnectExchange(ctx, exchange)
+		if errors.Is(err, suggest.ErrUsersExchange) {
+			return fmt.Errorf("%s delivers to exchange %q, which is missing in the virtual host of the new ladder: declare it there, "+
+				"and bind its queues. If you have deleted it for good, run `ladder clean` for the old ladder", old.Ladder, exchange)
+		} else if err != nil {
+			return err
+		}
+		fmt.Fprintf(stdio.err, "exchange %s is connected to %s\n", exchange, to.Ladder())
+	}
+	return nil
 }
 
 // copyPauses copies each queue's pause from the old ladder to the new one. Each ladder stores its
@@ -308,6 +333,9 @@ func (c *migrateCommand) finish(
 		answer:    old.String(), skip: c.Yes,
 	}
 	if err := prompt.ask(ctx, otherLadder, stdio); err != nil {
+		return err
+	}
+	if err := connectExchanges(ctx, to, report, stdio); err != nil { // some may be new since prepareMigration
 		return err
 	}
 	if err := copyIsolation(ctx, to, report, now, stdio); err != nil {
