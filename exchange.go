@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -187,9 +188,10 @@ func (p *Publisher) watchExchange(exchange string) {
 			requests = append(requests, b.request())
 		}
 	}
+	interval := cmp.Or(p.config.Connection.exchangeCheck, exchangeCheckInterval)
 	go func() {
 		var denied *session.Session // asking again on this session would only fill the broker's log
-		for ctx := p.connectCtx; await.Sleep(ctx, exchangeCheckInterval) == nil; {
+		for ctx := p.connectCtx; await.Sleep(ctx, interval) == nil; {
 			on, err := p.session(ctx)
 			if err != nil || on == denied {
 				continue
