@@ -17,7 +17,7 @@ import (
 )
 
 // TestFaultCluster stops, under load, a node that leads a third of the queues, and later cuts
-// another node off from its peers.
+// another node off from its peers. A quarter of the messages are delayed to a user's exchange.
 func TestFaultCluster(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
@@ -33,6 +33,10 @@ func TestFaultCluster(t *testing.T) {
 	stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, urls[2:]...), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, Prefetch: 1000}, c.count)
 	o := newLoad()
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(o, urls...), Timeout: 2 * testwait.Limit})
+	ch := fixture.OpenChannel(t, urls[2])
+	require.NoError(t, ch.ExchangeDeclare("events", "topic", true, false, false, false, nil))
+	require.NoError(t, ch.QueueBind("work", "*", "events", false, nil))
+	events := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Impatient(o, urls...), Timeout: 2 * testwait.Limit, Exchange: "events"})
 
 	under := func(what string, fault func()) {
 		t.Helper()
@@ -43,7 +47,8 @@ func TestFaultCluster(t *testing.T) {
 			// Three nodes on one machine, each message in four queues on average: a higher load
 			// would take too long.
 			for rate := time.NewTicker(200 * time.Millisecond); loading.Err() == nil; <-rate.C {
-				o.run(context.WithoutCancel(loading), p, 64, 64, l.Horizon())
+				o.run(context.WithoutCancel(loading), p, 48, 48, l.Horizon())
+				o.run(context.WithoutCancel(loading), events, 16, 16, l.Horizon())
 			}
 		}()
 		before := o.progress()
@@ -73,6 +78,7 @@ func TestFaultCluster(t *testing.T) {
 		flows("after its return")
 	})
 	fixture.ClosePublisher(t, p)
+	fixture.ClosePublisher(t, events)
 	for range 5 {
 		if held := o.wait(&c, testwait.Limit); len(held) == 0 || !fixture.Release(t, nodes...) {
 			break
