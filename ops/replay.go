@@ -13,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
@@ -276,6 +277,9 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 			failure = err
 			continue
 		}
+		if exchange, ok := entry.ParseExchangeAddress(sent[i].Destination); ok && errors.Is(err, ladder.ErrInvalidDestination) {
+			err = fmt.Errorf("%w; the message is for exchange %s: keep its present ladder until it is delivered", err, exchange)
+		}
 		if err != nil {
 			err = fmt.Errorf("%s: %w", wire.DescribeMessage(sent[i].Delivery.MessageId), err)
 		}
@@ -292,13 +296,15 @@ func isMessageError(err error) bool {
 }
 
 // ErrUnbound means that a message was not replayed or moved because no queue is bound to its
-// destination. The message would only have been parked.
+// destination. The message would only have been parked. For a message that was delayed to an
+// exchange, ErrUnbound means that the exchange is missing, is not connected to the ladder, or has
+// neither a binding nor an alternate exchange.
 var ErrUnbound = errors.New("ladder: no queue is bound to the destination")
 
 func resolveDestination(resolver *snapshot.Resolver, destination string, d *ladder.Delivery) (string, error) {
 	destination, ok := resolver.Resolve(destination, d)
 	if !ok {
-		return "", fmt.Errorf("%w: %s", ErrUnbound, destination)
+		return "", fmt.Errorf("%w: %s", ErrUnbound, resolver.Describe(destination))
 	}
 	return destination, nil
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
@@ -24,11 +26,14 @@ type Resolver struct {
 	// queueByAddress maps entry addresses to the names of bound queues.
 	queueByAddress map[string]string
 	entryTargets   map[string]string // the consumer's queue of each entry queue
+	// exchanges has the users' exchanges that the ladder is connected to. The value is false if the
+	// exchange would drop every message.
+	exchanges map[string]bool
 }
 
 // NewResolver reads the bindings. Without the management API, all destinations count as bound.
 func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) {
-	r := &Resolver{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}}
+	r := &Resolver{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}, exchanges: map[string]bool{}}
 	if client.Management == nil {
 		return r, nil
 	}
@@ -47,7 +52,7 @@ func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) 
 }
 
 // liveBindings returns the bindings of the delivery exchange, except bindings to entry queues that
-// lead to no queue. It fills r.entryTargets.
+// lead to no queue. It fills r.entryTargets and r.exchanges.
 func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
 	// Check the exchange first, because RabbitMQ can list no bindings for a missing one instead of
 	// failing. After an error all destinations count as bound, and publishing reports the problem.
@@ -55,6 +60,9 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 		return nil, err
 	}
 	bindings, err := client.Management.BindingsFrom(ctx, client.VHost, client.Ladder.DeliveryExchange())
+	if err == nil {
+		err = r.readExchanges(ctx, client, bindings)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -76,6 +84,56 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 	}), nil
 }
 
+// readExchanges fills r.exchanges, starting from the bindings of the delivery exchange.
+func (r *Resolver) readExchanges(ctx context.Context, client *broker.Client, delivery []management.Binding) error {
+	s := New()
+	s.Bindings[r.ladder.DeliveryExchange()] = delivery
+	isMissing := func(want ladder.Binding) bool {
+		return !slices.ContainsFunc(s.Bindings[want.Source], func(b management.Binding) bool { return BindingOf(b) == want })
+	}
+	for _, b := range delivery {
+		names, _ := entry.Parse(b.Destination)
+		exchange := names.Exchange()
+		if exchange == "" {
+			continue
+		}
+		objects, sources := broker.Internals.ExchangeObjects(r.ladder, exchange), []string{exchange}
+		for _, e := range objects.Exchanges {
+			sources = append(sources, e.Name)
+		}
+		if err := readBindings(ctx, client, s, sources); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(objects.Bindings, isMissing) {
+			r.exchanges[exchange] = len(s.Bindings[exchange]) > 0 || showsAlternate(ctx, client, exchange)
+		}
+	}
+	return nil
+}
+
+// showsAlternate reports whether the management API shows an alternate exchange for an exchange.
+// A failed request shows none, so messages then stay where they are.
+func showsAlternate(ctx context.Context, client *broker.Client, exchange string) bool {
+	e, _ := client.Management.Exchange(ctx, client.VHost, exchange)
+	policies, _ := client.Management.Policies(ctx, client.VHost)
+	return e.Arguments[topic.AlternateExchange] != nil || slices.ContainsFunc(policies, func(p management.Policy) bool {
+		return p.Name == e.Policy && p.Definition[topic.AlternateExchange] != nil
+	})
+}
+
+// Describe names a destination that Resolve has refused. For an exchange, it adds the remedy.
+func (r *Resolver) Describe(destination string) string {
+	exchange, ok := entry.ParseExchangeAddress(destination)
+	if !ok {
+		return destination
+	}
+	if _, connected := r.exchanges[exchange]; connected {
+		return "exchange " + exchange + " has no bindings and would drop the message: bind its queues first"
+	}
+	command := suggest.Program{Flags: commandline.Flags(r.ladder), Exchange: exchange}.Declare()
+	return "exchange " + exchange + " is missing or not connected to the ladder: once it exists, run `" + command + "`"
+}
+
 // Queues returns the queues that get the messages for a destination. The result complete is false
 // if more queues may get the messages.
 func (r *Resolver) Queues(destination string) (queues []string, complete bool) {
@@ -85,7 +143,8 @@ func (r *Resolver) Queues(destination string) (queues []string, complete bool) {
 		}
 		return nil, false
 	}
-	complete = true
+	_, isExchange := entry.ParseExchangeAddress(destination)
+	complete = !isExchange
 	for _, route := range r.routes.To(destination) {
 		for _, b := range route.Bindings {
 			switch {
@@ -118,6 +177,9 @@ func (r *Resolver) CopyQueueNames(ctx context.Context, from *broker.Client) erro
 // no queue is bound for that destination. Resolve keeps an entry address that is known to be bound.
 // Any other entry address becomes the RetryDestination of the consumer's queue, if possible.
 func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool) {
+	if exchange, ok := entry.ParseExchangeAddress(destination); ok {
+		return destination, r.routes == nil || r.exchanges[exchange]
+	}
 	if r.routes != nil && len(r.routes.Exact[destination]) > 0 {
 		return destination, true
 	}
