@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -196,6 +197,8 @@ func (g groupedQueue) addBindingHints(report *ops.Report) {
 	}
 	for _, group := range g.Largest(maxVisibleGroups).Groups {
 		switch suggestion, bound := suggestDestination(group.Label, report); {
+		case strings.HasPrefix(group.Label, exchangeLabel):
+			group.Hint = "It was missing, or not connected to the ladder."
 		case bound:
 			group.Hint = "A queue is bound to it now."
 		case suggestion != "":

@@ -36,6 +36,7 @@ type message struct {
 	Size                   int
 	ContentType, Encoding  string
 	Origin                 sheet.Origin // set only for failed messages
+	QuotedKey              string       // the routing key, only of a parked message for an exchange
 
 	hosts, words []string // the variable parts of Reason, which Label omits
 
@@ -75,17 +76,24 @@ func newFailedMessage(d *ladder.Delivery) message {
 	return m.withKey(d.CorrelationId)
 }
 
+// exchangeLabel starts the Label of a parked message that was delayed to an exchange.
+const exchangeLabel = "exchange "
+
 func newParkedMessage(p ops.Parked) message {
-	return message{
+	m := message{
 		Label: cmp.Or(p.Destination, "(no destination)"), MessageID: p.MessageID, Destination: p.Destination, First: p.NotBefore, Last: p.NotBefore,
 		ContentType: p.Message.ContentType, Encoding: p.Message.ContentEncoding, headers: p.Message.Headers, body: p.Message.Body,
-	}.withKey(p.Message.CorrelationId)
+	}
+	if p.ToExchange != "" {
+		m.Label, m.QuotedKey = exchangeLabel+p.ToExchange, fmt.Sprintf("%q", p.Key)
+	}
+	return m.withKey(p.Message.CorrelationId)
 }
 
 // withKey returns m with Size and Key set. The hash covers every searchable field, so messages that
 // share a key always match the same searches.
 func (m message) withKey(correlationID string) message {
-	m.Size, m.Key = len(m.body), messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination, m.Encoding, fmt.Sprint(m.headers))}
+	m.Size, m.Key = len(m.body), messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey, m.Encoding, fmt.Sprint(m.headers))}
 	return m
 }
 

@@ -86,7 +86,8 @@ func suggestDestination(destination string, report *ops.Report) (suggestion stri
 }
 
 func isBound(destination string, report *ops.Report) bool {
-	if report.Destinations == nil || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
+	_, isExchange := entry.ParseExchangeAddress(destination)
+	if report.Destinations == nil || isExchange || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
 		return true // assume a binding, because the report has no information about this destination
 	}
 	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {

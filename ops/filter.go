@@ -83,6 +83,9 @@ func (f Filter) CheckParked(p Parked) (selected bool, err error) {
 	if !f.matchesTime(p.NotBefore) {
 		return false, nil
 	}
+	if p.ToExchange != "" { // search the names that the user knows
+		p.Destination, p.PublishedFor = p.ToExchange, p.Key
+	}
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
 	return f.matchesText(m.ContentType, m.ContentEncoding, m.Body, m.Headers, reason, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor)

@@ -28,12 +28,13 @@ type parkingCommands struct {
 // is bound to its destination.
 type parkedSelection struct {
 	Destination string `help:"Only messages for this destination."`
+	Exchange    string `help:"Only messages that were delayed to this exchange."`
 	filterFlags
 }
 
 func (c parkedSelection) matches(filter filter) func(ops.Parked) bool {
 	return func(p ops.Parked) bool {
-		return (c.Destination == "" || p.Destination == c.Destination) && filter.matchesParked(p)
+		return (c.Destination == "" || p.Destination == c.Destination) && (c.Exchange == "" || p.ToExchange == c.Exchange) && filter.matchesParked(p)
 	}
 }
 
@@ -41,6 +42,9 @@ func (c parkedSelection) String() string {
 	text := "all messages"
 	if c.Destination != "" {
 		text += fmt.Sprintf(" for %q", c.Destination)
+	}
+	if c.Exchange != "" {
+		text += fmt.Sprintf(" for exchange %q", c.Exchange)
 	}
 	return text
 }
@@ -91,6 +95,9 @@ func parkedRow(p ops.Parked) []any {
 	due := "?"
 	if !p.NotBefore.IsZero() {
 		due = p.NotBefore.Format(time.DateTime)
+	}
+	if p.ToExchange != "" {
+		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)
 	}
 	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 }
@@ -151,11 +158,14 @@ type parkingDropCommand struct {
 	dropFlags
 }
 
-// Validate is a kong hook. It rejects an empty --destination, so that an unset shell variable does
-// not delete all messages.
+// Validate is a kong hook. It rejects an empty --destination or --exchange, so that an unset shell
+// variable does not delete all messages.
 func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
 	if c.Destination == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
 		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)
+	}
+	if c.Exchange == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "exchange" }) {
+		return errors.New(`--exchange "": must not be empty: pass an exchange, or leave the flag out`)
 	}
 	return nil
 }

@@ -48,10 +48,10 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
 	at := func(p ops.Parked) time.Time { return p.NotBefore }
-	return newSorted(w, append(heading, contentHeading...), at, func(p ops.Parked) []string {
+	return newSorted(w, slices.Concat(heading, contentHeading, []string{"to_exchange", "routing_key"}), at, func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
-		return append([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
-			contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)...)
+		return slices.Concat([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
+			contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body), []string{p.ToExchange, p.Key})
 	})
 }
 

@@ -97,7 +97,7 @@ func TestAnEmptyListHasItsHeading(t *testing.T) {
 	w := sheet.Parked(&out, time.UTC)
 	assert.Empty(t, out.String())
 	require.NoError(t, w.Close())
-	assert.Equal(t, "\ufeffmessage_id,correlation_id,destination,published_for,due,due_zone,exchange,bytes,headers,body_encoding,body\r\n", out.String())
+	assert.Equal(t, "\ufeffmessage_id,correlation_id,destination,published_for,due,due_zone,exchange,bytes,headers,body_encoding,body,to_exchange,routing_key\r\n", out.String())
 }
 
 func TestAnErrorOfTheFileIsReturned(t *testing.T) {
