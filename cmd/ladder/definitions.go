@@ -43,7 +43,7 @@ func (c *definitionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	if err != nil {
 		return err
 	}
-	exchanges, err := c.exchanges(flags, l)
+	exchanges, err := c.exchanges(l)
 	if err != nil {
 		return err
 	}

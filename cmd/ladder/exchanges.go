@@ -9,16 +9,12 @@ import (
 
 // exchangeFlag adds --exchange to the commands that prepare a deployment.
 type exchangeFlag struct {
-	Exchange []string `help:"An exchange of yours that gets delayed messages. Can be repeated. Default: those of --exchanges." placeholder:"NAME" sep:"none"`
+	Exchange []string `help:"An exchange of yours that gets delayed messages. Can be repeated." placeholder:"NAME" sep:"none"`
 }
 
-// exchanges returns the sorted names of --exchange, or else those of the general flag --exchanges.
-func (f exchangeFlag) exchanges(flags *ladderFlags, l *ladder.Ladder) ([]string, error) {
-	names := f.Exchange
-	if len(names) == 0 {
-		names = flags.Exchanges
-	}
-	return slices.Compact(slices.Sorted(slices.Values(names))), checkExchanges(l, names...)
+// exchanges returns the sorted names of --exchange, without duplicates.
+func (f exchangeFlag) exchanges(l *ladder.Ladder) ([]string, error) {
+	return slices.Compact(slices.Sorted(slices.Values(f.Exchange))), checkExchanges(l, f.Exchange...)
 }
 
 // checkExchanges returns an error if l cannot delay messages to exchanges with these names.

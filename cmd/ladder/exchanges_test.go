@@ -121,8 +121,7 @@ func TestExchangeFlagDeclaresAndPublishes(t *testing.T) {
 	}
 	assert.NotContains(t, h.objects(), "typo")
 
-	config := fileForExchanges(t, `{"exchanges": ["shop.events"]}`)
-	assert.Regexp(t, `(?s)exchange shop.events is connected\n.*set_permissions.*shop\\.events`, h.do("declare --user shop --config", config).out)
+	assert.Regexp(t, `(?s)exchange shop.events is connected\n.*set_permissions.*shop\\.events`, h.do("declare --user shop --exchange shop.events").out)
 	assert.Contains(t, h.do("publish --exchange shop.events order.expired 300ms").out, `for exchange shop.events with key "order.expired" at`)
 	h.expect("order.expired", "input")
 	assert.Contains(t, h.do("publish -o json --body text --exchange shop.events", "", "100ms").out, `"exchange": "shop.events"`)
@@ -131,10 +130,6 @@ func TestExchangeFlagDeclaresAndPublishes(t *testing.T) {
 	h.expect("a", "file")
 	assert.Equal(t, exitUsage, h.run("publish --exchange shop.events a.* 0s").code)
 
-	h.do("bind subscriber plain")
-	h.do("publish plain 0s --config", config)
-	h.expect("0.0.plain", "input")
-
 	require.NoError(t, h.ch.ExchangeDelete("shop.events", false, false))
 	h.addExchange("shop.events")
 	h.do("declare --exchange shop.events")
@@ -142,27 +137,21 @@ func TestExchangeFlagDeclaresAndPublishes(t *testing.T) {
 	h.expect("again", "input")
 }
 
-func TestExchangeFlagAndItsSetting(t *testing.T) {
+func TestExchangeFlag(t *testing.T) {
 	t.Parallel()
-	config := fileForExchanges(t, `{"exchanges": ["b", "a,c", "b"]}`)
-	configured, plain := succeeding(t, []string{"--config", config}), succeeding(t, nil)
+	do := succeeding(t, nil)
 	for _, line := range []string{"definitions", "permissions publisher", "permissions operator", "permissions consumer --queue q"} {
-		assert.Contains(t, configured(line).out, "a,c")
-		assert.Equal(t, plain(line+" --exchange a,c --exchange b"), configured(line))
+		assert.Contains(t, do(line+" --exchange a,c").out, "a,c")
+		assert.Equal(t, do(line+" --exchange a --exchange b"), do(line+" --exchange b --exchange a --exchange b"))
 	}
-	for _, line := range []string{"definitions --exchange other", "definitions --format celery", "permissions reader"} {
-		assert.Equal(t, plain(line), configured(line))
-	}
-	assert.NotContains(t, configured("permissions publisher --passive").out, "~")
-	assert.Zero(t, commandWith(t, `{"exchanges": []}`, "--config", config, "definitions", "--complete", "-").code)
-	assert.Contains(t, withConfig(t, `{"exchanges": [1]}`).err, `line 1: "exchanges" must be a list`)
+	assert.Equal(t, do("permissions reader"), do("permissions reader --exchange a"))
+	assert.NotContains(t, do("permissions publisher --passive --exchange a").out, "~")
 
 	for line, want := range map[string]string{
-		"publish a 1s --url= --exchanges events":                     "use --exchange",
 		"publish a 1s --url= --exchange=":                            "must not be empty",
 		"permissions publisher --exchange=":                          "must have 1 to",
 		"definitions --exchange a --queue-type classic":              "quorum queues",
-		"definitions --exchanges a --format celery":                  "quorum queues",
+		"definitions --exchange a --format celery":                   "quorum queues",
 		"definitions --exchange a --complete -":                      "leave out",
 		"definitions --consumer ladder.25x1s.exchange-sink.a":        "belongs to the ladder",
 		"definitions --consumer ladder.25x1s.level-entry-exchange.a": "belongs to the ladder",

@@ -41,7 +41,6 @@ type ladderFlags struct {
 	Journal   bool      `help:"The ladder has a journal: declare, definitions and permissions include it, and inspect reports if it is missing. Other commands find it by themselves." env:"LADDER_JOURNAL" group:"The ladder"`
 
 	FailedQueues []string `help:"Failed queues that you have named yourself. Those with the default name, QUEUE.failed, are found automatically." placeholder:"QUEUE" env:"LADDER_FAILED_QUEUES" group:"The ladder"`
-	Exchanges    []string `help:"Your exchanges that get delayed messages: declare, definitions and permissions include them." placeholder:"NAME" env:"LADDER_EXCHANGES" group:"The ladder"`
 
 	// This flag cannot be called --by, because "timers move" already has a flag of that name.
 	Operator string `help:"Your name or that of a job, for the journal. Default: the user who ran sudo, or else your user name." placeholder:"NAME" env:"LADDER_OPERATOR" group:"The ladder"`
@@ -72,9 +71,9 @@ func (f *ladderFlags) copyLadderFlags(of ladderFlags) {
 	f.Format, f.Name, f.Unit, f.Levels, f.QueueType = of.Format, of.Name, of.Unit, of.Levels, of.QueueType
 }
 
-// dropInheritedFlags resets the name, unit, levels, queue type and exchanges that f took from the
-// environment or the file. It does so only if the command line overrides --format, because those
-// values then describe a different ladder.
+// dropInheritedFlags resets the name, unit, levels and queue type that f took from the environment
+// or the file. It does so only if the command line overrides --format, because those values then
+// describe a different ladder.
 func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladderFlags) {
 	if f.Format == configured.Format {
 		return
@@ -93,12 +92,10 @@ func (f *ladderFlags) dropInheritedFlags(parsed *kong.Context, configured *ladde
 			explicit.Levels = f.Levels
 		case "queue-type":
 			explicit.QueueType = f.QueueType
-		case "exchanges":
-			explicit.Exchanges = f.Exchanges
 		}
 	}
 	f.copyLadderFlags(explicit)
-	f.Exchanges, f.configured = explicit.Exchanges, configured
+	f.configured = configured
 }
 
 // ladder returns the ladder that the flags describe. Missing flags have the defaults of the format.

@@ -39,7 +39,7 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	if err != nil {
 		return err
 	}
-	exchanges, err := c.exchanges(flags, l)
+	exchanges, err := c.exchanges(l)
 	if err != nil {
 		return err
 	}

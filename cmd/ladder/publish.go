@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
@@ -40,14 +38,11 @@ Examples:
   ladder publish billing 7d --content-type application/json < invoice.json`
 }
 
-// Validate is a kong hook. It refuses two slips that would send the message to a destination
-// instead of an exchange.
-func (c *publishCommand) Validate(parsed *kong.Context) error {
+// Validate is a kong hook. It rejects an empty --exchange, so that an unset shell variable does not
+// send the message to a destination.
+func (c *publishCommand) Validate() error {
 	if c.Exchange != nil && *c.Exchange == "" {
 		return errors.New("--exchange must not be empty")
-	}
-	if c.Exchange == nil && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "exchanges" }) {
-		return errors.New("--exchanges does not say where a message goes: use --exchange")
 	}
 	return nil
 }
