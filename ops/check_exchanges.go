@@ -67,7 +67,10 @@ func (d *diagnosis) checkSubscribers() {
 
 // checkRouting reports an exchange that may route a delayed message differently from a direct one.
 func (d *diagnosis) checkRouting(e management.Exchange) {
-	switch object := "exchange " + e.Name; e.Type {
+	if e.Type == "x-delayed-message" { // without the header x-delay, the plugin routes like this type
+		e.Type, _ = e.Arguments["x-delayed-type"].(string)
+	}
+	switch e.Type {
 	case "", "direct", "fanout", "headers": // a missing exchange has no type
 	case "topic":
 		for _, b := range d.snapshot.Bindings[e.Name] {
@@ -77,11 +80,8 @@ func (d *diagnosis) checkRouting(e management.Exchange) {
 					`Use "#" alone, a key without "#", or a key with a word other than "*", "0" and "1".`)
 			}
 		}
-	case "x-delayed-message":
-		d.add(Warning, ExchangeDifferent, object, "It belongs to the delayed message plugin, which delays a message again if it has the header x-delay.",
-			"Replace it with an ordinary exchange, as docs/plugin.md describes.")
 	default:
-		d.add(Warning, ExchangeDifferent, object,
+		d.add(Warning, ExchangeDifferent, "exchange "+e.Name,
 			fmt.Sprintf("Its type is %s. Delayed messages carry a second routing key in the header CC, so it may send them to the wrong queues.", e.Type),
 			"Delay messages only to topic, direct, fanout and headers exchanges.")
 	}

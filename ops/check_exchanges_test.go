@@ -21,7 +21,7 @@ func diagnosisOfEvents(t *testing.T, kind, key string, orders management.Queue) 
 	s := snapshot.New()
 	orders.Name = "orders"
 	s.Entries.Exchanges, s.Queue["orders"] = []string{"events"}, orders
-	s.Exchange["events"] = management.Exchange{Name: "events", Type: kind}
+	s.Exchange["events"] = management.Exchange{Name: "events", Type: kind, Arguments: map[string]any{"x-delayed-type": "topic"}}
 	s.Bindings["events"] = []management.Binding{{Source: "events", Destination: "orders", DestinationType: "queue", Key: key}}
 	return &diagnosis{ladder: l, snapshot: s, checkedQueues: map[string]bool{}}
 }
@@ -46,7 +46,7 @@ func TestSubscriberAndExchangeTypes(t *testing.T) {
 		{"direct", "classic", ""},
 		{"headers", "quorum", ""},
 		{"fanout", "stream", "unbind the stream from its exchange. Messages without a queue are dropped"},
-		{"x-delayed-message", "classic", "docs/plugin.md"},
+		{"x-delayed-message", "classic", `Use "#" alone`},
 		{"x-consistent-hash", "classic", "only to topic"},
 	} {
 		d := diagnosisOfEvents(t, c.exchange, "*.*.#", management.Queue{Type: c.queue})
