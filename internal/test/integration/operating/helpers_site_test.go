@@ -219,8 +219,8 @@ func (s *site) until(what string, holds func() bool) {
 
 // afterStatistics waits until the management API has numbers for all queues, and these add up to a
 // number of messages. It returns a copy of an operator that does not wait for newer ones. Tests of
-// that wait must use the operator itself.
-func (s *site) afterStatistics(o *ops.Operator, messages int64) *ops.Operator {
+// that wait must use the operator itself. If queues are named, only their messages count.
+func (s *site) afterStatistics(o *ops.Operator, messages int64, only ...string) *ops.Operator {
 	s.Helper()
 	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(s, err)
@@ -238,7 +238,9 @@ func (s *site) afterStatistics(o *ops.Operator, messages int64) *ops.Operator {
 			if q.Messages == nil {
 				return false
 			}
-			sum += *q.Messages
+			if len(only) == 0 || slices.Contains(only, name) {
+				sum += *q.Messages
+			}
 		}
 		return sum == messages
 	})

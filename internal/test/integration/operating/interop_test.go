@@ -54,7 +54,7 @@ func TestParkingPolicy(t *testing.T) {
 		_, err = consumer.Consume(s.ladder.ParkingQueue(), "", false, false, false, false, nil)
 		require.NoError(t, err)
 		s.waitForDepth(s.ladder.ParkingQueue(), 0)
-		require.ErrorAs(t, s.afterStatistics(s.operator, 40).RemoveParkingPolicy(testwait.Context(t)), &waiting)
+		require.ErrorAs(t, s.afterStatistics(s.operator, 40, s.ladder.ParkingQueue()).RemoveParkingPolicy(testwait.Context(t)), &waiting)
 		assert.Equal(t, all, s.exchanges())
 		require.NoError(t, consumer.Close())
 		s.waitForDepth(s.ladder.ParkingQueue(), 40)
