@@ -173,10 +173,12 @@ func exchangeExistsRequest(name string) session.Request {
 // exchangeCheckInterval is how often a publisher checks each exchange that it has published to.
 const exchangeCheckInterval = 10 * time.Second
 
-// watchExchange renews an exchange's bindings until the publisher is closed, because RabbitMQ does
-// not report that an exchange was deleted or declared anew. A passive publisher only checks that
-// the exchange exists. If something is missing, the next publish repeats the setup, which repairs
-// the objects or fails.
+// watchExchange renews an exchange's bindings in the background, because RabbitMQ does not report
+// that an exchange was deleted or declared anew. A passive publisher only checks that the exchange
+// exists.
+//
+// If something is missing, the watch ends, and the next publish repeats the setup. Until then, due
+// messages are parked, which is safer than binding a new exchange that may still lack its queues.
 func (p *Publisher) watchExchange(exchange string) {
 	if _, watched := p.exchanges.LoadOrStore(exchange, true); watched || p.session == nil {
 		return
@@ -199,6 +201,8 @@ func (p *Publisher) watchExchange(exchange string) {
 			switch err := session.Explain(on.PipelineBestEffort(ctx, requests...)); {
 			case errors.Is(err, ErrTopologyMissing):
 				on.ForgetSetUp(p.builder.setupFor(exchange))
+				p.exchanges.Delete(exchange)
+				return
 			case errors.Is(err, ErrAccessRefused):
 				denied = on
 			}

@@ -257,20 +257,27 @@ func TestExchangeDeletedAndDeclaredAgain(t *testing.T) {
 		require.ErrorContains(t, err, "exchange events")
 	}
 
-	// The first publisher binds the new exchange while idle. Until then, messages are parked.
+	// Idle publishers leave the new exchange alone, so messages are parked while it has no queues.
 	s.declareTopic("events")
+	s.delay(unaware, "order.created", 1)
+	require.True(t, testwait.Poll(testwait.Limit, func() bool { return s.parked() == 1 }), brokertest.LostOrEarly)
 	s.subscribe("orders", "events", "order.*", nil)
-	got, sent := s.collect("orders"), 0
-	require.True(t, testwait.Poll(testwait.Limit, func() bool {
-		s.delay(unaware, "order.created", 1)
-		sent++
-		return got.Different() > 0
-	}))
+	got, sent := s.collect("orders"), 1
 	for _, p := range watching {
 		require.True(t, testwait.Poll(testwait.Limit, func() bool { return p.Ping(testwait.Context(t)) == nil }))
 		s.delay(p, "order.created", 1)
 		sent++
 	}
+	got.WaitFor(t, len(watching))
+
+	// If the exchange is replaced between two checks, only its binding is missing, and is renewed.
+	link := fixture.Internals.ExchangeObjects(s.ladder, "events").Bindings[0].Source
+	require.NoError(t, s.ch.ExchangeUnbind("events", "", link, false, nil))
+	require.True(t, testwait.Poll(testwait.Limit, func() bool {
+		s.delay(unaware, "order.created", 1)
+		sent++
+		return got.Different() > len(watching)
+	}))
 	require.True(t, testwait.Poll(testwait.Limit, func() bool { return got.Different()+s.parked() == sent }), brokertest.LostOrEarly)
 	fixture.RequireOnTime(t, got.List())
 }
