@@ -146,3 +146,17 @@ func TestFailedAfterADelayToAnExchange(t *testing.T) {
 	}
 	assert.Equal(t, n, fixture.MessageCount(t, s.url, salesQueue), "the other subscriber gets no copies")
 }
+
+// A subscriber can be named like a failed queue. Its messages have not failed in the entry queue.
+func TestReplayDoesNotRepeatAnEventForAllSubscribers(t *testing.T) {
+	t.Parallel()
+	const queue = "payments.failed"
+	s := newSalesSite(t, 2)
+	s.connectSales()
+	queueLike(queue, nil)(s)
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind(queue, salesKeys[0], salesExchange, false, nil) })
+	s.putSales(s.salesRoute(0), 0, salesKeys[0])
+	fixture.WaitForCount(t, s.url, queue, 1)
+	result, _ := s.operator.ReplayFailed(fixture.Unhurried(t), queue, nil)
+	assert.Equal(t, []int{0, 1}, []int{result.Done, result.Kept})
+}
