@@ -61,7 +61,8 @@ func TestInvalidExchanges(t *testing.T) {
 		{Config{Name: strings.Repeat("n", 128)}, strings.Repeat("e", 100), "1 to 99 bytes"},
 		{Config{}, "a~b", `must not contain "~"`},
 		{Config{}, "a\nb", "control characters"},
-		{Config{}, "\xff", "UTF-8"},
+		{Config{}, "a\xff", "UTF-8"},
+		{Config{}, "événements", "begin with an ASCII"},
 		{Config{}, "amq.default", "default exchange"},
 		{Config{}, "ladder.25x1s.journal", "must not belong to a ladder"},
 		{Config{}, "other.8x1s.delivery", "must not belong to a ladder"},
@@ -137,6 +138,13 @@ func TestAcceptedKeysMatchNoLevel(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAnExchangesAddressIsNoDestination(t *testing.T) {
+	t.Parallel()
+	out := provenPacker(t, Config{}).build(t.Context(), Message{Destination: "ladder-exchange~shop~events"}, nil)
+	require.ErrorIs(t, out.validationErr, ErrInvalidDestination)
+	require.ErrorContains(t, out.validationErr, `Exchange to "shop.events"`)
 }
 
 func TestPublisherDropsOnlyItsOwnCC(t *testing.T) {
