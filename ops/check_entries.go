@@ -99,7 +99,7 @@ func (d *diagnosis) checkLeftovers() {
 	var names []string
 	for _, e := range d.snapshot.Leftovers.Entries {
 		if e.Names.Exchange() != "" {
-			continue // checkExchangeObjects reports the missing exchange
+			continue // checkExchangeObjects reports the missing exchange or binding
 		}
 		if e.Queue.Name == "" {
 			names = append(names, e.Exchanges...)

@@ -17,7 +17,8 @@ type Cleaned struct {
 // It also keeps a failed queue that has a consumer or a binding, is a dead-letter target, or is
 // named in Config.FailedQueues. Pending retries of a deleted queue are parked when they fall due.
 //
-// If one of Report.Exchanges was deleted, Clean deletes the ladder's objects in front of it.
+// If one of Report.Exchanges was deleted or is no longer bound to the ladder, Clean deletes the
+// ladder's objects in front of it.
 //
 // Clean also deletes the exchanges that interrupted replays have left behind. A replay that is
 // still running loses its exchange too: the replay reports errors, and its remaining messages stay

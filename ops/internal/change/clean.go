@@ -144,12 +144,12 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 // for example if only a hash of the name is known. For these targets, targetExists lists all queues
 // through the management API. The list is cached for a second, because many entries may need it.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
-	if exchange := names.Exchange(); exchange != "" {
-		_, err := c.Management.Exchange(ctx, c.VHost, exchange)
+	if names.Exchange() != "" { // an exchange counts only while it is bound to the ladder
+		bindings, err := c.Management.BindingsFrom(ctx, c.VHost, names.Link())
 		if errors.Is(err, management.ErrNotFound) {
 			return false, nil
 		}
-		return err == nil, err
+		return len(bindings) > 0, err
 	}
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)

@@ -111,7 +111,7 @@ func isIdle(q management.Queue) bool {
 }
 
 // listEntryObjects returns every entry that still has its queue or one of its exchanges. It omits
-// the entry of a user's exchange that exists.
+// an entry that is still bound to a user's exchange.
 func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
 	entries := map[entry.Names]LeftoverEntry{}
 	if !broker.HasEntries(client.Ladder) {
@@ -124,7 +124,7 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	}
 	isMissing := func(exchange string) bool { return s.Exchange[exchange].Name == "" }
 	for _, exchange := range s.Entries.Exchanges {
-		if names := entry.OfExchange(client.Ladder.String(), exchange); isMissing(exchange) {
+		if names := entry.OfExchange(client.Ladder.String(), exchange); len(s.Bindings[names.Link()]) == 0 {
 			entries[names] = LeftoverEntry{names, s.Entries.Queues[names], slices.DeleteFunc(broker.ExchangesBefore(client.Ladder, exchange), isMissing)}
 		}
 	}

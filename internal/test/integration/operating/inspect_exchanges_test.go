@@ -152,18 +152,24 @@ func TestInspectedExchangeIsCleanedAndRemoved(t *testing.T) {
 	s.feedExchange(t, "renewed", 0)
 	inOrder(deleteExchange("gone"), deleteExchange("renewed"))(s)
 	require.NoError(t, fixture.ChannelOn(t, s.conn).ExchangeDeclare("renewed", "topic", true, false, false, false, nil))
-	o, gone := s.afterStatistics(s.operator, 0), entry.OfExchange(s.ladder.String(), "gone")
-	var cleaned ops.Cleaned
+	s.reports(ops.BindingMissing, "exchange renewed", "declared again")
+	o := s.afterStatistics(s.operator, 0)
+	var want, deleted []string
+	for _, exchange := range []string{"gone", "renewed"} {
+		names := entry.OfExchange(s.ladder.String(), exchange)
+		want = append(want, names.Sink(), names.Queue(), names.Queue(), names.Fork(), names.Link())
+	}
 	s.until("the list of queues has statistics too", func() bool {
-		var err error
-		cleaned, err = o.Clean(ctx)
+		cleaned, err := o.Clean(ctx)
 		require.NoError(t, err)
-		return len(cleaned.Queues) > 0
+		deleted = append(append(deleted, cleaned.Queues...), cleaned.Exchanges...)
+		return len(deleted) >= len(want)
 	})
-	assert.Equal(t, ops.Cleaned{Queues: []string{gone.Sink(), gone.Queue()}, Exchanges: []string{gone.Queue(), gone.Fork(), gone.Link()}}, cleaned)
-	_, report := s.reports(ops.BindingMissing, "exchange renewed", "declared again")
-	assert.Len(t, report.Findings, 1)
-	assert.Equal(t, []string{"live", "renewed"}, report.Exchanges)
+	assert.ElementsMatch(t, want, deleted)
+	assert.Contains(t, s.exchanges(), "renewed")
+	report := s.inspect()
+	assert.Empty(t, report.Findings)
+	assert.Equal(t, []string{"live"}, report.Exchanges)
 
 	require.NoError(t, o.Remove(ctx))
 	s.assertOnlyUsersObjects("live", boundQueue)
