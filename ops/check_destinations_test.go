@@ -55,7 +55,7 @@ func TestDiagnosisOfThousandsOfDestinations(t *testing.T) {
 			Exchange: map[string]management.Exchange{delivery: {Name: delivery}, c.through: {Name: c.through, Type: "topic"}},
 		}
 		found := map[Code][]Finding{}
-		for _, f := range diagnose(l, s, destinations, time.Minute).findings {
+		for _, f := range diagnose(l, s, Config{Destinations: destinations, Allowance: time.Minute}).findings {
 			found[f.Code] = append(found[f.Code], f)
 		}
 		require.Len(t, found[DestinationOverlap], 1)

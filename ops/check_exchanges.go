@@ -15,12 +15,29 @@ import (
 
 // This file checks the users' exchanges that get delayed messages; see Report.Exchanges.
 
+// checkConnectedExchanges checks the way to each connected exchange, and reports the required
+// exchanges that were never connected.
+func (d *diagnosis) checkConnectedExchanges(required []string) {
+	for _, exchange := range d.snapshot.Entries.Exchanges {
+		d.checkExchangeObjects(exchange)
+	}
+	for _, exchange := range broker.MissingFrom(d.snapshot.Entries.Exchanges, required) {
+		d.add(Error, BindingMissing, "exchange "+exchange, "It is not connected to the ladder, so passive publishers cannot delay messages to it.", connectRemedy(exchange))
+	}
+}
+
+func connectRemedy(exchange string) string {
+	flag := suggest.Flag("--exchange", exchange)
+	return "Once the exchange has all its bindings, run " + commandline.For("declare "+flag) + ", and then " + commandline.For("parking replay "+flag) + "."
+}
+
 // checkExchangeObjects finds missing objects and bindings between the ladder and a user's exchange.
 func (d *diagnosis) checkExchangeObjects(exchange string) {
 	s, t := d.snapshot, broker.Internals.ExchangeObjects(d.ladder, exchange)
-	remedy := "Run " + commandline.For("declare "+suggest.Flag("--exchange", exchange)) + ", and then `ladder parking replay`."
+	const unused = " If it needs no more delayed messages, run `ladder clean`."
+	remedy := connectRemedy(exchange)
 	if _, exists := s.Exchange[exchange]; !exists {
-		remedy = "Declare exchange " + exchange + " and bind its queues. " + remedy + " If the exchange is gone for good, run `ladder clean`."
+		remedy = "Stop its publishers and relays, which would connect it before its queues are bound, and declare exchange " + exchange + ". " + remedy + unused
 		d.add(Error, ExchangeMissing, "exchange "+exchange, "It does not exist. Delayed messages for it are parked when they are due.", remedy)
 	}
 	missing := "It does not exist. Messages for exchange " + exchange + " can be lost, stuck or parked."
@@ -40,7 +57,7 @@ func (d *diagnosis) checkExchangeObjects(exchange string) {
 		case bound || !hasSource || !d.isTargetAvailable(want):
 		case want.Destination == exchange:
 			d.add(Error, BindingMissing, "exchange "+exchange,
-				"It is no longer bound to the ladder, probably because it was deleted and declared again. Delayed messages for it are parked when they are due.", remedy)
+				"It is no longer bound to the ladder, probably because it was deleted and declared again. Delayed messages for it are parked when they are due.", remedy+unused)
 		default:
 			d.add(Error, BindingMissing, describeBinding(want), missing, remedy)
 		}

@@ -218,3 +218,14 @@ func TestExchangeFlagWithTopicPermissions(t *testing.T) {
 		assert.Contains(t, r.err, "access to topic '0.0.ladder-exchange~shop~events'")
 	}
 }
+
+func TestVerifyRequiresAnExchange(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	h.do("declare")
+	r := h.run("verify --no-warnings --exchange shop.events")
+	assert.Equal(t, exitFindings, r.code)
+	assert.Contains(t, r.out, "It is not connected to the ladder")
+	h.do("declare --exchange shop.events")
+	h.do("verify --no-warnings --exchange shop.events")
+}

@@ -333,6 +333,7 @@ func orUnknown(s string) string {
 type verifyCommand struct {
 	Destinations []string `help:"Destinations that must have a queue." placeholder:"DESTINATION"`
 	Warnings     bool     `help:"Also fail on warnings." default:"true" negatable:""`
+	Exchange     []string `help:"An exchange of yours that must be connected to the ladder. Can be repeated." placeholder:"NAME" sep:"none"`
 }
 
 func (verifyCommand) Help() string {
@@ -345,7 +346,7 @@ Examples:
 }
 
 func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
+	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations, config.Exchanges = c.Destinations, c.Exchange })
 	if err != nil {
 		return err
 	}

@@ -79,7 +79,7 @@ func TestInspectedExchangeLacksObjects(t *testing.T) {
 		f, report := s.reports(code, object, "")
 		assert.Len(t, report.Findings, 1)
 		assert.Equal(t, ops.Error, f.Severity)
-		assert.Regexp(t, "declare --exchange events`.*parking replay`", f.Remedy)
+		assert.Regexp(t, "declare --exchange events`.*parking replay --exchange events`", f.Remedy)
 	}
 	objects := inside.Of(s.ladder).ExchangeObjects(s.ladder, "events")
 	check(ops.ExchangeMissing, "exchange events", deleteExchange("events"))
