@@ -8,6 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
@@ -77,9 +78,18 @@ func (d *diagnosis) checkSubscribers() {
 	for _, name := range queues {
 		if !d.checkedQueues[name] {
 			d.checkedQueues[name] = true
-			d.checkRunning("queue "+name, s.Queue[name], " While it is down, it can block all delayed messages for its exchange.")
+			d.checkSubscriber(s.Queue[name])
 		}
 	}
+}
+
+func (d *diagnosis) checkSubscriber(q management.Queue) {
+	object, effect := "queue "+q.Name, " While it is down, it can block all delayed messages for its exchange."
+	if b := d.snapshot.Broker; b.Nodes() > 1 && version.Before(b.Version, 4, 0, 0) && q.Type == "classic" && q.Durable && !q.Exclusive {
+		effect = " While it is down, RabbitMQ 3 can drop the delayed messages that its exchange should route to it."
+		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect, "Use a quorum queue, or RabbitMQ 4.")
+	}
+	d.checkRunning(object, q, effect)
 }
 
 // checkRouting reports an exchange that may route a delayed message differently from a direct one.

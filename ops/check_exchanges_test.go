@@ -85,3 +85,13 @@ func TestSubscriberExplainsAStuckEntry(t *testing.T) {
 		}
 	}
 }
+
+func TestClassicSubscriberInAClusterOfRabbitMQ3(t *testing.T) {
+	t.Parallel()
+	for version, findings := range map[string]int{"3.10.8": 1, "4.0.5": 0} {
+		d := diagnosisOfEvents(t, "topic", "#", management.Queue{Type: "classic", Durable: true})
+		d.snapshot.Broker.Version, d.snapshot.Broker.NodesUp = version, []string{"a", "b", "c"}
+		d.checkSubscribers()
+		assert.Len(t, d.findings, findings, version)
+	}
+}
