@@ -182,8 +182,15 @@ func TestPluginHeaderWithoutADelayWarnsOnce(t *testing.T) {
 		delay    time.Duration
 		warnings int
 	}{
-		{5000, 0, 1}, {int16(1), 0, 1}, {"5000", 0, 1}, {2.5, 0, 1},
-		{5000, time.Second, 0}, {-5000, 0, 0}, {0, 0, 0}, {"soon", 0, 0}, {nil, 0, 0},
+		{5000, 0, 1},
+		{int16(1), 0, 1},
+		{"5000", 0, 1},
+		{2.5, 0, 1},
+		{5000, time.Second, 0},
+		{-5000, 0, 0},
+		{0, 0, 0},
+		{"soon", 0, 0},
+		{nil, 0, 0},
 	} {
 		var log bytes.Buffer
 		config := PublisherConfig{Connection: &Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}}

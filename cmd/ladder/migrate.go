@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -119,9 +118,8 @@ func destinationsToBind(report *ops.Report, old, l *ladder.Ladder) []string {
 		if d.Destination == old.RetryDestination(d.Target) {
 			d.Destination = l.RetryDestination(d.Target) // the name depends on the ladder's format
 		}
-		_, err := l.BindingKey(d.Destination)                      // fails for a destination with wildcards
-		_, ofExchange := entry.ParseExchangeAddress(d.Destination) // connectExchanges binds these
-		if err == nil && !ofExchange && !strings.HasPrefix(d.Destination, "ladder-canary.") {
+		_, err := l.BindingKey(d.Destination) // fails for a destination with wildcards
+		if err == nil && !strings.HasPrefix(d.Destination, "ladder-canary.") {
 			all = append(all, d.Destination)
 		}
 	}

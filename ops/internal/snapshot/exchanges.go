@@ -94,7 +94,7 @@ func (s *Snapshot) Reachable(from ...string) (exchanges, queues []string) {
 			exchanges = append(exchanges, name)
 		}
 	}
-	for i := 0; i < len(exchanges); i++ {
+	for i := 0; i < len(exchanges); i++ { //nolint:intrange // visit appends to the slice
 		e, exists := s.Exchange[exchanges[i]]
 		if !exists {
 			continue
