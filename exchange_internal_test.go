@@ -199,7 +199,7 @@ func TestPluginHeaderWithoutADelayWarnsOnce(t *testing.T) {
 		for range 2 {
 			require.NoError(t, p.PublishDelayed(t.Context(), "mail", c.delay, amqp.Publishing{Headers: amqp.Table{"x-delay": c.header}}))
 		}
-		assert.Equal(t, c.warnings, strings.Count(log.String(), "x-delay has no effect"), "%v", c)
+		assert.Equal(t, c.warnings, strings.Count(log.String(), "x-delay is ignored"), "%v", c)
 	}
 }
 

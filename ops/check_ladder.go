@@ -204,7 +204,7 @@ func (d *diagnosis) checkParkedMessages() {
 	name := d.ladder.ParkingQueue()
 	if n := d.snapshot.Depths.Ready[name] + d.snapshot.Unacknowledged(name); n > 0 {
 		d.add(Warning, ParkingNotEmpty, "queue "+name, describeCount(n)+" that no binding matched.",
-			"`ladder parking list` shows their destinations. Bind a queue to each, then run `ladder parking replay`. To delete the messages, run `ladder parking drop --note WHY`.")
+			"`ladder parking list` shows their destinations. Bind a queue to each, or connect its exchange, then run `ladder parking replay`. To delete the messages, run `ladder parking drop --note WHY`.")
 	}
 }
 
