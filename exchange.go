@@ -80,6 +80,8 @@ func (l *Ladder) checkExchange(exchange string) error {
 		return invalidConfig("Exchange", quote(exchange), `must not contain "~"`)
 	case exchange[0] >= utf8.RuneSelf: // the name would sort after the fork's; see entry.Names.Fork
 		return invalidConfig("Exchange", quote(exchange), "must begin with an ASCII character, or a restart of the broker could lose due messages")
+	case exchange == "." || exchange == "..":
+		return invalidConfig("Exchange", quote(exchange), "must not be one or two dots, which the management API cannot address")
 	case exchange == "amq.default":
 		return invalidConfig("Exchange", quote(exchange), "RabbitMQ allows no binding to the default exchange; bind the queue to a destination instead")
 	case strings.HasPrefix(exchange, l.prefix+".") || l.isLadderObject(exchange):

@@ -63,6 +63,7 @@ func TestInvalidExchanges(t *testing.T) {
 		{Config{}, "a\nb", "control characters"},
 		{Config{}, "a\xff", "UTF-8"},
 		{Config{}, "événements", "begin with an ASCII"},
+		{Config{}, "..", "one or two dots"},
 		{Config{}, "amq.default", "default exchange"},
 		{Config{}, "ladder.25x1s.journal", "must not belong to a ladder"},
 		{Config{}, "other.8x1s.delivery", "must not belong to a ladder"},
