@@ -196,7 +196,7 @@ func connectExchanges(ctx context.Context, to *ops.Operator, old *ops.Report, st
 		err := to.ConnectExchange(ctx, exchange)
 		if errors.Is(err, suggest.ErrUsersExchange) {
 			return fmt.Errorf("%s delivers to exchange %q, which is missing in the virtual host of the new ladder: declare it there, "+
-				"and bind its queues. If you have deleted it for good, run `ladder clean` for the old ladder", old.Ladder, exchange)
+				"and bind its queues. If you have deleted it for good, run `ladder clean` for the old ladder, and drop its messages there once they are parked", old.Ladder, exchange)
 		} else if err != nil {
 			return err
 		}
