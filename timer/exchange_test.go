@@ -1,3 +1,4 @@
+//nolint:thelper // the functions passed to laddertest.Run are tests, not helpers
 package timer_test
 
 import (
