@@ -181,8 +181,9 @@ const exchangeCheckInterval = 10 * time.Second
 // that an exchange was deleted or declared anew. A passive publisher only checks that the exchange
 // exists.
 //
-// If something is missing, the watch ends, and the next publish repeats the setup. Until then, due
-// messages are parked, which is safer than binding a new exchange that may still lack its queues.
+// If something is missing, the renewal pauses until a publish or a health check has repeated the
+// setup. Meanwhile, due messages are parked, which is safer than binding a new exchange that may
+// still lack its queues.
 func (p *Publisher) watchExchange(exchange string) {
 	if _, watched := p.exchanges.LoadOrStore(exchange, true); watched || p.session == nil {
 		return
@@ -194,19 +195,17 @@ func (p *Publisher) watchExchange(exchange string) {
 			requests = append(requests, b.request())
 		}
 	}
-	interval := cmp.Or(p.config.Connection.exchangeCheck, exchangeCheckInterval)
+	setup, interval := p.builder.setupFor(exchange), cmp.Or(p.config.Connection.exchangeCheck, exchangeCheckInterval)
 	go func() {
 		var denied *session.Session // asking again on this session would only fill the broker's log
 		for ctx := p.connectCtx; await.Sleep(ctx, interval) == nil; {
 			on, err := p.session(ctx)
-			if err != nil || on == denied {
+			if err != nil || on == denied || !on.IsSetUp(setup) {
 				continue
 			}
 			switch err := session.Explain(on.PipelineBestEffort(ctx, requests...)); {
 			case errors.Is(err, ErrTopologyMissing):
-				on.ForgetSetUp(p.builder.setupFor(exchange))
-				p.exchanges.Delete(exchange)
-				return
+				on.ForgetSetUp(setup)
 			case errors.Is(err, ErrAccessRefused):
 				denied = on
 			}

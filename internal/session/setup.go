@@ -62,15 +62,23 @@ func (s *Session) SetUpAgain(ctx context.Context, setup Setup, missingAt time.Ti
 
 // StartSetUp is like SetUp, but does not wait. It reports whether the setup has succeeded.
 func (s *Session) StartSetUp(setup Setup) bool {
-	r := s.ensureSetupRun(setup, time.Time{}, nil)
-	return isClosed(r.done) && r.err == nil
+	return s.ensureSetupRun(setup, time.Time{}, nil).succeeded()
 }
+
+// IsSetUp reports whether a setup has succeeded in this session. It never starts the setup.
+func (s *Session) IsSetUp(setup Setup) bool {
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	return s.setups[setup].succeeded()
+}
+
+func (r *setupRun) succeeded() bool { return r != nil && isClosed(r.done) && r.err == nil }
 
 // ForgetSetUp makes the next call of SetUp repeat a setup that has succeeded.
 func (s *Session) ForgetSetUp(setup Setup) {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()
-	if r := s.setups[setup]; r != nil && isClosed(r.done) && r.err == nil {
+	if s.setups[setup].succeeded() {
 		delete(s.setups, setup)
 	}
 }
