@@ -559,7 +559,7 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 		}
 		return number
 	}
-	require.Equal(t, 0, do("declare", "--consumer", "mailer=email").code) // with a failed queue
+	require.Equal(t, 0, do("declare", "--consumer", "mailer=email", "--exchange", "amq.topic").code) // with a failed queue
 	require.Equal(t, 0, do("--name", "classic", "--queue-type", "classic", "declare").code)
 	_, err := nodes[0].Ctl(t.Context(), "eval", `rabbit_amqqueue:rebalance(quorum, ".*", ".*").`)
 	require.NoError(t, err)
@@ -583,6 +583,7 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 			return of("queue_messages", "level-00") == 40 && of("queue_messages_ready", "level-00") == 0 && of("queue_messages_ready", "parking") == 2 &&
 				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1 &&
 				of("queue_messages_ready", "hold-0") == 1 && of("queue_messages_bytes", "hold-1") > 0 && of("queue_messages_ready_bytes", "hold-1") == 0 &&
+				of("queue_messages_ready", "exchange-sink.amq.topic") == 0 &&
 				!slices.ContainsFunc(holding, func(queue string) bool { return limit(s.series, prefix+"queue_messages", queue) < 0 })
 		})
 		s.arguments = []string{"--levels", "3", "--unit", "1s", "--endpoint", endpoint}
