@@ -113,7 +113,7 @@ func defaults(t *testing.T, tr tree) facts {
 
 var (
 	exampleProgram  = regexp.MustCompile(`(^|/)examples?/.*\.go$`)
-	exampleFunction = regexp.MustCompile(`(^|/)example\w*_test\.go$`)
+	exampleFunction = regexp.MustCompile(`(^|/)example(_\w+)?_test\.go$`)
 )
 
 // checkExamples compiles the released example programs and functions. It skips the tests of those
