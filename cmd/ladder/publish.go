@@ -94,12 +94,17 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 }
 
 func (c *publishCommand) printConfirmed(out io.Writer, flags *ladderFlags, id string, due time.Time) error {
-	to, fields := c.Destination, map[string]any{"message_id": id, "destination": c.Destination, "not_before": due}
-	if c.Exchange != nil {
-		to, fields["exchange"] = fmt.Sprintf("exchange %s with key %q", *c.Exchange, c.Destination), *c.Exchange
-	}
 	if flags.wantsJSON() {
-		return writeJSON(out, fields)
+		return writeJSON(out, struct {
+			Destination string    `json:"destination"`
+			Exchange    *string   `json:"exchange,omitempty"`
+			MessageID   string    `json:"message_id"`
+			NotBefore   time.Time `json:"not_before"`
+		}{c.Destination, c.Exchange, id, due})
+	}
+	to := c.Destination
+	if c.Exchange != nil {
+		to = fmt.Sprintf("exchange %s with key %q", *c.Exchange, c.Destination)
 	}
 	_, err := fmt.Fprintf(out, "%s is confirmed, for %s at %s\n", id, to, due.Format(time.DateTime))
 	return err
