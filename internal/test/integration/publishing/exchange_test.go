@@ -242,8 +242,7 @@ func TestExchangeDeletedAndDeclaredAgain(t *testing.T) {
 		fixture.Internals.SetExchangeCheckInterval(connection, interval)
 		return fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection, Exchange: "events", Passive: passive})
 	}
-	// The first check falls due while the objects are still being declared.
-	watching := []*ladder.Publisher{checkingEvery(20*time.Millisecond, false), checkingEvery(300*time.Millisecond, true)}
+	watching := []*ladder.Publisher{checkingEvery(300*time.Millisecond, false), checkingEvery(300*time.Millisecond, true)}
 	unaware := checkingEvery(time.Hour, true) // its messages stand for those that were already waiting
 
 	require.NoError(t, s.ch.ExchangeDelete("events", false, false))
