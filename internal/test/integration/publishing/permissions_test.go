@@ -156,7 +156,7 @@ func TestForbiddenDestinationAmongOthers(t *testing.T) {
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(o)})
 	const each = 1000
 	began := time.Now()
-	ctx := testwait.Context(t)
+	ctx := fixture.Unhurried(t)
 	var publishing sync.WaitGroup
 	for range 10 {
 		publishing.Go(func() {
@@ -168,6 +168,7 @@ func TestForbiddenDestinationAmongOthers(t *testing.T) {
 		})
 	}
 	publishing.Wait()
+	require.False(t, t.Failed(), "only confirmed messages must arrive")
 	got.WaitFor(t, each)
 	_, events := o.Seen()
 	assert.Equal(t, []string{"up"}, events)
