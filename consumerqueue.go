@@ -19,9 +19,9 @@ import (
 func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.QueueInfo, error) {
 	// Start the journal's recorder only after the consumer has connected. If the broker limits
 	// connections, the recorder could otherwise take one that the consumer needs.
-	if c.ladder.config.Journal && c.recorder.Load() == nil {
+	if c.ladder.config.Journal && c.holds.recorder.Load() == nil {
 		c.worker.recorder = c.ladder.newJournalRecorder(c.config) //nolint:contextcheck // other consumers share its writer
-		c.recorder.Store(c.worker.recorder)
+		c.holds.recorder.Store(c.worker.recorder)
 	}
 	info, err := c.examine(ctx, on)
 	switch {
@@ -34,6 +34,7 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 	if err != nil {
 		return info, err
 	}
+	c.holds.queueArguments.Store(&info.Arguments)
 	c.worker.queueIsClassic.Store(info.Classic)
 	c.worker.checkDeadLetterKeys(info)
 	if len(c.config.Destinations) > 0 {

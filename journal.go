@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/gate"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -56,10 +57,18 @@ type journalRecorder struct {
 	writer        *journal.Writer
 	releaseWriter func(context.Context) error
 
-	mu           sync.Mutex
-	holdBackNote journal.Note
-	repeatTimer  *time.Timer // repeats holdBackNote during an outage
+	mu    sync.Mutex
+	holds map[string]*recordedHold // by key
+	total int                      // the number of holds, including those beyond maxRecordedHolds
 }
+
+type recordedHold struct {
+	note        journal.Note
+	repeatTimer *time.Timer
+}
+
+// maxRecordedHolds keeps the notes about very many held keys from displacing all other notes.
+const maxRecordedHolds = 250
 
 // newJournalRecorder starts a recorder. config.Connection must have been validated.
 func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
@@ -71,7 +80,7 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 	if !config.Passive {
 		sender.Declare = l.declareJournal
 	}
-	s := &journalRecorder{queue: config.Queue}
+	s := &journalRecorder{queue: config.Queue, holds: map[string]*recordedHold{}}
 	s.writer, s.releaseWriter = c.journals.Join(journal.Key{Stream: name, Passive: config.Passive}, journal.WriterConfig{
 		Transport: sender, Program: c.name(), Slack: l.config.Slack, CloseTimeout: time.Second, SendEmptyAtStart: true,
 		OnHealthChange: func(err error) {
@@ -113,6 +122,9 @@ func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ende
 		n = newNote(journal.Succeeded, d, endedAt)
 	case v.outcome == OutcomeFailed:
 		n = newNote(journal.Failed, d, endedAt)
+	case v.outcome == OutcomeRetried && v.deferred: // the note about the key's hold has the error
+		s.recordDeferral(d, endedAt)
+		return
 	case v.outcome == OutcomeRetried:
 		n = newNote(journal.Retried, d, endedAt)
 		n.Next = endedAt.Add(v.delay).UnixMilli()
@@ -124,6 +136,16 @@ func (s *journalRecorder) recordAttempt(d *Delivery, v decision, err error, ende
 	}
 	n.Reason, n.Again = v.reason, again
 	s.writer.Add(n)
+}
+
+// recordDeferral records that a retry has arrived and now waits for its key. Readers would
+// otherwise report the retry as overdue. Other deferrals are not recorded.
+func (s *journalRecorder) recordDeferral(d *Delivery, at time.Time) {
+	if s != nil && isRetryOrReplay(d) && !wasDeferred(d) {
+		n := newNote(journal.Deferred, d, at)
+		n.Again = true
+		s.writer.Add(n)
+	}
 }
 
 func isRetryOrReplay(d *Delivery) bool {
@@ -145,35 +167,61 @@ func newNote(kind journal.Kind, d *Delivery, at time.Time) *journal.Note {
 	}
 }
 
-// recordHoldBack records that the consumer has stopped for an outage. The note is repeated until
-// recordHoldBackEnd, so that readers can tell a long outage from a consumer that was killed.
-func (s *journalRecorder) recordHoldBack(cause error) {
+// recordHold records that a hold has begun or goes on. The note is repeated until recordHoldEnd, so
+// that readers can tell a long outage from a consumer that was killed.
+func (s *journalRecorder) recordHold(h gate.Hold, byKey bool) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, ref := time.Now().UnixMilli(), rand.Text()
-	s.holdBackNote = journal.Note{Kind: journal.Holding, Time: now, Queue: s.queue, Reason: fmt.Sprint(cause), Ref: ref, Since: now}
-	s.writer.Add(&s.holdBackNote)
-	s.repeatTimer = time.AfterFunc(journal.HoldingInterval, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.holdBackNote.Kind == journal.Holding && s.holdBackNote.Ref == ref {
-			s.holdBackNote.Time = time.Now().UnixMilli()
-			s.writer.Add(&s.holdBackNote)
-			s.repeatTimer.Reset(journal.HoldingInterval)
+	s.total = h.Total
+	r := s.holds[h.Key]
+	if r == nil && len(s.holds) == maxRecordedHolds {
+		return
+	}
+	if r == nil {
+		r = &recordedHold{note: journal.Note{
+			Kind: journal.Holding, Queue: s.queue, Key: h.Key, Reason: fmt.Sprint(h.Cause), Ref: rand.Text(), Since: h.Since.UnixMilli(),
+		}}
+		if byKey {
+			r.note.Kind = journal.KeyHolding
 		}
-	})
+		r.repeatTimer = time.AfterFunc(journal.HoldingInterval, func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if s.holds[h.Key] == r {
+				s.writeHold(r)
+			}
+		})
+		s.holds[h.Key] = r
+	}
+	r.note.LastError, r.note.Next = fmt.Sprint(h.LastErr), h.NextProbe.UnixMilli()
+	s.writeHold(r)
 }
 
-func (s *journalRecorder) recordHoldBackEnd(why string) {
+func (s *journalRecorder) writeHold(r *recordedHold) {
+	r.note.Time, r.note.Count = time.Now().UnixMilli(), s.total-len(s.holds)
+	s.writer.Add(&r.note)
+	r.repeatTimer.Reset(journal.HoldingInterval)
+}
+
+func (s *journalRecorder) recordHoldEnd(h gate.Hold, why string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.repeatTimer.Stop()
-	s.holdBackNote.Kind, s.holdBackNote.Time, s.holdBackNote.Reason = journal.Released, time.Now().UnixMilli(), why
-	s.writer.Add(&s.holdBackNote)
+	s.total = h.Total
+	r := s.holds[h.Key]
+	if r == nil {
+		return
+	}
+	delete(s.holds, h.Key)
+	r.repeatTimer.Stop()
+	kind := journal.Released
+	if r.note.Kind == journal.KeyHolding {
+		kind = journal.KeyReleased
+	}
+	s.writer.Add(&journal.Note{Kind: kind, Time: time.Now().UnixMilli(), Queue: s.queue, Key: h.Key, Reason: why, Ref: r.note.Ref, Since: r.note.Since})
 }

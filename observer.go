@@ -26,7 +26,8 @@ type Observer interface {
 	// returned, or the caller's if Publishing was not called.
 	Published(ctx context.Context, e PublishEvent)
 	// Handled is called once for each message, after the consumer has tried to acknowledge or
-	// requeue it. ctx is the handler's context, and may have ended.
+	// requeue it. ctx is the handler's context, and may have ended. Handled is not called for a
+	// message that goes into the ladder unhandled, because its key is held or busy.
 	Handled(ctx context.Context, e HandleEvent)
 	// ConnectionUp is called when a connection is ready for use.
 	ConnectionUp(ConnectionEvent)
@@ -54,14 +55,28 @@ type HoldBackObserver interface {
 	HoldBackEnded(HoldBackEvent)
 }
 
+// A KeyObserver is an [Observer] that is also notified when a consumer holds back a key; see
+// ConsumerConfig.Key. Such a consumer never holds back its whole queue, so a [HoldBackObserver]
+// gets no calls. The calls for one consumer come in order.
+type KeyObserver interface {
+	// KeyHoldBegan is called when a consumer begins to hold back a key.
+	KeyHoldBegan(HoldBackEvent)
+	// KeyHoldEnded is called once for each KeyHoldBegan: when a message of the key no longer fails
+	// with [Unavailable], after 15 minutes without a message to try, or at the end of Run.
+	KeyHoldEnded(HoldBackEvent)
+}
+
 // A HoldBackEvent says that a consumer has begun or ceased to hold back.
 type HoldBackEvent struct {
 	// Queue is the consumer's queue.
 	Queue string
 	// Err is the handler's error that made the consumer hold back.
 	Err error
-	// Duration is how long the consumer has held back. It is 0 in HoldBackBegan.
+	// Duration is how long the consumer has held back. It is 0 when the hold begins.
 	Duration time.Duration
+	// Key is the key, for a [KeyObserver]. Don't use it as a metric label, because it can have too
+	// many distinct values.
+	Key string
 }
 
 // A JournalObserver is an [Observer] that is also notified when notes are lost. Notes are the

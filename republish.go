@@ -52,8 +52,11 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 	if v.countsAsAttempt {
 		headers, attempt = failureHeaders(d, v.reason, endedAt), d.Attempt+1
 	}
-	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // only moveToBack passes no outcome
+	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // no outcome means no attempt
 		headers[headerUntried] = true
+	}
+	if v.deferred {
+		headers[headerDeferred] = true
 	}
 	w.addOrigin(r, headers)
 	if v.failedProbe && (w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority) {
@@ -88,6 +91,31 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 		outcome = OutcomeRequeued
 	}
 	_ = w.settle(d, outcome) // settle logs its error
+}
+
+// deferMessage lets a message wait in the ladder, because its key is held or busy. If the ladder
+// cannot carry the message, deferMessage leaves it unsettled and returns a permanent error.
+func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, delay time.Duration) error {
+	d, now := r.delivery, time.Now()
+	v := w.withDelayOfAtLeast(decision{deferred: true}, delay, d, now)
+	var refusal error
+	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
+		err := w.retry(lifetimes.Sending, r, v, now)
+		if cannotBeSent(err) {
+			refusal, err = err, nil
+		}
+		return err
+	})
+	switch {
+	case refusal != nil:
+		return Permanent(fmt.Errorf("the message's key is held or busy, and the message cannot wait in the ladder: %w", refusal))
+	case err != nil:
+		_ = w.settle(d, OutcomeRequeued) // settle logs its error
+	default:
+		w.recorder.recordDeferral(d, now)
+		_ = w.settle(d, OutcomeRetried)
+	}
+	return nil
 }
 
 // fail sends a message to the failed queue. If that queue keeps refusing, for example because it is
@@ -142,6 +170,9 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 	send := func(destination string, viaEntry bool) error {
 		out := w.publisher.builder.rebuild(ctx, &d.Delivery, destination, due, headers)
 		out.slack = max(out.slack, slack)
+		if headers[headerDeferred] != nil {
+			out.slack = 0 // with Config.Slack, a key's messages would return in large bursts
+		}
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry}, true
 		err := w.publisher.send(ctx, out)
 		if err == nil && len(out.bccKeys()) < len(out.originalKeys) {

@@ -44,7 +44,7 @@ func TestLogIfLate(t *testing.T) {
 			l, err := New(c.config)
 			require.NoError(t, err)
 			var log strings.Builder
-			w := &worker{gate: newGate(ConsumerConfig{}, true, nil), ladder: l, config: ConsumerConfig{LateAfter: cmp.Or(c.lateAfter, limit)}, logger: slog.New(slog.NewTextHandler(&log, nil))}
+			w := &worker{gate: l.newGate(ConsumerConfig{}, true, nil), ladder: l, config: ConsumerConfig{LateAfter: cmp.Or(c.lateAfter, limit)}, logger: slog.New(slog.NewTextHandler(&log, nil))}
 			d := &Delivery{Queue: "q", Destination: "d", NotBefore: due, Lateness: c.late, Attempt: max(c.attempt, 1)}
 			d.MessageId, d.RoutingKey = "id", l.route(c.units, "d").Key
 			if c.delay > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/gate"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
@@ -109,6 +110,8 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	s.mayAutoDelete = c.mayAutoDelete(ep)
 	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
 	c.choosePrefetch(s)
+	// The other half of the spare prefetch is for new deliveries, and for messages being deferred.
+	s.scheduler = gate.NewScheduler[job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}

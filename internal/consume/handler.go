@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"errors"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -10,8 +11,8 @@ import (
 )
 
 // A Handler handles one message, and acks or nacks it. The Handler calls free() when the next
-// handler may start. If permit is zero, the Handler does not call the user's code, and only
-// republishes the message to the end of the queue.
+// handler may start. If permit is not granted, the Handler does not call the user's code. It only
+// republishes the message, which returns to the end of the queue after permit.Deferral().
 type Handler func(contexts Lifetimes, raw amqp.Delivery, permit gate.Permit, free func())
 
 // Lifetimes are the contexts that limit the work on a message.
@@ -37,11 +38,33 @@ func (contexts Lifetimes) Interrupted(err error) (yes bool) {
 type Worker struct {
 	Gate    *gate.Gate
 	Handler Handler
+	Key     KeyFunc // or nil
 }
 
-// Handle handles and settles one message. The gate must have a permit available.
-func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) {
-	permit, _ := w.Gate.Take()
+// Handle handles and settles one message. The gate must have a permit available. Handle returns
+// true if the message was deferred because its key is held.
+func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) (deferred bool) {
+	handle, permit := w.admit(raw)
+	defer permit.Release()
 	defer permit.Abandon()
-	w.Handler(Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, permit, func() {})
+	handle(Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}, raw, permit, func() {})
+	return permit.Deferral() > 0
+}
+
+func (w Worker) admit(raw amqp.Delivery) (Handler, gate.Permit) {
+	if w.Key == nil {
+		permit, _ := w.Gate.Take()
+		return w.Handler, permit
+	}
+	scheduler := gate.NewScheduler[Handler](w.Gate, 0)
+	scheduler.Add(w.Key(raw))
+	step := scheduler.Next(0)
+	for ; step.Wait > 0; step = scheduler.Next(0) {
+		time.Sleep(step.Wait) // the limit on deferrals is reached
+	}
+	if !step.CanStart {
+		return step.Message, step.Permit
+	}
+	permit, _ := w.Gate.Take()
+	return scheduler.Start(permit)
 }

@@ -18,6 +18,8 @@ const (
 	// messages are probably bad. On an idle queue, a bad message looks just like an outage, and
 	// would otherwise be retried forever.
 	freeAttemptsPeriod = time.Hour
+	// keyFreeAttemptsPeriod is longer, because it is normal for a key to have only a few messages.
+	keyFreeAttemptsPeriod = 24 * time.Hour
 )
 
 // A breaker is a circuit breaker. A failure is a handler's report that its dependency is
@@ -30,6 +32,7 @@ type breaker struct {
 
 	trippedAt      time.Time // zero while the breaker is not tripped
 	cause          error     // the failure that tripped the breaker
+	lastErr        error     // the failure that set nextProbeAt
 	probeInterval  time.Duration
 	nextProbeAt    time.Time
 	runningProbeID uint64 // 0 if no probe is running
@@ -53,7 +56,7 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 // recordFailure records that the message with this id has failed, and reports whether the failure
 // counts towards the message's attempt limit. The wait argument is the dependency's Retry-After. A
 // positive wait trips the breaker at once.
-func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.Duration, cause error) (counts bool) {
+func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, freePeriod time.Duration, cause error) (counts bool) {
 	b.failures = min(b.failures+1, tripThreshold)
 	known := slices.Contains(b.failedIDs, id)
 	if len(b.failedIDs) < tripThreshold && !known {
@@ -68,7 +71,7 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.
 		b.runningProbeID, b.probeInterval = 0, min(2*b.probeInterval, maxProbeInterval)
 		b.lastProbed = [2]string{b.lastProbed[1], id}
 		wait = max(wait, b.probeInterval)
-		counts = known && !expected && len(b.failedIDs) < tripThreshold && now.Sub(b.trippedAt) >= freeAttemptsPeriod
+		counts = known && !expected && len(b.failedIDs) < tripThreshold && now.Sub(b.trippedAt) >= freePeriod
 	case b.tripped(): // the handler started before the breaker tripped
 	case wait <= 0 && b.failures < tripThreshold:
 		return true
@@ -79,7 +82,7 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait time.
 		}
 	}
 	if next := now.Add(min(wait, maxRetryAfter)); next.After(b.nextProbeAt) {
-		b.nextProbeAt = next
+		b.nextProbeAt, b.lastErr = next, cause
 	}
 	return counts
 }

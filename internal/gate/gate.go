@@ -2,10 +2,14 @@
 // a circuit breaker, which trips when handlers report that a dependency is down. A tripped breaker
 // lets only single messages through, called probes, to test whether the dependency is back.
 //
+// If messages have keys, each key has its own breaker, and a [Scheduler] shares out the handlers.
+//
 // The package does no I/O, so it also runs on a virtual clock.
 package gate
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"time"
 )
@@ -17,10 +21,21 @@ type Config struct {
 	// Alone gives this consumer the whole rate, so SetShare need not be called. Set Alone in tests
 	// on a virtual clock, where no other consumer exists and no timer is late.
 	Alone bool
-	// OnTrip and OnReset are called when the breaker trips and resets. The calls are made in order,
-	// one at a time, and without a lock held.
-	OnTrip  func(cause error)
-	OnReset func(cause error, lasted time.Duration, why string)
+	// A Scheduler needs the number of handlers, and the ladder's shortest and longest delay.
+	Concurrency   int
+	Unit, Horizon time.Duration
+	// OnTrip and OnReset are called when a breaker trips and resets, and OnExtend when a failure
+	// puts off its next probe. The calls are made in order, one at a time, and without a lock held.
+	OnTrip, OnExtend func(Hold)
+	OnReset          func(h Hold, lasted time.Duration, why string)
+}
+
+// A Hold describes a tripped breaker.
+type Hold struct {
+	Key              string // empty for the breaker of a whole queue, but a key can be empty too
+	Since, NextProbe time.Time
+	Cause, LastErr   error // the failures that tripped the breaker, and that set NextProbe
+	Total            int   // the number of the gate's breakers that are now tripped
 }
 
 // A Gate grants permits to the handlers of one consumer. It is safe for concurrent use.
@@ -30,18 +45,23 @@ type Gate struct {
 
 	mu           sync.Mutex
 	limiter      rateLimiter
-	breaker      breaker
+	queue        keyState // has the breaker for messages without keys
+	keys         keyTable
+	deferrals    deferralLimiter
+	holds        int           // the number of tripped breakers
 	lastProbeID  uint64        // probes are numbered from 1
 	delayedUntil time.Time     // messages that were due up to this time count as delayed by the gate
 	changed      chan struct{} // State.Changed, created on demand
-	idleTimer    *time.Timer   // calls resetIfIdle while the breaker is tripped
 	stopped      bool
-	callbacks    []func() // queued calls of OnTrip and OnReset; the first is running
+	callbacks    []func() // queued calls of OnTrip, OnExtend and OnReset; the first is running
 }
 
 // New returns a gate whose first permit is available at once.
 func New(config Config) *Gate {
-	return &Gate{config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1)}
+	return &Gate{
+		config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1),
+		keys: keyTable{concurrency: config.Concurrency, byName: map[string]*keyState{}},
+	}
 }
 
 // UnknownWait is the value of State.Wait while the gate waits for a probe's result, or for SetShare
@@ -69,10 +89,7 @@ func (g *Gate) State() State {
 }
 
 func (g *Gate) state(now time.Time) State {
-	if g.changed == nil {
-		g.changed = make(chan struct{})
-	}
-	s := State{Wait: g.waitTime(now), PermitInterval: g.limiter.permitInterval(), Tripped: g.breaker.tripped(), Changed: g.changed}
+	s := State{Wait: g.waitTime(now), PermitInterval: g.limiter.permitInterval(), Tripped: g.queue.breaker.tripped(), Changed: g.changedChannel()}
 	switch {
 	case s.Wait == UnknownWait:
 		g.delayedUntil = now
@@ -83,7 +100,14 @@ func (g *Gate) state(now time.Time) State {
 }
 
 func (g *Gate) waitTime(now time.Time) time.Duration {
-	return max(g.limiter.waitTime(now), g.breaker.waitTime(now))
+	return max(g.limiter.waitTime(now), g.queue.breaker.waitTime(now))
+}
+
+func (g *Gate) changedChannel() <-chan struct{} {
+	if g.changed == nil {
+		g.changed = make(chan struct{})
+	}
+	return g.changed
 }
 
 func (g *Gate) notifyChanged() {
@@ -97,8 +121,8 @@ func (g *Gate) notifyChanged() {
 func (g *Gate) Take() (Permit, State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.config.Interval == 0 && !g.breaker.tripped() {
-		return Permit{gate: g}, State{}
+	if g.config.Interval == 0 && !g.queue.breaker.tripped() {
+		return g.grant(&g.queue), State{}
 	}
 	now := time.Now()
 	if g.waitTime(now) > 0 {
@@ -109,12 +133,16 @@ func (g *Gate) Take() (Permit, State) {
 	case g.permitTaken <- struct{}{}:
 	default:
 	}
-	if !g.breaker.tripped() {
-		return Permit{gate: g}, State{}
+	return g.grant(&g.queue), State{}
+}
+
+func (g *Gate) grant(k *keyState) Permit {
+	if !k.breaker.tripped() {
+		return Permit{gate: g, key: k}
 	}
 	g.lastProbeID++
-	g.breaker.runningProbeID = g.lastProbeID
-	return Permit{gate: g, probeID: g.lastProbeID}, State{}
+	k.breaker.runningProbeID = g.lastProbeID
+	return Permit{gate: g, key: k, probeID: g.lastProbeID}
 }
 
 // CausedDelay reports whether the gate has delayed a message with this due time. A backlog that the
@@ -122,38 +150,57 @@ func (g *Gate) Take() (Permit, State) {
 func (g *Gate) CausedDelay(due time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.breaker.tripped() && due.After(g.delayedUntil) {
+	if !g.queue.breaker.tripped() && due.After(g.delayedUntil) {
 		return false
 	}
 	g.delayedUntil = time.Now()
 	return true
 }
 
-// Stop resets the breaker, and keeps it from tripping again.
+// Stop resets all breakers, and keeps them from tripping again.
 func (g *Gate) Stop() {
-	g.update(func(time.Time) {
-		g.stopped, g.breaker = true, breaker{resetReason: "the consumer stops"}
-	})
+	g.mu.Lock()
+	g.stopped = true
+	all := slices.AppendSeq([]*keyState{&g.queue}, maps.Values(g.keys.byName))
+	g.mu.Unlock()
+	for _, k := range all {
+		g.updateKey(k, func(time.Time) { k.breaker = breaker{resetReason: "the consumer stops"} })
+	}
 }
 
-// update runs change() with the lock held. It then calls OnTrip or OnReset if necessary.
-func (g *Gate) update(change func(now time.Time)) {
+func (g *Gate) update(change func(now time.Time)) { g.updateKey(&g.queue, change) }
+
+// updateKey runs change() with the lock held. It then reports what has happened to k's breaker.
+func (g *Gate) updateKey(k *keyState, change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, before := time.Now(), g.breaker
+	now, before := time.Now(), k.breaker
 	change(now)
+	g.keys.refresh(k, now)
 	g.notifyChanged()
-	after := g.breaker
-	if after.tripped() == before.tripped() {
-		return
+	after := k.breaker
+	if after.tripped() != before.tripped() {
+		g.setIdleTimer(k)
+		if k == &g.queue {
+			g.delayedUntil = now
+		}
 	}
-	g.delayedUntil = now
-	g.setIdleTimer(after.tripped())
-	if after.tripped() {
-		g.runCallback(func() { g.config.OnTrip(after.cause) })
-	} else {
-		g.runCallback(func() { g.config.OnReset(before.cause, now.Sub(before.trippedAt), after.resetReason) })
+	switch {
+	case after.tripped() && !before.tripped():
+		g.holds++
+		g.report(k.name, &after, g.config.OnTrip)
+	case before.tripped() && !after.tripped():
+		g.holds--
+		why := after.resetReason
+		g.report(k.name, &before, func(h Hold) { g.config.OnReset(h, now.Sub(h.Since), why) })
+	case after.nextProbeAt.After(before.nextProbeAt):
+		g.report(k.name, &after, g.config.OnExtend)
 	}
+}
+
+func (g *Gate) report(key string, b *breaker, callback func(Hold)) {
+	h := Hold{Key: key, Since: b.trippedAt, NextProbe: b.nextProbeAt, Cause: b.cause, LastErr: b.lastErr, Total: g.holds}
+	g.runCallback(func() { callback(h) })
 }
 
 // runCallback runs a callback with g.mu released. If another goroutine is already running a
@@ -177,19 +224,28 @@ func (g *Gate) runCallback(call func()) {
 // itself. The breaker would otherwise stay tripped forever on an empty queue.
 const idleTimeout = 5 * time.Minute
 
-func (g *Gate) setIdleTimer(on bool) {
-	if g.idleTimer != nil {
-		g.idleTimer.Stop()
+// keyIdleTimeout is longer, because a key's messages can be away for maxDeferral, and can then
+// return to another replica.
+const keyIdleTimeout = 3 * idleTimeout
+
+func (g *Gate) setIdleTimer(k *keyState) {
+	if k.idleTimer != nil {
+		k.idleTimer.Stop()
 	}
-	if on {
-		g.idleTimer = time.AfterFunc(idleTimeout/10, func() { g.update(g.resetIfIdle) })
+	if k.breaker.tripped() {
+		k.idleTimer = time.AfterFunc(idleTimeout/10, func() { g.updateKey(k, func(now time.Time) { g.resetIfIdle(k, now) }) })
 	}
 }
 
-func (g *Gate) resetIfIdle(now time.Time) {
-	if g.waitTime(now) == 0 && now.Sub(g.breaker.nextProbeAt) >= idleTimeout && now.Sub(g.limiter.lastInDebt) >= idleTimeout {
-		// Keep the failure count, so that the breaker trips again at once if the outage goes on.
-		g.breaker = breaker{failures: g.breaker.failures, resetReason: "no message to probe with"}
+func (g *Gate) resetIfIdle(k *keyState, now time.Time) {
+	timeout, sinceMessage := keyIdleTimeout, now.Sub(k.deferredAt)
+	if k == &g.queue {
+		g.limiter.advance(now)
+		timeout, sinceMessage = idleTimeout, now.Sub(g.limiter.lastInDebt)
 	}
-	g.setIdleTimer(g.breaker.tripped())
+	if k.breaker.waitTime(now) == 0 && min(now.Sub(k.breaker.nextProbeAt), sinceMessage) >= timeout {
+		// Keep the failure count, so that the breaker trips again at once if the outage goes on.
+		k.breaker = breaker{failures: k.breaker.failures, resetReason: "no message to probe with"}
+	}
+	g.setIdleTimer(k)
 }

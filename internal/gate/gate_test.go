@@ -20,8 +20,9 @@ var errDown = errors.New("down")
 func newGate(interval time.Duration, events *[]string) *Gate {
 	return New(Config{
 		Interval: interval,
-		OnTrip:   func(error) { *events = append(*events, "began") },
-		OnReset: func(_ error, lasted time.Duration, _ string) {
+		OnExtend: func(Hold) {},
+		OnTrip:   func(Hold) { *events = append(*events, "began") },
+		OnReset: func(_ Hold, lasted time.Duration, _ string) {
 			*events = append(*events, fmt.Sprint("ended after ", lasted))
 		},
 	})
@@ -57,8 +58,8 @@ func TestCallbacksKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := make(chan string)
 		g := New(Config{
-			OnTrip:  func(error) { events <- "began" },
-			OnReset: func(error, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
+			OnTrip:  func(Hold) { events <- "began" },
+			OnReset: func(Hold, time.Duration, string) { time.Sleep(time.Minute); events <- "ended" },
 		})
 		permit := take(t, g)
 		go permit.ReportUnavailable("a", time.Second, errDown)

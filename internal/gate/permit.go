@@ -6,8 +6,43 @@ import "time"
 // breaker. A permit granted while the breaker is tripped is a probe: it tests whether the handler's
 // dependency is back.
 type Permit struct {
-	gate    *Gate
-	probeID uint64 // 0 if the permit is not a probe
+	gate     *Gate
+	key      *keyState
+	probeID  uint64 // 0 if the permit is not a probe
+	deferral time.Duration
+}
+
+// Deferral is positive if a [Scheduler] has refused the permit. The message must then wait in the
+// ladder for this long.
+func (p Permit) Deferral() time.Duration { return p.deferral }
+
+func (p Permit) hasKey() bool { return p.Granted() && p.key != &p.gate.queue }
+
+// ReportDuration records how long the handler took. hung means that it failed after a long time.
+func (p Permit) ReportDuration(took time.Duration, hung bool) {
+	if p.hasKey() {
+		p.gate.mu.Lock()
+		defer p.gate.mu.Unlock()
+		p.key.recordCall(time.Now(), took, hung)
+	}
+}
+
+// Release ends the key's use of a handler. Call it once, after the result was reported.
+func (p Permit) Release() {
+	if p.hasKey() {
+		p.gate.updateKey(p.key, func(time.Time) { p.key.running-- })
+	}
+}
+
+// Defer returns how long the message must wait in the ladder after a failure that did not count.
+// It returns false if the message has no key.
+func (p Permit) Defer() (time.Duration, bool) {
+	if !p.hasKey() {
+		return 0, false
+	}
+	p.gate.mu.Lock()
+	defer p.gate.mu.Unlock()
+	return p.gate.chooseDeferral(p.key, time.Now()), true
 }
 
 // Granted reports whether p allows a handler to run. It is false for the zero Permit.
@@ -15,7 +50,7 @@ func (p Permit) Granted() bool { return p.gate != nil }
 
 // isRunningProbe reports whether the breaker waits for p's result. gate.mu must be locked.
 func (p Permit) isRunningProbe() bool {
-	return p.probeID != 0 && p.probeID == p.gate.breaker.runningProbeID
+	return p.probeID != 0 && p.probeID == p.key.breaker.runningProbeID
 }
 
 // ReportAvailable records that the handler has reported no outage. Only a probe resets a tripped
@@ -25,14 +60,14 @@ func (p Permit) ReportAvailable() {
 	if p.probeID == 0 {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if !g.breaker.tripped() {
-			g.breaker = breaker{}
+		if !p.key.breaker.tripped() {
+			p.key.breaker = breaker{}
 		}
 		return
 	}
-	g.update(func(time.Time) {
+	g.updateKey(p.key, func(time.Time) {
 		if p.isRunningProbe() {
-			g.breaker = breaker{resetReason: "a probe found the dependency available"}
+			p.key.breaker = breaker{resetReason: "a probe found the dependency available"}
 		}
 	})
 }
@@ -40,9 +75,12 @@ func (p Permit) ReportAvailable() {
 // ReportUnavailable records that the dependency is down. A positive wait says for how long. The
 // result is true if the failure counts towards the attempt limit of the message with this id.
 func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (counts bool) {
-	g := p.gate
-	g.update(func(now time.Time) {
-		counts = !g.stopped && g.breaker.recordFailure(now, p.isRunningProbe(), id, wait, cause)
+	g, freePeriod := p.gate, freeAttemptsPeriod
+	if p.hasKey() {
+		freePeriod = keyFreeAttemptsPeriod
+	}
+	g.updateKey(p.key, func(now time.Time) {
+		counts = !g.stopped && p.key.breaker.recordFailure(now, p.isRunningProbe(), id, wait, freePeriod, cause)
 	})
 	return counts
 }
@@ -61,7 +99,7 @@ func (p Permit) WasProbe() (skip time.Duration, ok bool) {
 	g := p.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if b := &g.breaker; len(b.failedIDs) == tripThreshold && b.lastProbed[0] == b.lastProbed[1] {
+	if b := &p.key.breaker; len(b.failedIDs) == tripThreshold && b.lastProbed[0] == b.lastProbed[1] {
 		const margin = 2 * time.Second // time for the consumer to subscribe for the next probe
 		skip = max(time.Until(b.nextProbeAt), g.limiter.permitInterval()) + margin
 	}
@@ -74,9 +112,9 @@ func (p Permit) Abandon() {
 	if p.probeID == 0 {
 		return
 	}
-	p.gate.update(func(time.Time) {
+	p.gate.updateKey(p.key, func(time.Time) {
 		if p.isRunningProbe() {
-			p.gate.breaker.runningProbeID = 0
+			p.key.breaker.runningProbeID = 0
 		}
 	})
 }

@@ -51,6 +51,8 @@ const (
 	Replayed  Kind = "replayed"
 	Corrected Kind = "corrected"
 	Dropped   Kind = "dropped"
+	// Deferred means that a retry has arrived, and now waits because its key is held or busy.
+	Deferred Kind = "deferred"
 )
 
 // The kinds of notes about a consumer or an operator. These notes have a Ref.
@@ -59,6 +61,11 @@ const (
 	// Holding is repeated every HoldingInterval, so that readers notice if the consumer has died.
 	Holding  Kind = "holding"
 	Released Kind = "released"
+	// KeyHolding and KeyReleased are the same for one key. They are separate kinds so that older
+	// readers don't report the whole queue as held. In a KeyHolding note, Count is the number of
+	// further keys that the consumer holds back without recording them.
+	KeyHolding  Kind = "key-holding"
+	KeyReleased Kind = "key-released"
 	// An Acted note records an operator's action, and replaces an earlier note with the same Ref.
 	Acted Kind = "acted"
 )
@@ -73,7 +80,7 @@ type Note struct {
 	Attempt     int    `json:"attempt,omitempty"`
 	// Reason is the error text of a failed attempt or of an operator's action.
 	Reason string `json:"reason,omitempty"`
-	// Due is when this attempt was due. Next is when the next attempt is due.
+	// Due is when this attempt was due. Next is when the next attempt or probe is due.
 	Due  int64 `json:"due,omitempty"`
 	Next int64 `json:"next,omitempty"`
 	// Again is true if the message arrived as a retry. Readers then stop counting that retry as
@@ -85,6 +92,9 @@ type Note struct {
 	// operator's action. Since is when the trip or the action began.
 	Ref   string `json:"ref,omitempty"`
 	Since int64  `json:"since,omitempty"`
+	// Key is the key that is held. LastError is the error that has set the next probe's time.
+	Key       string `json:"key,omitempty"`
+	LastError string `json:"last_error,omitempty"`
 
 	Action     string `json:"action,omitempty"`
 	By         string `json:"by,omitempty"`
@@ -166,16 +176,16 @@ func (n *Note) valid() bool {
 	switch n.Kind {
 	case Retried, Postponed:
 		return n.Next != 0
-	case Failed, Succeeded, Late, Replayed, Corrected, Dropped:
+	case Failed, Succeeded, Late, Replayed, Corrected, Dropped, Deferred:
 		return true
-	case Holding, Released, Acted:
+	case Holding, Released, KeyHolding, KeyReleased, Acted:
 		return n.Ref != "" && n.Since != 0
 	}
 	return false
 }
 
-func (n *Note) stringFields() [9]*string {
-	return [...]*string{&n.Queue, &n.Destination, &n.ID, &n.Reason, &n.Ref, &n.Action, &n.By, &n.Filter, &n.Comment}
+func (n *Note) stringFields() [11]*string {
+	return [...]*string{&n.Queue, &n.Destination, &n.ID, &n.Reason, &n.Ref, &n.Action, &n.By, &n.Filter, &n.Comment, &n.Key, &n.LastError}
 }
 
 func isValidTime(ms int64) bool { return ms > 0 && ms < MaxInstant }
