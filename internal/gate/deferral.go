@@ -1,9 +1,6 @@
 package gate
 
-import (
-	"math/rand/v2"
-	"time"
-)
+import "time"
 
 // To defer a message is to let it wait in the ladder, without an attempt, because its key is held
 // or busy. This file decides how many messages may be deferred, and for how long.
@@ -46,9 +43,10 @@ func (g *Gate) chooseDeferral(k *keyState, now time.Time) time.Duration {
 	g.deferrals.charge(now)
 	backoff, longest := g.deferrals.backoff(now), min(maxDeferral, g.config.Horizon)
 	if callTime, known := k.expectedCallTime(now); known {
-		// The messages return as fast as the key can handle them, so most are deferred only once.
-		interval := callTime * time.Duration(max(g.keys.usage.backloggedKeys, 1)) / time.Duration(g.keys.share())
-		return k.schedule(now, max(interval, fastKeyInterval), backoff, longest)
+		// The messages return a little faster than the key can handle them. The key then stays
+		// busy, and most messages are deferred only once.
+		interval := callTime * time.Duration(max(g.keys.usage.backloggedKeys, 1)) / time.Duration(g.keys.concurrency)
+		return g.schedule(k, now, max(interval, fastKeyInterval), backoff, longest)
 	}
 	spread, untilProbe := max(minSpread, backoff), time.Duration(0)
 	if b := &k.breaker; b.tripped() {
@@ -57,24 +55,24 @@ func (g *Gate) chooseDeferral(k *keyState, now time.Time) time.Duration {
 	if untilProbe < longest {
 		longest -= untilProbe
 	}
-	scheduled := k.schedule(now.Add(untilProbe), 2*deferralInterval, backoff, longest)
-	return untilProbe + max(scheduled, jitter(min(spread, longest)))
+	scheduled := g.schedule(k, now.Add(untilProbe), 2*deferralInterval, backoff, longest)
+	return untilProbe + max(scheduled, g.jitter(min(spread, longest)))
 }
 
 // schedule returns a positive delay after start, so that the key's messages return one interval
 // apart. A message that would wait too long returns earlier, and is then scheduled again.
-func (k *keyState) schedule(start time.Time, interval, backoff, longest time.Duration) time.Duration {
+func (g *Gate) schedule(k *keyState, start time.Time, interval, backoff, longest time.Duration) time.Duration {
 	if !k.backlogged(start) {
 		k.scheduledFrom, k.scheduledUntil = start, start
 	}
 	lookahead := min(minLookahead+max(start.Sub(k.scheduledFrom), 0)+backoff, longest)
 	delay := k.scheduledUntil.Sub(start) + interval
 	if delay > lookahead {
-		return jitter(lookahead)
+		return g.jitter(lookahead)
 	}
 	k.scheduledUntil = start.Add(delay)
 	return delay
 }
 
 // jitter returns a random duration from d/2 to d.
-func jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }
+func (g *Gate) jitter(d time.Duration) time.Duration { return d - g.randomBelow(d/2+1) }

@@ -9,6 +9,7 @@ package gate
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -42,6 +43,7 @@ type Hold struct {
 type Gate struct {
 	config      Config
 	permitTaken chan struct{}
+	randomBelow func(time.Duration) time.Duration // tests use a seeded function
 
 	mu           sync.Mutex
 	limiter      rateLimiter
@@ -60,7 +62,7 @@ type Gate struct {
 func New(config Config) *Gate {
 	return &Gate{
 		config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1),
-		keys: keyTable{concurrency: config.Concurrency, byName: map[string]*keyState{}},
+		keys: keyTable{concurrency: config.Concurrency, byName: map[string]*keyState{}}, randomBelow: rand.N[time.Duration],
 	}
 }
 

@@ -94,12 +94,15 @@ func (t *keyTable) share() int { return max(t.concurrency*9/10, 1) }
 
 // mayStart reports whether a free handler may work for a key.
 func (t *keyTable) mayStart(k *keyState, now time.Time) bool {
+	half := max(t.concurrency/2, 1)
 	switch {
-	case k.breaker.waitTime(now) > 0, k.failing() && t.usage.failing >= max(t.concurrency/2, 1):
+	case k.breaker.waitTime(now) > 0, k.failing() && t.usage.failing >= half:
 		return false
 	case k.running == 0:
-		// Don't compare usage.all, or a queue that is always busy would starve this key.
-		return !k.failing() && !k.backlogged(now) || t.usage.heavy < t.share()
+		// Heavy keys can always get half of the handlers, or a busy queue would starve them.
+		if !k.failing() && !k.backlogged(now) || t.usage.heavy < half {
+			return true
+		}
 	case k.callTime == 0 || k.stalled(now):
 		// The key's calls may be hanging, so it leaves as many handlers free as it takes.
 		if k.running >= t.concurrency-t.usage.all {
