@@ -72,3 +72,29 @@ func payments() ladder.ConsumerConfig {
 	// docs: end
 	return config
 }
+
+func TestKeyKeepsCustomersApart(t *testing.T) {
+	t.Parallel()
+	config := ladder.ConsumerConfig{Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, Queue: "hooks"}
+	// docs: begin
+	config.Key = func(d *ladder.Delivery) string {
+		customer, _ := d.Headers["customer"].(string)
+		return customer
+	}
+	config.HandlerTimeout = 10 * time.Second
+	// docs: end
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	var called []string
+	laddertest.Run(t, l, func(_ *testing.T, b *laddertest.Broker) {
+		b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
+			called = append(called, config.Key(d))
+			return ladder.UnavailableFor(errTooManyRequests, time.Hour)
+		})
+		for _, customer := range []string{"a", "a", "b"} {
+			b.Enqueue("hooks", amqp.Publishing{Headers: amqp.Table{"customer": customer}})
+		}
+		b.Advance(time.Minute)
+	})
+	assert.Equal(t, []string{"a", "b"}, called)
+}
