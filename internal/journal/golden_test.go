@@ -40,6 +40,19 @@ var goldenBatches = map[string]Batch{
 			},
 		},
 	},
+	"batch-2.golden.ndjson": {
+		Header: Header{Version: 1, Writer: "ABCDEFGHIJKLMNOP", Number: 8, Time: 1800000019000, Program: "shop on web-1"},
+		Notes: []Note{
+			{Kind: Holding, Time: 1800000011000, Queue: "mailer", Reason: "down", Next: 1800000013000, Ref: "HOLD", Since: 1800000010000, LastError: "429"},
+			{
+				Kind: KeyHolding, Time: 1800000012000, Queue: "hooks", Reason: "down", Next: 1800000014000, Ref: "KEY", Since: 1800000010000,
+				Key: "shop-7", LastError: "429", Count: 3,
+			},
+			{Kind: Deferred, Time: 1800000013100, Queue: "hooks", ID: "order-17", Attempt: 2, Due: 1800000013000, Again: true},
+			{Kind: KeyReleased, Time: 1800000014000, Queue: "hooks", Reason: "it is back", Ref: "KEY", Since: 1800000010000, Key: "shop-7"},
+			{Kind: KeyHolding, Time: 1800000015000, Queue: "hooks", Ref: "EMPTY", Since: 1800000015000},
+		},
+	},
 }
 
 // storedBatches returns the text of each file in testdata.
