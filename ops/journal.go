@@ -48,7 +48,7 @@ func (r *JournalReader) newJournal(at time.Time) *Journal {
 			j.From = timeFromMillis(e.Time)
 			break
 		}
-		for _, e := range j.view.Events {
+		for _, e := range slices.AppendSeq(slices.Collect(maps.Values(j.view.Actions)), maps.Values(j.view.Holds)) {
 			j.From = timeFromMillis(min(j.From.UnixMilli(), e.Time))
 		}
 	}
@@ -65,6 +65,9 @@ const (
 	// NotePostponed means that the message waits, and the attempt was not counted. The handler
 	// returned [ladder.RetryAfter], or [ladder.Unavailable] during a [Hold].
 	NotePostponed NoteKind = "postponed"
+	// NoteDeferred means that a retry or a replay has arrived, and now waits in the ladder because
+	// its key is held or busy. It is not a failure, and [Journal.Retries] no longer lists the message.
+	NoteDeferred NoteKind = "deferred"
 	// NoteFailed means that the message is in the failed queue, or is waiting to enter it.
 	NoteFailed NoteKind = "failed"
 	// NoteSucceeded means that a message was handled after a retry or a replay.
@@ -158,26 +161,65 @@ type Hold struct {
 	// Consumers is the number of consumers that hold back. A killed consumer is still counted for
 	// up to three minutes.
 	Consumers int `json:"consumers"`
+	// NextProbe is the soonest time at which one of the consumers tries another message. A time in
+	// the past means that it tries the next message that arrives. LastError is the handler's error
+	// that set this time. Both are zero if the consumers' version of ladder does not record them.
+	NextProbe time.Time `json:"next_probe,omitzero"`
+	LastError string    `json:"last_error,omitempty"`
 }
 
-// Holds returns the current holds, sorted by queue. The query's time range applies to Hold.Since.
+// Holds returns the current holds of whole queues, sorted by queue. The query's time range applies
+// to Hold.Since.
 func (j *Journal) Holds(q Query) []Hold {
-	byQueue := map[string]Hold{}
-	for _, e := range j.events(journal.Holding) {
-		if j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingInterval {
+	var holds []Hold
+	all, _ := j.currentHolds(journal.Holding, q)
+	for _, h := range all {
+		holds = append(holds, h.Hold)
+	}
+	return holds
+}
+
+// A HeldKey says that consumers hold back the messages of one key, while they handle the rest of
+// the queue; see [ladder.ConsumerConfig].Key.
+type HeldKey struct {
+	Hold
+	// Key can be any text, including the empty string.
+	Key string `json:"key"`
+}
+
+// HeldKeys returns the keys that are held now, sorted by queue and key. The query's time range
+// applies to HeldKey.Since.
+//
+// A consumer records at most 250 held keys. For each queue whose consumers hold more, unrecorded
+// has the largest number that one consumer has left out. Only q.Queue applies to unrecorded.
+func (j *Journal) HeldKeys(q Query) (keys []HeldKey, unrecorded map[string]int) {
+	return j.currentHolds(journal.KeyHolding, q)
+}
+
+// currentHolds merges the notes of all consumers that hold back the same queue or key.
+func (j *Journal) currentHolds(kind journal.Kind, q Query) (holds []HeldKey, unrecorded map[string]int) {
+	merged, unrecorded := map[[2]string]HeldKey{}, map[string]int{}
+	for _, e := range sortedByStart(j.view.Holds) {
+		if e.Kind != kind || !q.matchesQueue(e.Queue) || j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingInterval {
 			continue
 		}
-		h := byQueue[e.Queue]
-		if h.Consumers == 0 {
-			h = Hold{Queue: e.Queue, Since: timeFromMillis(e.Since), Reason: e.Reason}
+		h, known := merged[[2]string{e.Queue, e.Key}]
+		if !known {
+			h = HeldKey{Hold{Queue: e.Queue, Since: timeFromMillis(e.Since), Reason: e.Reason}, e.Key}
+		}
+		if e.Next != 0 && (h.NextProbe.IsZero() || e.Next < h.NextProbe.UnixMilli()) {
+			h.NextProbe, h.LastError = timeFromMillis(e.Next), e.LastError
 		}
 		h.Consumers++
-		byQueue[e.Queue] = h
+		merged[[2]string{e.Queue, e.Key}] = h
+		if e.Count > unrecorded[e.Queue] {
+			unrecorded[e.Queue] = e.Count
+		}
 	}
-	holds := slices.SortedFunc(maps.Values(byQueue), func(a, b Hold) int { return cmp.Compare(a.Queue, b.Queue) })
-	return slices.DeleteFunc(holds, func(h Hold) bool {
-		return len(q.MessageIDs) > 0 || !q.matchesQueue(h.Queue) || !q.matchesFilters(h.Since, h.Reason, h.Queue)
-	})
+	holds = slices.SortedFunc(maps.Values(merged), func(a, b HeldKey) int { return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key)) })
+	return slices.DeleteFunc(holds, func(h HeldKey) bool {
+		return len(q.MessageIDs) > 0 || !q.matchesFilters(h.Since, h.Reason, h.Queue, h.Key, h.LastError)
+	}), unrecorded
 }
 
 // Actions returns what operators have done, the oldest first. If q.MessageIDs is set, an action is
@@ -185,7 +227,7 @@ func (j *Journal) Holds(q Query) []Hold {
 // message, use [Journal.History].
 func (j *Journal) Actions(q Query) []Action {
 	var all []Action
-	for _, e := range j.events(journal.Acted) {
+	for _, e := range sortedByStart(j.view.Actions) {
 		a := Action{
 			Time: timeFromMillis(e.Since), Kind: ActionKind(e.Action), Queue: e.Queue, By: e.By, Filter: e.Filter, Note: e.Comment,
 			Count: e.Count, Error: e.Reason, Unfinished: e.Unfinished, Program: e.Program,
@@ -197,14 +239,10 @@ func (j *Journal) Actions(q Query) []Action {
 	return all
 }
 
-// events returns the latest note of each hold or action, if that note has the given kind. The
-// result is sorted by start time.
-func (j *Journal) events(kind journal.Kind) []journalindex.Event {
-	all := slices.DeleteFunc(slices.Collect(maps.Values(j.view.Events)), func(e journalindex.Event) bool { return e.Kind != kind })
-	slices.SortFunc(all, func(a, b journalindex.Event) int {
+func sortedByStart(events map[string]journalindex.Event) []journalindex.Event {
+	return slices.SortedFunc(maps.Values(events), func(a, b journalindex.Event) int {
 		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Ref, b.Ref))
 	})
-	return all
 }
 
 // A Query selects notes of a [Journal]. Its zero value selects all.
@@ -214,8 +252,8 @@ type Query struct {
 	// MessageIDs selects the messages with one of these identifiers.
 	MessageIDs []string
 	// Filters must all match a note. They check the note's Time, and search its Queue, Destination,
-	// MessageID, Reason and By. For an [Action], they search all text fields. Notes do not contain
-	// message bodies or headers.
+	// MessageID, Reason and By. For an [Action], a [Hold] or a [HeldKey], they search all text
+	// fields. Notes do not contain message bodies or headers.
 	Filters []Filter
 }
 

@@ -90,6 +90,50 @@ func TestTheHoldOfAKilledConsumerEnds(t *testing.T) {
 	assert.Equal(t, []Hold{{Queue: "hooks", Since: timeFromMillis(before(9 * time.Minute)), Reason: "first", Consumers: 2}}, j.Holds(Query{}))
 }
 
+func TestAHoldHasTheSoonestProbeOfItsConsumers(t *testing.T) {
+	hold := func(ref string, next int64, lastError string) journal.Note {
+		return journal.Note{Kind: journal.Holding, Ref: ref, Since: before(0), Time: before(0), Next: next, LastError: lastError}
+	}
+	soon := before(-time.Minute)
+	j := journalOf(
+		hold("a", before(0), "replaced"), hold("a", soon+1, "429"), hold("b", soon, "503"), hold("c", soon+2, "504"), hold("old version", 0, ""),
+	)
+	want := Hold{Since: timeFromMillis(before(0)), Consumers: 4, NextProbe: timeFromMillis(soon), LastError: "503"}
+	assert.Equal(t, []Hold{want}, j.Holds(Query{Filters: []Filter{{Text: "503"}}}))
+}
+
+func TestHeldKeysAreNotHeldQueues(t *testing.T) {
+	now := before(0)
+	j := journalOf(
+		journal.Note{Kind: journal.KeyHolding, Ref: "a", Time: now, Queue: "hooks", Key: "shop", Count: 7},
+		journal.Note{Kind: journal.KeyHolding, Ref: "b", Time: now, Queue: "hooks", Key: "shop", Count: 5},
+		journal.Note{Kind: journal.KeyHolding, Ref: "c", Time: now, Queue: "hooks", Next: now, LastError: "quota"},
+		journal.Note{Kind: journal.KeyHolding, Ref: "d", Time: now, Queue: "mailer", Key: "shop"},
+		journal.Note{Kind: journal.KeyHolding, Ref: "e", Time: before(4 * time.Minute), Queue: "hooks", Key: "killed", Count: 9},
+		journal.Note{Kind: journal.Holding, Ref: "f", Time: now, Queue: "mailer"},
+	)
+	assert.Equal(t, []Hold{{Queue: "mailer", Consumers: 1}}, j.Holds(Query{}))
+	all := []HeldKey{
+		{Hold{Queue: "hooks", Consumers: 1, NextProbe: timeFromMillis(now), LastError: "quota"}, ""},
+		{Hold{Queue: "hooks", Consumers: 2}, "shop"},
+		{Hold{Queue: "mailer", Consumers: 1}, "shop"},
+	}
+	for filter, want := range map[Filter][]HeldKey{{}: all, {Text: "SHOP"}: all[1:], {Text: "quota"}: all[:1], {Except: "shop"}: all[:1]} {
+		keys, unrecorded := j.HeldKeys(Query{Filters: []Filter{filter}})
+		assert.Equal(t, want, keys, filter)
+		assert.Equal(t, map[string]int{"hooks": 7}, unrecorded, filter)
+	}
+	keys, unrecorded := j.HeldKeys(Query{Queue: "mailer"})
+	assert.Equal(t, all[2:], keys)
+	assert.Empty(t, unrecorded)
+}
+
+func TestADeferralIsNoFailure(t *testing.T) {
+	j := journalOf(journal.Note{Kind: journal.Deferred, Time: before(0), Again: true})
+	assert.Empty(t, j.Failures(Query{}, 0, nil))
+	assert.Equal(t, []Note{{Kind: NoteDeferred, Time: timeFromMillis(before(0))}}, slices.Collect(j.History(Query{})))
+}
+
 func TestActionsAreFoundByWholeIdentifiers(t *testing.T) {
 	acted := func(filter string) journal.Note {
 		return journal.Note{Kind: journal.Acted, Ref: filter, Since: before(0), Filter: filter}

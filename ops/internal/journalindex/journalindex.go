@@ -24,10 +24,10 @@ type lastBatch struct{ number, offset int64 }
 
 // A View is a snapshot of an Index. Later batches do not change it.
 type View struct {
-	// Events has the latest note of each action or circuit-breaker trip. The key is the note's Ref,
-	// an ID that all notes about the same action or trip share.
-	Events map[string]Event
-	Gaps   []Gap
+	// Actions has the latest note of each action, and Holds that of each circuit-breaker trip that
+	// has not ended. The key is the note's Ref, which all notes about one action or trip share.
+	Actions, Holds map[string]Event
+	Gaps           []Gap
 
 	minOffset int64 // notes before this stream offset have been trimmed
 	pages     []page
@@ -41,8 +41,8 @@ type Event struct {
 	Offset int64
 }
 
-// maxEvents limits the memory that forged notes can take.
-const maxEvents = 100_000
+// These constants limit the memory that forged notes and the holds of killed consumers can take.
+const maxActions, maxHolds = 100_000, 50_000
 
 // A Gap counts the notes that a writer has dropped, or that were skipped when a batch was read.
 type Gap struct {
@@ -52,10 +52,10 @@ type Gap struct {
 
 // Add adds a batch, unless it is a duplicate.
 func (x *Index) Add(batch *journal.Batch) {
+	if x.writers == nil {
+		x.writers, x.view.Actions, x.view.Holds = map[string]lastBatch{}, map[string]Event{}, map[string]Event{}
+	}
 	if h := batch.Header; h.Writer != "" {
-		if x.writers == nil {
-			x.writers = map[string]lastBatch{}
-		}
 		if h.Number <= x.writers[h.Writer].number {
 			return
 		}
@@ -64,32 +64,47 @@ func (x *Index) Add(batch *journal.Batch) {
 	v := &x.view
 	gap := Gap{batch.Header.Dropped, batch.Skipped, batch.Offset}
 	for i := range batch.Notes {
-		n := &batch.Notes[i]
-		if n.Kind == journal.Holding || n.Kind == journal.Released || n.Kind == journal.Acted {
-			if !v.addEvent(Event{*n, batch.Header.Program, batch.Offset}) {
+		switch n := &batch.Notes[i]; n.Kind {
+		case journal.Holding, journal.KeyHolding:
+			v.addHold(Event{*n, batch.Header.Program, batch.Offset})
+		case journal.Released, journal.KeyReleased:
+			delete(v.Holds, n.Ref)
+		case journal.Acted:
+			if !v.addAction(Event{*n, batch.Header.Program, batch.Offset}) {
 				gap.Skipped++
 			}
-			continue
+		default:
+			if len(v.pages) == 0 || v.pages[len(v.pages)-1].notes == notesPerPage {
+				v.pages = append(v.pages, page{})
+			}
+			x.encoder.write(&v.pages[len(v.pages)-1], batch, n)
 		}
-		if len(v.pages) == 0 || v.pages[len(v.pages)-1].notes == notesPerPage {
-			v.pages = append(v.pages, page{})
-		}
-		x.encoder.write(&v.pages[len(v.pages)-1], batch, n)
 	}
 	if gap.Dropped+gap.Skipped > 0 {
 		v.Gaps = append(v.Gaps, gap)
 	}
 }
 
-func (v *View) addEvent(e Event) bool {
-	if _, known := v.Events[e.Ref]; !known && len(v.Events) == maxEvents {
+func (v *View) addAction(e Event) bool {
+	if _, known := v.Actions[e.Ref]; !known && len(v.Actions) == maxActions {
 		return false
 	}
-	if v.Events == nil {
-		v.Events = map[string]Event{}
-	}
-	v.Events[e.Ref] = e
+	v.Actions[e.Ref] = e
 	return true
+}
+
+// addHold drops the older half of the holds if there are too many. Those are normally the holds of
+// killed consumers, because a running consumer repeats its notes.
+func (v *View) addHold(e Event) {
+	if v.Holds[e.Ref] = e; len(v.Holds) <= maxHolds {
+		return
+	}
+	offsets := make([]int64, 0, len(v.Holds))
+	for _, h := range v.Holds {
+		offsets = append(offsets, h.Offset)
+	}
+	slices.Sort(offsets)
+	maps.DeleteFunc(v.Holds, func(_ string, h Event) bool { return h.Offset <= offsets[maxHolds/2] })
 }
 
 // TrimBefore drops the notes before a stream offset. Call it when the stream has discarded them.
@@ -100,7 +115,8 @@ func (x *Index) TrimBefore(offset int64) {
 	}
 	v.minOffset = offset
 	v.pages = without(v.pages, func(p page) bool { return p.lastOffset < offset })
-	maps.DeleteFunc(v.Events, func(_ string, e Event) bool { return e.Offset < offset })
+	maps.DeleteFunc(v.Actions, func(_ string, e Event) bool { return e.Offset < offset })
+	maps.DeleteFunc(v.Holds, func(_ string, e Event) bool { return e.Offset < offset })
 	v.Gaps = without(v.Gaps, func(g Gap) bool { return g.offset < offset })
 	maps.DeleteFunc(x.writers, func(_ string, w lastBatch) bool { return w.offset < offset })
 }
@@ -113,7 +129,7 @@ func without[T any](list []T, old func(T) bool) []T {
 // View returns a snapshot of the index.
 func (x *Index) View() *View {
 	v := x.view
-	v.pages, v.Events = slices.Clone(v.pages), maps.Clone(v.Events)
+	v.pages, v.Actions, v.Holds = slices.Clone(v.pages), maps.Clone(v.Actions), maps.Clone(v.Holds)
 	return &v
 }
 

@@ -106,3 +106,41 @@ func TestTrimBeforeFreesPagesAndLeavesEarlierViews(t *testing.T) {
 	assert.Len(t, b.View().pages, 2)
 	assert.Len(t, waiting(before, 0), len(notes))
 }
+
+// Deferrals change a message's due time without a note, so the next note ends an unknown wait.
+func TestADeferralEndsOnlyItsOwnWait(t *testing.T) {
+	notes := []journal.Note{
+		{Kind: journal.Retried, Queue: "q", ID: "other", Time: 10, Next: 50},
+		{Kind: journal.Retried, Queue: "q", ID: "m", Time: 10, Next: 20},
+		{Kind: journal.Deferred, Queue: "q", ID: "m", Time: 21, Again: true, Due: 20},
+		{Kind: journal.Retried, Queue: "q", ID: "m", Time: 51, Again: true, Due: 50, Next: 80},
+		{Kind: journal.Succeeded, Queue: "q", ID: "m", Time: 81, Again: true, Due: 80},
+	}
+	assert.Equal(t, []string{"q other 50"}, waiting(indexOf(notes[:3]...).View(), 1000))
+	assert.Equal(t, []string{"q other 50", "q m 80"}, waiting(indexOf(notes[:4]...).View(), 1000))
+	assert.Equal(t, []string{"q other 50"}, waiting(indexOf(notes...).View(), 1000))
+}
+
+func TestReleasedHoldsLeaveNothing(t *testing.T) {
+	x := indexOf(journal.Note{Kind: journal.Holding, Ref: "queue"}, journal.Note{Kind: journal.KeyHolding, Ref: "key"})
+	before := x.View()
+	x.Add(&journal.Batch{Notes: []journal.Note{{Kind: journal.Released, Ref: "queue"}, {Kind: journal.KeyReleased, Ref: "key"}}})
+	assert.Equal(t, &View{Actions: map[string]Event{}, Holds: map[string]Event{}}, x.View())
+	assert.Len(t, before.Holds, 2)
+}
+
+func TestHoldsOfKilledConsumersDisplaceNothing(t *testing.T) {
+	x := indexOf(journal.Note{Kind: journal.Acted, Ref: "first"})
+	for i := range maxActions + 1 {
+		x.Add(&journal.Batch{Offset: int64(i), Notes: []journal.Note{
+			{Kind: journal.Holding, Ref: "repeated"}, {Kind: journal.KeyHolding, Ref: strconv.Itoa(i)},
+		}})
+		require.NotEmpty(t, x.view.Holds["repeated"].Ref)
+	}
+	x.Add(&journal.Batch{Offset: maxActions + 1, Notes: []journal.Note{{Kind: journal.Acted, Ref: "last"}, {Kind: journal.KeyHolding, Ref: "new"}}})
+	assert.Len(t, x.view.Actions, 2)
+	assert.LessOrEqual(t, len(x.view.Holds), maxHolds)
+	assert.Empty(t, x.view.Gaps)
+	x.TrimBefore(maxActions + 1)
+	assert.Len(t, x.view.Holds, 1)
+}
