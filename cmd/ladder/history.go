@@ -76,6 +76,8 @@ func describeEvent(n ops.Note) string {
 	switch {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
 		return "late by " + formatElapsed(n.Due, n.Time)
+	case n.Kind == ops.NoteDeferred:
+		return "deferred, its key was held or busy"
 	case !n.Next.IsZero():
 		return fmt.Sprintf("%s, next after %s", n.Kind, formatElapsed(n.Time, n.Next))
 	case n.Kind == ops.NoteCorrected && n.By != "":

@@ -17,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -72,7 +73,7 @@ func column(t *testing.T, r ran, name string) (cells []string) {
 	return cells
 }
 
-var journalCommands = []string{"retries list", "retries count", "retries holds", "history", "actions"}
+var journalCommands = []string{"retries list", "retries count", "retries holds", "retries holds --keys", "history", "actions"}
 
 func TestRetriesOfAConsumerAreListed(t *testing.T) {
 	t.Parallel()
@@ -99,6 +100,56 @@ func TestRetriesOfAConsumerAreListed(t *testing.T) {
 	assert.Regexp(t, `\norder-17 +hooks +hook +1 +[-\d]+ [:\d]+ +in \w+ +the shop is down\n\nTotal: 1 message waiting for a retry.\n$`, r.out)
 	assert.Empty(t, r.err)
 	assert.Regexp(t, `order-17 +hooks +1 +retried, next after 1h +the shop is down\n$`, do("history order-17").out)
+}
+
+func TestHeldKeyOfAConsumerIsListed(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	do := succeeding(t, append(flags, "--levels=2"))
+	do("declare --journal --consumer hooks=hook")
+	l, err := ladder.New(ladder.Config{Levels: 2, Unit: 100 * time.Millisecond, Journal: true})
+	require.NoError(t, err)
+	config := ladder.ConsumerConfig{
+		Connection: fixture.Patient(address), Queue: "hooks", Destinations: []string{"hook"},
+		Retry: ladder.FixedSteps{100 * time.Millisecond}, Key: func(d *ladder.Delivery) string { return string(d.Body) },
+	}
+	stop := fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error {
+		return ladder.UnavailableFor(errors.New("quota"), time.Hour)
+	})
+
+	do("publish hook 0s --message-id order-17 --body shop-7")
+	eventually(t, func() bool { return strings.Contains(do("history order-17").out, "deferred, its key was held or busy") })
+	assert.Regexp(t, `^held key .*\n"shop-7" +hooks .* 1 +in \w+ +quota\n$`, do("retries holds").out)
+	assert.Regexp(t, "^No message waits for a retry.\nMessages that wait for a held key are not listed", do("retries list").out)
+
+	require.NoError(t, stop())
+	fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error { return nil })
+	eventually(t, func() bool { return strings.Contains(do("history order-17").out, "succeeded") })
+	assert.Equal(t, []string{"1"}, column(t, do("retries count -o csv"), "attempts"))
+	assert.Empty(t, decoded[ops.Note](t, do("retries list -o json")))
+}
+
+func TestScriptsGetHeldKeysOnlyIfTheyAsk(t *testing.T) {
+	t.Parallel()
+	s, later, long := newJournalFixture(t), time.Now().Add(time.Hour).UnixMilli(), strings.Repeat("k", 255)
+	s.write(0,
+		journal.Note{Kind: journal.Holding, Time: later, Since: 1, Ref: "a", Queue: "mailer", Reason: "refused", Next: later, LastError: "429"},
+		journal.Note{Kind: journal.KeyHolding, Time: later, Since: 1, Ref: "b", Queue: "hooks", Reason: "503", Next: 2, LastError: "503"},
+		journal.Note{Kind: journal.KeyHolding, Time: later, Since: 1, Ref: "c", Queue: "hooks", Key: long, Count: 7},
+	)
+	r := s.do("retries holds --most 1")
+	assert.Regexp(t, `^queue .*\nmailer .* in \w+ +refused; last error: 429\n\nheld key .*\n"" +hooks .* with the next message +503\n$`, r.out)
+	assert.Contains(t, r.err, "1 more key not listed: raise --most.\nA consumer of \"hooks\" holds back 7 more keys than it records")
+	assert.Equal(t, ran{0, "No held key matches.\n", ""}, s.do("retries holds mailer --keys"))
+
+	r = s.do("retries holds -o csv")
+	assert.Contains(t, r.out, "queue,since,since_zone,consumers,reason,next_probe,next_probe_zone,last_error\r\nmailer,")
+	assert.Equal(t, []string{"429"}, column(t, r, "last_error"))
+	assert.Equal(t, []string{formatLocalTime(time.UnixMilli(later))}, column(t, r, "next_probe"))
+	assert.Contains(t, r.err, "2 held keys not listed: pass --keys.")
+	assert.Empty(t, decoded[ops.Hold](t, s.do("retries holds hooks -o json")))
+	assert.Equal(t, []string{"", long}, column(t, s.do("retries holds --keys -o csv"), "key"))
+	assert.Regexp(t, `"key": ?""`, s.do("retries holds --keys -o json").out)
 }
 
 func TestListsFromTheJournal(t *testing.T) {
@@ -152,7 +203,7 @@ func TestListsFromTheJournal(t *testing.T) {
 		assert.Equal(t, time.UnixMilli(in(-1)).Format(time.DateOnly)+" 00:00:00", formatLocalTime(days[0].From))
 		assert.Equal(t, []string{"quota"}, column(t, do("retries count --per 1m --most 1 -o csv"), "cause"), "the latest period stays")
 
-		assert.Regexp(t, `\nhooks +`+formatLocalTime(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +the shop is down\n$`, do("retries holds --until 1h").out)
+		assert.Regexp(t, `\nhooks +`+formatLocalTime(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +unknown +the shop is down\n$`, do("retries holds --until 1h").out)
 		assert.Equal(t, ran{0, "No queue that holds back matches.\n", ""}, do("retries holds --since 1h"))
 	})
 	t.Run("history", func(t *testing.T) {
@@ -194,7 +245,8 @@ func TestNotesStayTextAndGapsAreReported(t *testing.T) {
 		journal.Note{Kind: journal.Retried, Time: now, Next: far, Queue: text, Destination: text, ID: text, Reason: text},
 		journal.Note{Kind: journal.Late, Time: now, Due: far, ID: text},
 		journal.Note{Kind: journal.Dropped, Time: now, ID: text, By: text, Comment: text},
-		journal.Note{Kind: journal.Holding, Time: far, Since: 1, Ref: "h", Queue: text, Reason: text},
+		journal.Note{Kind: journal.Holding, Time: far, Since: 1, Ref: "h", Queue: text, Reason: text, Next: far, LastError: text + "!"},
+		journal.Note{Kind: journal.KeyHolding, Time: far, Since: 1, Ref: "k", Queue: text, Key: text, Reason: text, Next: 1, LastError: text + "!"},
 		journal.Note{Kind: journal.Acted, Time: now, Since: now, Ref: "a", Action: text, Queue: text, By: text, Filter: text, Comment: text, Reason: text},
 		journal.Note{Kind: "of a later version", Time: now},
 	)
@@ -203,7 +255,7 @@ func TestNotesStayTextAndGapsAreReported(t *testing.T) {
 			r := s.do(line + " -o " + format)
 			assert.Contains(t, r.out, "=cmd()", line)
 			assert.NotRegexp(t, "[\x00-\x08\x0b-\x1f\x7f-\u009f\u202e]", strings.ReplaceAll(r.out, "\r\n", "\n"), line)
-			assert.Regexp(t, "^This may be incomplete: programs have dropped 3 notes.*\nThis may be incomplete: the command skipped 1 note .*\n$", r.err, line)
+			assert.Regexp(t, "^(1 held key not listed.*\n)?This may be incomplete: programs have dropped 3 notes.*\nThis may be incomplete: the command skipped 1 note .*\n$", r.err, line)
 			switch format {
 			case "text":
 				assert.NotRegexp(t, "\t|\n *forged", r.out, line)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -17,7 +19,7 @@ import (
 type retriesCommands struct {
 	List  retriesListCommand  `cmd:"" help:"List the messages that wait for a retry, why, and until when."`
 	Count retriesCountCommand `cmd:"" help:"Count failed attempts by queue and cause."`
-	Holds retriesHoldsCommand `cmd:"" help:"List the queues whose consumers hold back, since when and why."`
+	Holds retriesHoldsCommand `cmd:"" help:"List the queues and keys that consumers hold back, why, and until when."`
 }
 
 const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
@@ -97,8 +99,11 @@ func printRetriesTotal(out io.Writer, r journalView, total, overdue int) {
 		fmt.Fprintf(out, "\nTotal: %s waiting for a retry.\n", pluralize(total, "message"))
 	}
 	for _, h := range r.Holds(ops.Query{Queue: r.query.Queue}) {
-		line := fmt.Sprintf("%s has been holding back since %s (%s): %s", h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), excerpt(h.Reason))
+		line := fmt.Sprintf("%s has been holding back since %s (%s): %s", h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), describeErrors(h))
 		fmt.Fprintln(out, escapeControls(line, ""))
+	}
+	if keys, _ := r.HeldKeys(ops.Query{Queue: r.query.Queue}); len(keys) > 0 {
+		fmt.Fprintln(out, `Messages that wait for a held key are not listed. "ladder retries holds" lists these keys.`)
 	}
 }
 
@@ -166,16 +171,18 @@ func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 
 type retriesHoldsCommand struct {
 	optionalQueueArgument
-	Search []string `sep:"none" help:"Only queues with this text in their name or their reason. Letter case does not matter." placeholder:"TEXT"`
-	Except []string `sep:"none" help:"Only queues without this text. Can be repeated." placeholder:"TEXT"`
-	Since  []string `sep:"none" help:"Only queues that began to hold back at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
-	Until  []string `sep:"none" help:"Only queues that began to hold back before this time. A date alone includes that day." placeholder:"TIME"`
+	Keys   bool     `help:"List only held keys. Without this flag, JSON and CSV have only whole queues."`
+	Search []string `sep:"none" help:"Only holds with this text in their queue, key, reason or last error. Letter case does not matter." placeholder:"TEXT"`
+	Except []string `sep:"none" help:"Only holds without this text. Can be repeated." placeholder:"TEXT"`
+	Since  []string `sep:"none" help:"Only holds that began at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
+	Until  []string `sep:"none" help:"Only holds that began before this time. A date alone includes that day." placeholder:"TIME"`
 	rowsFlag
 }
 
 func (retriesHoldsCommand) Help() string {
-	return `A consumer holds back after its handler has returned ladder.Unavailable. If its program is killed during that time,
-the queue stays in this list for up to three more minutes.
+	return `A consumer holds back its queue after its handler has returned ladder.Unavailable. With ConsumerConfig.Key, it holds back only
+the message's key. A probe is the next message that it tries. If its program is killed, the hold stays in this list for up to three
+more minutes.
 
 ` + needsJournalHelp
 }
@@ -187,18 +194,76 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	if err != nil {
 		return err
 	}
-	all := r.Holds(r.query)
-	rows, err := listFormat[ops.Hold]{
-		newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
-		heading: []any{"queue", "since", "", "consumers", "reason"},
-		row: func(h ops.Hold) []any {
-			return []any{h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), h.Consumers, excerpt(h.Reason)}
-		},
-	}.print(stdio.out, flags, slices.Values(all[:min(len(all), r.limit)]))
-	if err != nil {
-		return err
+	queues := r.Holds(r.query)
+	keys, unrecorded := r.HeldKeys(r.query)
+	// Scripts take each row of JSON or CSV for a whole queue, so they get keys only if they ask.
+	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
+	if !listKeys || !c.Keys && len(queues) > 0 {
+		rows, err := listFormat[ops.Hold]{
+			newCSVWriter: holdsSheet, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
+			heading: []any{"queue", "since", "", "consumers", "next probe", "reason"},
+			row:     func(h ops.Hold) []any { return holdRow(h, r.At) },
+		}.print(stdio.out, flags, slices.Values(queues[:min(len(queues), r.limit)]))
+		if err != nil {
+			return err
+		}
+		reportOmittedRows(stdio.err, len(queues)-rows, "more queue")
+		if listKeys {
+			fmt.Fprintln(stdio.out)
+		}
 	}
-	reportOmittedRows(stdio.err, len(all)-rows, "more queue")
+	if listKeys {
+		rows, err := listFormat[ops.HeldKey]{
+			newCSVWriter: heldKeysSheet, emptyText: request.emptyText("No key is held.", "No held key matches."),
+			heading: []any{"held key", "queue", "since", "", "consumers", "next probe", "reason"},
+			row: func(k ops.HeldKey) []any {
+				return append([]any{excerpt(strconv.Quote(k.Key))}, holdRow(k.Hold, r.At)...)
+			},
+		}.print(stdio.out, flags, slices.Values(keys[:min(len(keys), r.limit)]))
+		if err != nil {
+			return err
+		}
+		reportOmittedRows(stdio.err, len(keys)-rows, "more key")
+	} else if len(keys) > 0 {
+		fmt.Fprintf(stdio.err, "%s not listed: pass --keys.\n", pluralize(len(keys), "held key"))
+	}
+	for _, queue := range slices.Sorted(maps.Keys(unrecorded)) {
+		fmt.Fprintf(stdio.err, "A consumer of %q holds back %s than it records in the journal. Its log names all of them.\n", queue, pluralize(unrecorded[queue], "more key"))
+	}
 	r.reportGaps(stdio.err, 0)
 	return nil
+}
+
+func holdRow(h ops.Hold, now time.Time) []any {
+	probe := "with the next message"
+	if h.NextProbe.IsZero() {
+		probe = "unknown"
+	} else if h.NextProbe.After(now) {
+		probe = commandline.FromNow(h.NextProbe.Sub(now))
+	}
+	return []any{h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(now)), h.Consumers, probe, describeErrors(h)}
+}
+
+// describeErrors returns the error that began a hold, and the last error if it is different.
+func describeErrors(h ops.Hold) string {
+	if h.LastError == "" || h.LastError == h.Reason {
+		return excerpt(h.Reason)
+	}
+	return excerpt(h.Reason) + "; last error: " + excerpt(h.LastError)
+}
+
+var holdColumns = []string{"queue", "since", "since_zone", "consumers", "reason", "next_probe", "next_probe_zone", "last_error"}
+
+func holdCells(h ops.Hold, zone *time.Location) []string {
+	since, sinceZone := sheet.Time(h.Since, zone)
+	probe, probeZone := sheet.Time(h.NextProbe, zone)
+	return []string{h.Queue, since, sinceZone, strconv.Itoa(h.Consumers), h.Reason, probe, probeZone, h.LastError}
+}
+
+func holdsSheet(w io.Writer, zone *time.Location) *sheet.Writer[ops.Hold] {
+	return sheet.New(w, holdColumns, func(h ops.Hold) []string { return holdCells(h, zone) })
+}
+
+func heldKeysSheet(w io.Writer, zone *time.Location) *sheet.Writer[ops.HeldKey] {
+	return sheet.New(w, append([]string{"key"}, holdColumns...), func(k ops.HeldKey) []string { return append([]string{k.Key}, holdCells(k.Hold, zone)...) })
 }
