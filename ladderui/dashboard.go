@@ -27,6 +27,7 @@ type dashboard struct {
 	Waiting   waitingSummary
 	Queues    []consumerQueue
 	Charts    []chart
+	HeldKeys  int
 
 	Ready, Failed, Parked *int64
 	SomeUncounted         bool // Ready omits a queue whose length is unknown
@@ -98,6 +99,11 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	b.failedQueues = report.FailedQueues
 	if d := b.Journal; d != nil {
 		b.Charts = append(b.Charts, b.Period.failureChart(d.At, d.failures(b.Period), func(f ops.Failures) bool { return b.includes(f.Queue) }))
+		for queue, keys := range d.heldKeysByQueue {
+			if b.includes(queue) {
+				b.HeldKeys += keys
+			}
+		}
 	}
 	backlog, known := backlogChart(b.Queues, report.Taken, b.Period)
 	b.HasStats = known
@@ -209,6 +215,7 @@ type consumerQueue struct {
 	HoldBack *ops.Hold
 	Stats    *ops.Backlog // recent lengths and rates, or nil if the broker has no statistics
 	Retrying int
+	HeldKeys int
 	Failed   *int64
 	now      time.Time
 }
@@ -235,7 +242,7 @@ func newConsumerQueues(report *ops.Report, d *journalSummary, stats map[string]o
 			row.Stats = &b
 		}
 		if d != nil {
-			row.Retrying = d.retriesByQueue[q.Queue]
+			row.Retrying, row.HeldKeys = d.retriesByQueue[q.Queue], d.heldKeysByQueue[q.Queue]
 			if i := slices.IndexFunc(d.holdBacks, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
 				row.HoldBack = &d.holdBacks[i]
 			}
@@ -281,7 +288,7 @@ func (q consumerQueue) urgency() int {
 	switch {
 	case q.Paused || q.HoldBack != nil || orZero(q.Ready) >= backlogThreshold:
 		return 2
-	case q.Retrying > 0 || orZero(q.Failed) > 0:
+	case q.Retrying > 0 || q.HeldKeys > 0 || orZero(q.Failed) > 0:
 		return 1
 	}
 	return 0

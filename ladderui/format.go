@@ -20,6 +20,7 @@ var templateFuncs = template.FuncMap{
 	"long":     formatNumber[int64],
 	"known":    formatOptional,
 	"when":     func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
+	"past":     func(t time.Time) bool { return t.Before(time.Now()) },
 	"rate":     formatRate,
 	"positive": func(n *int64) bool { return orZero(n) > 0 },
 	"utc":      formatUTC,

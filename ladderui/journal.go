@@ -143,7 +143,15 @@ type retryingPage struct {
 	Journal   *ops.Journal
 	Reasons   reasonTable
 	HoldBacks []ops.Hold
+
+	// FirstKeys are always visible, and MoreKeys are collapsed. TotalKeys counts all matching keys.
+	FirstKeys, MoreKeys []ops.HeldKey
+	TotalKeys           int
+	UnrecordedKeys      map[string]int // by queue
 }
+
+// The page lists up to maxListedKeys held keys, and collapses those after the first maxVisibleKeys.
+const maxVisibleKeys, maxListedKeys = 10, 500
 
 // readJournalForPage reads the journal. If the ladder has no journal, the method writes
 // instructions for enabling one to the page, and returns nil, nil.
@@ -166,6 +174,11 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		return nil, err
 	}
 	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, s.groupMatcher()
+	if s.Group == "" && s.ID == "" {
+		keys, unrecorded := j.HeldKeys(s.query())
+		visible, listed := min(len(keys), maxVisibleKeys), min(len(keys), maxListedKeys)
+		page.FirstKeys, page.MoreKeys, page.TotalKeys, page.UnrecordedKeys = keys[:visible], keys[visible:listed], len(keys), unrecorded
+	}
 	d := summarizeJournal(j, s.query(), func(n ops.Note) {
 		if inGroup(n.Cause) {
 			if page.Total/notesPerPage == s.PageIndex {

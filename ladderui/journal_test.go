@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -160,7 +161,47 @@ func TestQueueThatHoldsBack(t *testing.T) {
 	page := s.open("", true)
 	page.reloadUntil("billing\t")
 	require.NoError(t, s.channel().Publish("", "billing", false, false, amqp.Publishing{}))
-	page.sees("billing is holding back since", "the bank is closed", "billing\tholding back since") // by the script
+	page.sees("billing is holding back since", "the bank is closed. It probes again at", "billing\tholding back since") // by the script
+}
+
+func TestHeldKeys(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "hooks"}))
+	// The holds are from the future, so that they last however slow the test is.
+	now, later := time.Now().UnixMilli(), time.Now().Add(time.Hour).UnixMilli()
+	notes := []journal.Note{
+		{Kind: journal.Deferred, Time: now, Queue: "hooks", ID: "order-17", Again: true},
+		{Kind: journal.Holding, Time: later, Since: now, Ref: "queue", Queue: "billing", Reason: "refused", Next: now, LastError: "<i>429</i>"},
+	}
+	keys := []string{"", "<b>bold</b>\x1b[2J\u202e", strings.Repeat("k", 255)}
+	for len(keys) < 250 {
+		keys = append(keys, fmt.Sprintf("shop-%d.example", len(keys)))
+	}
+	for _, key := range keys {
+		notes = append(notes, journal.Note{
+			Kind: journal.KeyHolding, Time: later, Since: now, Ref: "of " + key, Queue: "hooks", Key: key, Next: later, LastError: "<i>503</i>", Count: 7,
+		})
+	}
+	s.note(len(notes), func(i int) journal.Note { return notes[i] })
+
+	page := s.open("", false)
+	page.reloadUntil("257 held keys")
+	page.sees("Consumers hold back 257 keys.")
+	page.until("holding back", false)
+	page.until("No problems found", false)
+	page.click(`//a[.="See the keys"]`)
+	page.sees("250 held keys", "\"\"\thooks", `"<b>bold</b>\x1b[2J\u202e"`, keys[2], "<i>503</i>", "The next 240 keys", "7 more keys than it records",
+		"The last error was <i>429</i>. It probes again with the next message.")
+	page.until("shop-99.example", false)
+	page.do(chromedp.EmulateViewport(340, 700))
+	assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340)
+	page.fill("Contains", "shop-99")
+	page.click(`//button[.="Search"]`)
+	page.sees("1 held key", "shop-99.example")
+	_, history := s.ask(http.MethodGet, "history?id=order-17", nil)
+	assert.Contains(t, history, "because its key was held or busy")
 }
 
 func TestWithoutAJournalThePagesSayHowToTurnItOn(t *testing.T) {

@@ -22,6 +22,7 @@ type journalSummary struct {
 	retriesByQueue                 map[string]int
 	retriesByReason                map[reasonKey]*retryGroup
 	holdBacks                      []ops.Hold
+	heldKeysByQueue                map[string]int // includes the keys that consumers have not recorded
 	recentFailures, hourlyFailures []ops.Failures // the last hour in 10 s buckets; the whole journal in 1 h buckets
 	streaks                        map[streakKey]streak
 }
@@ -93,6 +94,11 @@ func summarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *j
 		At: j.At, retriesByQueue: map[string]int{}, retriesByReason: map[reasonKey]*retryGroup{}, streaks: map[streakKey]streak{}, holdBacks: j.Holds(ops.Query{}),
 		recentFailures: j.Failures(ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}, periods[0].barLength, nil),
 		hourlyFailures: j.Failures(ops.Query{}, time.Hour, nil),
+	}
+	var keys []ops.HeldKey
+	keys, d.heldKeysByQueue = j.HeldKeys(ops.Query{})
+	for _, k := range keys {
+		d.heldKeysByQueue[k.Queue]++
 	}
 	known := causeCache{}
 	for n := range j.Retries(retries) {
