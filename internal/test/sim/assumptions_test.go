@@ -17,9 +17,9 @@ import (
 // channel, and the transient messages of classic queues at a restart.
 //
 // The fake has no holding queues, streams, clusters, alarms, permissions, priorities or heartbeats.
-// It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death
-// and x-delivery-count. Unlike a quorum queue, it never delivers after a cancel. It has
-// none of RabbitMQ's bugs.
+// It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death.
+// It adds x-delivery-count only under lowDeliveryLimit, and does not enforce that limit. Unlike a
+// quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
 	{"a missing object closes the channel with NOT_FOUND", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},

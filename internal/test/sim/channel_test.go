@@ -235,6 +235,9 @@ func (ch *channel) deliver(m *queued) {
 	b.checker.delivered(d)
 	content := m.message
 	content.header.correlationID = strconv.FormatUint(d.tag, 10)
+	if m.deliveryCount > 0 && m.queue.arguments["x-delivery-limit"] == int64(lowDeliveryLimit) {
+		content.header.addHeader("x-delivery-count", m.deliveryCount)
+	}
 	ch.send(basicDeliver, ch.consumerTag, d.tag, m.redelivered, m.exchange, m.key)
 	ch.sendContent(content)
 	if ch.noAck {

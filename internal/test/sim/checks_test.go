@@ -36,8 +36,10 @@ type checker struct {
 	unstarted      []*queued // messages of the work queue that no handler has got, in their order
 	running        map[*client]int
 	starts         []time.Time
-	pausedSince    time.Time       // zero without a pause
-	outageAttempts map[uint64]bool // the tags of deliveries whose Unavailable used an attempt
+	pausedSince    time.Time           // zero without a pause
+	lastEnd        time.Time           // of a handler
+	outageAttempts map[string][]uint64 // by key, the tags of deliveries whose Unavailable used an attempt
+	keys           map[consumerKey]*keyState
 }
 
 // A messageState describes a message with all its copies.
@@ -55,6 +57,8 @@ type deliveryState struct {
 	expectation   // for this delivery, and after its handler has ended, for its copy
 	succeeded     bool
 	copyConfirmed bool
+	key           string
+	requeuedAt    time.Time
 }
 
 // An expectation says what may happen to a stored message next.
@@ -65,16 +69,19 @@ type expectation struct {
 	// unavailable is the tag of the delivery whose handler has just returned Unavailable, or 0. That
 	// has used the attempt unless the consumer was holding back, which the checker cannot see.
 	unavailable uint64
+	// keyPanic is when the key function panicked, or zero. The panic uses the attempt, unless the
+	// consumer returns the message to its queue first.
+	keyPanic time.Time
 }
 
 func (e expectation) mayFail() bool {
-	return e.mustFail || e.unavailable != 0 && e.attempt == maxAttempts
+	return e.mustFail || (e.unavailable != 0 || !e.keyPanic.IsZero()) && e.attempt == maxAttempts
 }
 
 func newChecker(s *scenario, h *history) *checker {
 	return &checker{
 		scenario: s, history: h, messages: map[string]*messageState{}, deliveries: map[uint64]*deliveryState{},
-		running: map[*client]int{}, outageAttempts: map[uint64]bool{},
+		running: map[*client]int{}, outageAttempts: map[string][]uint64{}, keys: map[consumerKey]*keyState{},
 	}
 }
 
@@ -95,6 +102,9 @@ func (c *checker) expect(m message) expectation {
 	}
 	if _, failed := m.header.headers[headerFailed]; failed && original.mayFail() {
 		return expectation{attempt: original.attempt, mustFail: true}
+	}
+	if n := original.attempt; !original.keyPanic.IsZero() && n < maxAttempts && m.header.headers[ladder.HeaderAttempt] == int64(n+1) {
+		return expectation{due: original.keyPanic.Add(retryDelays[n-1]), attempt: n + 1}
 	}
 	return original.expectation
 }
@@ -150,7 +160,7 @@ func (c *checker) enqueued(m *queued) {
 }
 
 func (c *checker) delivered(d *delivery) {
-	c.deliveries[d.tag] = &deliveryState{delivery: d, expectation: c.expect(d.message)}
+	c.deliveries[d.tag] = &deliveryState{delivery: d, expectation: c.expect(d.message), key: c.scenario.planned(d.body).key}
 }
 
 func (c *checker) acknowledged(d *delivery) {
@@ -161,6 +171,7 @@ func (c *checker) acknowledged(d *delivery) {
 }
 
 func (c *checker) requeued(d *delivery) {
+	c.deliveries[d.tag].requeuedAt = time.Now()
 	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
 	// it once per consumer.
 	s := c.scenario
@@ -179,7 +190,11 @@ func (c *checker) checkConsumerTimeout(d *delivery) {
 }
 
 func (c *checker) cancelled(ch *channel, q *queue) {
-	if c.scenario.temporary && q.name == workQueue && !ch.connection.closed && !ch.connection.client.stopping {
+	if q.name != workQueue || ch.connection.closed || ch.connection.client.stopping {
+		return
+	}
+	c.checkStaysSubscribed(ch)
+	if c.scenario.temporary {
 		c.history.failf("%v left a temporary queue, which the broker could then delete", ch)
 	}
 }
@@ -188,6 +203,9 @@ func (c *checker) cancelled(ch *channel, q *queue) {
 
 func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 	d := c.deliveries[got.DeliveryTag]
+	if c.scenario.hasKeys() {
+		c.keyCallStarted(consumer, d)
+	}
 	c.running[consumer]++
 	c.starts = append(c.starts, time.Now())
 	c.checkAttempt(d, got.Attempt)
@@ -201,6 +219,7 @@ func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time.Duration) {
 	d := c.deliveries[tag]
 	c.running[consumer]--
+	c.lastEnd = time.Now()
 	switch r {
 	case resultSuccess:
 		d.succeeded = true
@@ -218,11 +237,16 @@ func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time
 		d.due, d.unavailable = time.Now().Add(wait), tag
 	case resultInterrupted:
 	}
+	if c.scenario.hasKeys() {
+		c.keyCallEnded(consumer, d, r, wait)
+	}
 }
 
 func (c *checker) checkAttempt(d *deliveryState, got int) {
 	if d.unavailable != 0 && got == d.attempt+1 {
-		c.outageAttempts[d.unavailable] = true
+		if tags := c.outageAttempts[d.key]; !slices.Contains(tags, d.unavailable) {
+			c.outageAttempts[d.key] = append(tags, d.unavailable)
+		}
 		d.attempt++
 	}
 	d.unavailable = 0
@@ -231,7 +255,7 @@ func (c *checker) checkAttempt(d *deliveryState, got int) {
 		c.history.failf("%v reached a handler, but belongs in the failed queue", d)
 	case got != d.attempt:
 		c.history.failf("%v has attempt %d instead of %d", d, got, d.attempt)
-	case len(c.outageAttempts) > holdThreshold*s.consumerRuns()*s.count(outage, throttling):
+	case len(c.outageAttempts[d.key]) > holdThreshold*s.consumerRuns()*s.count(outage, throttling, keyOutage, keyThrottling, keyHang):
 		c.history.failf("%v used an attempt while its consumer should have held back", d)
 	}
 }
@@ -252,9 +276,9 @@ func (c *checker) checkConcurrency(consumer *client) {
 }
 
 func (c *checker) checkOrder(d *deliveryState) {
-	// Holding back can send messages to the end of the queue.
+	// Holding back and keys can send messages to the end of the queue.
 	s := c.scenario
-	ordered := s.singleActive && s.concurrency == 1 && !s.has(outage, throttling) && !s.has(brokerEvents...)
+	ordered := s.singleActive && s.concurrency == 1 && !s.hasKeys() && !s.has(outage, throttling) && !s.has(brokerEvents...)
 	if ordered && len(c.unstarted) > 0 && c.unstarted[0].position < d.position {
 		c.history.failf("%s was overtaken by %v at a single active consumer", c.unstarted[0].body, d)
 	}
@@ -308,13 +332,16 @@ func (c *checker) checkThroughput() {
 		return
 	}
 	handlers := s.concurrency
+	if s.hasKeys() {
+		handlers = s.keyShare()
+	}
 	switch {
 	case !s.singleActive:
 		handlers *= s.replicas
 	case s.rateInterval > 0:
 		handlers = 1 // a limit that docs/reference/outages.md describes
 	}
-	ideal := messageCount * max(s.rateInterval, s.handlerTime/time.Duration(handlers))
+	ideal := time.Duration(len(s.messages)) * max(s.rateInterval, s.handlerTime/time.Duration(handlers))
 	if took := c.lastStart().Sub(c.starts[0]); (took - startTime).Seconds() > tolerance*ideal.Seconds() {
 		c.history.failf("the consumers took %v for a backlog of %v", took, ideal)
 	}

@@ -219,7 +219,8 @@ func (d *decoder) field() any {
 	}
 }
 
-// A contentHeader has the properties of a message. Only a change of correlationID is encoded.
+// A contentHeader has the properties of a message. Changes to headers and persistent are not
+// encoded.
 type contentHeader struct {
 	headers       amqp.Table
 	persistent    bool
@@ -228,6 +229,7 @@ type contentHeader struct {
 	prefix        []byte
 	present       flags
 	before, after []byte // the encoded properties around correlationID
+	headersOffset int    // in before
 }
 
 const contentPrefixSize = 12 // class, weight and size of the body
@@ -241,6 +243,7 @@ func (d *decoder) contentHeader() contentHeader {
 	if h.present.has(hasContentEncoding) {
 		d.shortString()
 	}
+	h.headersOffset = len(properties) - len(*d)
 	if h.present.has(hasHeaders) {
 		h.headers = d.table()
 	}
@@ -256,6 +259,13 @@ func (d *decoder) contentHeader() contentHeader {
 	}
 	h.after = *d
 	return h
+}
+
+// addHeader adds an encoded integer header. The message must already have headers.
+func (h *contentHeader) addHeader(name string, value int) {
+	rest := decoder(h.before[h.headersOffset:])
+	fields := slices.Concat([]byte(rest.longBytes()), encode(name, fieldInt64, int64(value)))
+	h.before = slices.Concat(h.before[:h.headersOffset], encode(longString(fields)), []byte(rest))
 }
 
 func (h contentHeader) encode() []byte {

@@ -96,8 +96,55 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 	if s.temporary {
 		config.QueueArguments["x-expires"] = time.Hour.Milliseconds()
 	}
+	if s.deliveryLimit > 0 && !passive {
+		config.QueueArguments["x-delivery-limit"] = s.deliveryLimit
+	}
+	if s.hasKeys() {
+		config.Key, config.Prefetch, config.HandlerTimeout = s.key, s.prefetch, handlerTimeout
+		config.Connection.Observer = holdObserver{simulation: s, consumer: from}
+	}
 	return config
 }
+
+func (s *simulation) key(d *ladder.Delivery) string {
+	m := s.planned(string(d.Body))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d.Attempt <= m.keyPanics {
+		s.history.addf("%s (delivery %d) makes the key function panic", m.name, d.DeliveryTag)
+		s.checker.keyPanicked(d.DeliveryTag)
+		panic(errHandler)
+	}
+	s.history.addf("%s (delivery %d) has the key %q", m.name, d.DeliveryTag, m.key)
+	return m.key
+}
+
+// A holdObserver tells the checker about the holds of a consumer with keys.
+type holdObserver struct {
+	ladder.NopObserver
+	*simulation
+	consumer *client
+}
+
+func (o holdObserver) KeyHoldBegan(e ladder.HoldBackEvent) {
+	o.broker.update(func() {
+		o.history.addf("%s holds the key %q", o.consumer.name, e.Key)
+		o.checker.holdBegan(o.consumer, e)
+	})
+}
+
+func (o holdObserver) KeyHoldEnded(e ladder.HoldBackEvent) {
+	o.broker.update(func() {
+		o.history.addf("%s releases the key %q", o.consumer.name, e.Key)
+		o.checker.holdEnded(o.consumer, e)
+	})
+}
+
+func (o holdObserver) HoldBackBegan(ladder.HoldBackEvent) {
+	o.failf("%s has keys, but holds back its whole queue", o.consumer.name)
+}
+
+func (holdObserver) HoldBackEnded(ladder.HoldBackEvent) {}
 
 // startConsumer returns when the consumer is ready.
 func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
@@ -109,6 +156,7 @@ func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
 	go func() {
 		defer close(ended)
 		s.checkStop(name, c.Run(ctx, s.handler(from)))
+		s.broker.update(func() { s.checker.consumerStopped(from) })
 	}()
 	s.await(c.Ready(), name+" to start")
 	return func() {
@@ -129,12 +177,17 @@ func (s *simulation) checkStop(name string, err error) {
 
 func (s *simulation) handler(consumer *client) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
-		m := s.messages[slices.IndexFunc(s.messages, func(m plannedMessage) bool { return m.name == string(d.Body) })]
+		m := s.planned(string(d.Body))
 		s.broker.update(func() {
 			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, d.DeliveryTag, d.Attempt, consumer.name)
 			s.checker.handlerStarted(consumer, d)
 		})
 		_ = await.Sleep(ctx, m.handlerTime) // nextResult looks at ctx
+		var hang time.Duration
+		s.broker.update(func() { hang = s.troubles[m.key].hang.remaining() })
+		if hang > 0 {
+			_ = await.Sleep(ctx, hang)
+		}
 
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -149,14 +202,16 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 }
 
 func (s *simulation) nextResult(ctx context.Context, m plannedMessage) (r result, wait time.Duration) {
-	used := s.usedResults[m.name]
+	used, trouble := s.usedResults[m.name], s.troubles[m.key]
 	switch {
-	case ctx.Err() != nil:
+	case errors.Is(ctx.Err(), context.Canceled):
 		return resultInterrupted, 0
-	case s.outage.active():
+	case s.outage.active(), trouble.outage.active():
 		return resultUnavailable, 0
-	case s.throttling.active():
-		return resultUnavailable, s.throttling.remaining()
+	case s.throttling.active(), trouble.throttling.active():
+		return resultUnavailable, max(s.throttling.remaining(), trouble.throttling.remaining())
+	case ctx.Err() != nil:
+		return s.timeoutResult, 0
 	case used == len(m.results):
 		return resultSuccess, 0
 	}

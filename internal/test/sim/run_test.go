@@ -34,8 +34,11 @@ type simulation struct {
 	checker                   *checker
 	history                   *history
 	outage, throttling, pause period
-	usedResults               map[string]int // by message
+	usedResults               map[string]int         // by message
+	troubles                  map[string]*keyTrouble // by key
 }
+
+type keyTrouble struct{ outage, throttling, hang period }
 
 func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	t.Helper()
@@ -43,6 +46,10 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	require.NoError(t, err)
 	h.began = time.Now()
 	s := &simulation{scenario: sc, t: t, ladder: l, history: h, checker: newChecker(sc, h), usedResults: map[string]int{}}
+	s.troubles = map[string]*keyTrouble{"": {}}
+	for _, key := range sc.keys {
+		s.troubles[key] = new(keyTrouble)
+	}
 	s.broker = &broker{
 		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay,
 		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
@@ -92,6 +99,12 @@ func (s *simulation) apply(e event) {
 		s.outage.extend(e.length)
 	case throttling:
 		s.throttling.extend(e.length)
+	case keyOutage:
+		s.troubles[e.key].outage.extend(e.length)
+	case keyThrottling:
+		s.troubles[e.key].throttling.extend(e.length)
+	case keyHang:
+		s.troubles[e.key].hang.extend(e.length)
 	case pause:
 		s.pauseQueue(e.length)
 	case consumerRestart: // it waits, so the caller does it without the lock

@@ -17,10 +17,13 @@ const (
 	levels       = 7 // of one second, which is enough for the longest event
 	messageCount = 60
 	longestEvent = 100 * time.Second
-	maxEvents    = 3 // besides those of addBrokerFault
+	maxEvents    = 3 // besides those of addBrokerFault and addKeys
 	maxEventGap  = 20 * time.Second
 	maxAttempts  = len(retryDelays) + 1
 	promptly     = time.Millisecond // the confirm delay of a broker that is not slow
+
+	handlerTimeout   = 15 * time.Second // with keys; only a call that hangs takes that long
+	lowDeliveryLimit = 3                // one redelivery makes a consumer suspect a poison message
 )
 
 // Most delays are no whole seconds, so that rounding down makes a message early.
@@ -38,6 +41,11 @@ type scenario struct {
 	handlerTime                      time.Duration // on average
 	failingHandlers                  bool
 
+	keys          []string // empty without ConsumerConfig.Key
+	prefetch      int      // 0 means the default
+	deliveryLimit int      // 0 means the default
+	timeoutResult result   // of a call that hangs until handlerTimeout
+
 	batchSize  int // 1 means PublishDelayed
 	publishGap time.Duration
 	maxDelay   time.Duration
@@ -52,6 +60,8 @@ type plannedMessage struct {
 	handlerTime time.Duration
 	retryAfter  time.Duration
 	results     []result // of the handler's calls; later calls succeed
+	key         string
+	keyPanics   int // the key function panics up to this attempt
 }
 
 // A result is how a call of the handler ends.
@@ -72,6 +82,9 @@ type eventKind string
 const (
 	outage            eventKind = "the dependency is down"
 	throttling        eventKind = "the dependency asks for a wait"
+	keyOutage         eventKind = "a key is down"
+	keyThrottling     eventKind = "a key asks for a wait"
+	keyHang           eventKind = "a key hangs"
 	pause             eventKind = "the queue is paused"
 	consumerRestart   eventKind = "a consumer stops and starts again"
 	networkCut        eventKind = "all connections are cut"
@@ -85,6 +98,7 @@ const (
 
 var (
 	consumerEvents = []eventKind{outage, throttling, pause, consumerRestart}
+	keyEvents      = []eventKind{keyOutage, keyThrottling, keyHang}
 	brokerEvents   = []eventKind{networkCut, cutBeforeStore, cutAfterStore, brokerRestart, nacks, failedQueueFull, failedQueueDelete}
 )
 
@@ -93,9 +107,13 @@ type event struct {
 	gap     time.Duration // since the previous event
 	length  time.Duration // 0 if the kind has none
 	replica int           // of a consumerRestart
+	key     string        // of keyEvents
 }
 
 func (e event) String() string {
+	if slices.Contains(keyEvents, e.kind) {
+		return fmt.Sprintf("%s for %v: %q", e.kind, e.length, e.key)
+	}
 	if e.length == 0 {
 		return string(e.kind)
 	}
@@ -143,7 +161,46 @@ func newScenario(seed int) *scenario {
 	for range messageCount {
 		s.addMessage(r)
 	}
+	if oneIn(r, 3) {
+		s.addKeys(r)
+	}
 	return s
+}
+
+// addKeys gives keys to the messages, and trouble to some of the keys.
+func (s *scenario) addKeys(r *rand.Rand) {
+	s.keys = []string{"a", "", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"}[:pick(r, 1, 2, 4, 12)]
+	s.prefetch = pick(r, 0, 0, s.concurrency, 2*s.concurrency)
+	s.timeoutResult = pick(r, resultError, resultUnavailable)
+	if s.queueType == ladder.Quorum && oneIn(r, 3) {
+		s.deliveryLimit = lowDeliveryLimit
+	}
+	if oneIn(r, 12) { // slower than a prefetched message may wait
+		s.rateInterval, s.messages = 30*time.Second, s.messages[:messageCount/5]
+	}
+	burst, panics := pick(r, 0, len(s.messages)*2/3), s.failingHandlers && oneIn(r, 2)
+	for i := range s.messages {
+		m := &s.messages[i]
+		m.key = pick(r, s.keys...)
+		if i < burst { // these messages are due together
+			m.key, m.delay = s.keys[0], time.Duration(burst/s.batchSize-i/s.batchSize)*s.publishGap
+		}
+		if panics && oneIn(r, 10) {
+			m.keyPanics = pick(r, 1, maxAttempts)
+		}
+	}
+	for range r.IntN(maxEvents + 1) {
+		s.events = slices.Insert(s.events, 0, event{
+			kind: pick(r, keyEvents...), key: pick(r, s.keys[0], pick(r, s.keys...)),
+			gap: pick(r, 0, upTo(r, maxEventGap)), length: pick(r, 20*time.Second, longestEvent),
+		})
+	}
+}
+
+func (s *scenario) hasKeys() bool { return len(s.keys) > 0 }
+
+func (s *scenario) planned(name string) plannedMessage {
+	return s.messages[slices.IndexFunc(s.messages, func(m plannedMessage) bool { return m.name == name })]
 }
 
 // addBrokerFault favours three cases that independent events would rarely produce.
@@ -227,6 +284,9 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  consumers: %d, passive %t, concurrency %d, rate interval %v\n", s.replicas, s.passive, s.concurrency, s.rateInterval)
 	fmt.Fprintf(&text, "  handlers:  about %v, failing %t\n", s.handlerTime, s.failingHandlers)
 	fmt.Fprintf(&text, "  publisher: %d messages, %d every %v, delays up to %v\n", len(s.messages), s.batchSize, s.publishGap, s.maxDelay)
+	if s.hasKeys() {
+		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
+	}
 	for _, e := range s.events {
 		fmt.Fprintf(&text, "  event:     %v later, %v\n", e.gap.Round(time.Millisecond), e)
 	}

@@ -3,13 +3,15 @@
 //
 //	go test ./internal/test/sim                         # the default seeds
 //	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999
+//	go test ./internal/test/sim -seeds 3000 -keys       # only those whose messages have keys
 //	go test ./internal/test/sim -v -seed 17 -history    # one seed, with all its steps
 //
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
 // runs to repeat a failure.
 //
 // scenario_test.go draws a scenario, run_test.go runs it, and checks_test.go has the invariants.
-// assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what it leaves out.
+// checks_keys_test.go adds those for keys. assumptions_test.go lists what the fake broker assumes
+// about RabbitMQ, and what it leaves out.
 package sim_test
 
 import (
@@ -24,6 +26,7 @@ import (
 var (
 	seeds       = flag.Int("seeds", defaultSeeds, "run the seeds from 0 to `n`-1")
 	onlySeed    = flag.Int("seed", -1, "run only the seed `n`")
+	onlyKeys    = flag.Bool("keys", false, "skip the seeds whose messages have no keys")
 	fullHistory = flag.Bool("history", false, "log all steps of each run")
 )
 
@@ -34,6 +37,9 @@ func TestSimulation(t *testing.T) {
 		first, count = *onlySeed, 1
 	}
 	for seed := first; seed < first+count; seed++ {
+		if *onlyKeys && !newScenario(seed).hasKeys() {
+			continue
+		}
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			s, h := newScenario(seed), new(history)
