@@ -195,6 +195,11 @@ func (s *scenario) addKeys(r *rand.Rand) {
 			gap: pick(r, 0, upTo(r, maxEventGap)), length: pick(r, 20*time.Second, longestEvent),
 		})
 	}
+	// With the default Prefetch, a message waits for up to ten calls of a handler. Slow calls then
+	// exceed consumerTimeout and pauseLimit, so they need a lower Prefetch.
+	if slow := s.handlerTime > time.Second || s.concurrency == 1 && s.has(keyHang); slow && s.prefetch == 0 {
+		s.prefetch = 2 * s.concurrency
+	}
 }
 
 func (s *scenario) hasKeys() bool { return len(s.keys) > 0 }
