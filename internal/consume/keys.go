@@ -74,6 +74,9 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 // startDeferral republishes a message in the background. That takes none of the handler slots.
 func (c *Subscriber) startDeferral(s *subscription, j job, permit gate.Permit) {
 	wantsAnother := s.oneShot && !s.draining // the subscription has yet to start its one handler
+	if s.oneShot && s.draining {
+		s.handlersStarted++ // the ack stays delayed, so s must be replaced if the pause ends
+	}
 	if s.isNearLimit(j.raw) {
 		s.nearLimitTags.Store(j.raw.DeliveryTag, true)
 	}
