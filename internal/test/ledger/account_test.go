@@ -21,6 +21,7 @@ type account struct {
 	records    map[string]*record // by MessageId
 	faults     []span
 	pauses     []span
+	heldKeys   map[heldKey]bool
 	stops      int // of replicas
 	history    []note
 	violations []violation
@@ -47,10 +48,13 @@ const (
 type call struct {
 	span
 	replica  string
+	key      string
 	attempt  int
 	result   result // empty while the handler runs
 	requeued bool   // the consumer returned the message to its queue, whatever the result was
 }
+
+type heldKey struct{ replica, key string }
 
 type span struct{ from, to time.Time }
 
@@ -64,7 +68,7 @@ type note struct {
 }
 
 func newAccount(s *scenario) *account {
-	a := &account{scenario: s, began: time.Now(), records: map[string]*record{}}
+	a := &account{scenario: s, began: time.Now(), records: map[string]*record{}, heldKeys: map[heldKey]bool{}}
 	for _, m := range s.messages {
 		a.records[m.id] = &record{message: m}
 	}

@@ -35,6 +35,11 @@ func (a *account) check() {
 		a.checkRate(c, calls)
 		a.checkHoldingBack(c, calls)
 	}
+	for k, held := range a.heldKeys {
+		if held {
+			a.violate(wrongHold, "", "%s has stopped, but its hold of key %q has not ended", k.replica, k.key)
+		}
+	}
 }
 
 func (a *account) maxCopies(m *record) int { return 1 + copiesPerFault*a.faultsSince(m.published) }
@@ -164,15 +169,30 @@ func (a *account) checkHoldingBack(c *call, calls []*call) {
 	}
 	wait := span{c.to.Add(latency), c.to.Add(requestedWait)}
 	for _, other := range calls {
-		if other.replica == c.replica && wait.contains(other.from) {
+		if other.replica == c.replica && other.key == c.key && wait.contains(other.from) {
 			a.violate(waitIgnored, "", "%s calls its handler at %v", c.replica, other.from.Sub(a.began))
 		}
 	}
 }
 
+// checkKeyHold records the beginning or the end of a key's hold. They must alternate, and only the
+// key's own failures may cause a hold.
+func (a *account) checkKeyHold(k heldKey, held bool) {
+	isCause := func(c *call) bool {
+		return c.replica == k.replica && c.key == k.key && (c.result == resultUnavailable || c.result == resultUnavailableFor)
+	}
+	switch {
+	case a.heldKeys[k] == held:
+		a.violate(wrongHold, "", "%s reports key %q twice, with held=%v", k.replica, k.key, held)
+	case held && !slices.ContainsFunc(a.allCalls(), isCause):
+		a.violate(wrongHold, "", "%s holds back key %q, which was never unavailable", k.replica, k.key)
+	}
+	a.heldKeys[k] = held
+}
+
 // checkDelivery checks a message that the handler gets.
 func (a *account) checkDelivery(m *record, d *ladder.Delivery) {
-	sameContent := string(d.Body) == m.id && d.Headers[kindHeader] == string(m.kind) && d.Priority == m.priority
+	sameContent := string(d.Body) == m.id && d.Headers[kindHeader] == string(m.kind) && keyOf(d) == m.key && d.Priority == m.priority
 	sameRoute := d.Destination == destination && (!m.viaExchange || d.Exchange == topicExchange && d.RoutingKey == destination)
 	if !sameContent || !sameRoute {
 		a.violate(changed, m.id, "the handler got %+v", d)
@@ -191,7 +211,7 @@ func (a *account) checkFound(m *record, queue string, d *ladder.Delivery) {
 		a.checkDeadLetter(m, d.Deaths)
 	case queue == failedQueue:
 		a.checkFailure(m, d.Failure)
-	case queue == workQueue && m.kind == poison: // alone in its queue, it keeps its attempts for an hour
+	case queue == workQueue && m.kind == poison: // alone, it keeps its attempts for an hour or more
 	case m.missing():
 		a.violate(stuck, m.id, "it was left in %s", queue)
 	}

@@ -28,6 +28,7 @@ const (
 // Features of the consumer.
 const (
 	passive        feature = "passive"
+	keyed          feature = "keyed" // outages and throttles then affect only some keys
 	rateLimit      feature = "rate"
 	slowRateLimit  feature = "slowrate"
 	maxAge         feature = "maxage"
@@ -92,7 +93,7 @@ var percentages = map[feature]int{
 	expiringQueue: 15, dropHead: 12, messageTTL: 12, rejectPublish: 12, fullFailedQueue: 8,
 
 	passive: 25, rateLimit: 40, slowRateLimit: 12, maxAge: 25, handlerTimeout: 30, journal: 40, noRetry: 12,
-	neighbour: 25, ignoresContext: 25, slowNetwork: 30,
+	neighbour: 25, ignoresContext: 25, slowNetwork: 30, keyed: 40,
 
 	longRun: 60, delays: 60, viaExchange: 50, bursts: 50, flood: 35, flapping: 25,
 

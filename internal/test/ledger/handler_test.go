@@ -41,9 +41,14 @@ func (r result) canKeepAttempt() bool {
 	return r != resultHandled && r != resultError && r != resultPermanent
 }
 
+func keyOf(d *ladder.Delivery) string {
+	key, _ := d.Headers[keyHeader].(string)
+	return key
+}
+
 // handle is the handler of the work queue.
 func (r *run) handle(ctx context.Context, by *replica, d *ladder.Delivery) error {
-	c := &call{span: span{from: time.Now()}, replica: by.name, attempt: d.Attempt}
+	c := &call{span: span{from: time.Now()}, replica: by.name, key: keyOf(d), attempt: d.Attempt}
 	var m *record
 	r.account.update(func(a *account) {
 		m = a.record(d.MessageId)
@@ -76,9 +81,9 @@ func (r *run) decide(ctx context.Context, by *replica, m *record, attempt int) r
 	switch {
 	case by.hasExited(), errors.Is(ctx.Err(), context.Canceled):
 		return resultInterrupted
-	case r.throttles.Load() > 0, m.throttled && len(m.calls) == 1:
+	case r.throttles.Load() > 0 && m.key != healthyKey, m.throttled && len(m.calls) == 1:
 		return resultUnavailableFor
-	case r.outages.Load() > 0, m.kind == poison:
+	case r.outages.Load() > 0 && m.key != healthyKey, m.kind == poison:
 		return resultUnavailable
 	case ctx.Err() != nil, m.kind == broken, (m.kind == flaky || m.kind == panicking) && attempt == 1:
 		return resultError

@@ -22,7 +22,7 @@ import (
 const seedsPerBroker = 10
 
 // fixedSeeds run without flags. TestFixedSeeds says what they must cover.
-var fixedSeeds = []uint64{13402, 15334, 29117, 44725, 47692, 84022, 505878}
+var fixedSeeds = []uint64{13402, 15334, 29117, 44725, 47692, 84022, 505878, 41941459}
 
 var (
 	firstSeed      = flag.Uint64("seed", 0, "the first seed, from 1")
@@ -132,7 +132,7 @@ func concurrently(runs []*run, do func(*run)) {
 func verify(t *testing.T, a *account) {
 	t.Helper()
 	a.check()
-	t.Logf("%d messages, %d calls, %d faults: %v", len(a.messages), len(a.allCalls()), len(a.faults), a.has)
+	t.Logf("%d messages, %d calls, %d held keys, %d faults: %v", len(a.messages), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
 	if *logHistory {
 		t.Logf("%v\n%s", a.scenario, a.historyOf(""))
 	}
@@ -146,12 +146,16 @@ func verify(t *testing.T, a *account) {
 }
 
 func TestFixedSeeds(t *testing.T) {
-	covered, withoutFaults := featureSet{}, 0
+	covered, withKeys, withoutFaults := featureSet{}, featureSet{}, 0
 	for _, seed := range fixedSeeds {
 		s := newScenario(seed, nil, nil)
 		assert.Equal(t, s, newScenario(seed, nil, nil), "a seed always gives the same scenario")
 		for f := range s.has {
-			covered[f] = true
+			if s.has[keyed] {
+				withKeys[f] = true
+			} else {
+				covered[f] = true
+			}
 		}
 		if s.restart() == noRestart && !s.has[killReplica] && !s.has[cutNetwork] && !s.has[stallNetwork] {
 			withoutFaults++
@@ -163,6 +167,9 @@ func TestFixedSeeds(t *testing.T) {
 	// A migration takes minutes if the broker holds a message: see mayBeHeldByBroker.
 	tooSlow := []feature{migrate, longRun, flood, slowRateLimit, flapping, poison, rejectPublish, fullFailedQueue, stopBroker}
 	for f := range percentages {
-		assert.Equal(t, !slices.Contains(tooSlow, f), covered[f], "feature %s", f)
+		assert.Equal(t, f != keyed && !slices.Contains(tooSlow, f), covered[f], "feature %s without keys", f)
+	}
+	for _, f := range []feature{outage, throttle, addReplica, restartReplica, pause, rateLimit, journal} {
+		assert.True(t, withKeys[f], "feature %s with keys", f)
 	}
 }

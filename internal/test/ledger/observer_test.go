@@ -54,6 +54,16 @@ func (o observer) Handled(_ context.Context, e ladder.HandleEvent) {
 	})
 }
 
+var _ ladder.KeyObserver = observer{}
+
+func (o observer) KeyHoldBegan(e ladder.HoldBackEvent) {
+	o.account.update(func(a *account) { a.checkKeyHold(heldKey{o.name, e.Key}, true) })
+}
+
+func (o observer) KeyHoldEnded(e ladder.HoldBackEvent) {
+	o.account.update(func(a *account) { a.checkKeyHold(heldKey{o.name, e.Key}, false) })
+}
+
 var (
 	loggedID = regexp.MustCompile(`message_id=(\w+)`)
 	// loggedFault matches the loss of a channel or a subscription, for which there is no event.

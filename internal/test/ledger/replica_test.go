@@ -85,6 +85,9 @@ func (r *run) tryReplica(ctx context.Context) error {
 
 	l, config := r.operator.Load().Ladder(), r.consumer
 	config.Connection = r.connection(p.name, target.String())
+	if r.has[keyed] {
+		config.Key = keyOf
+	}
 	p.consumer, err = p.consume(ctx, l, config, func(ctx context.Context, d *ladder.Delivery) error { return r.handle(ctx, p, d) })
 	if err == nil && r.has[neighbour] {
 		_, err = p.consume(ctx, l, ladder.ConsumerConfig{

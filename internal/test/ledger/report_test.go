@@ -20,6 +20,7 @@ const (
 	tooOld          problem = "too old"
 	wrongAttempt    problem = "wrong attempt"
 	wronglyFailed   problem = "wrongly failed"
+	wrongHold       problem = "wrong hold"
 	tooManyHandlers problem = "too many handlers"
 	stepFailed      problem = "step failed"
 )

@@ -21,6 +21,7 @@ const (
 	maxWait       = 3 * testwait.Limit
 	publisherName = "publisher"
 	kindHeader    = "kind"
+	keyHeader     = "key"
 )
 
 // A run executes one scenario in its own virtual host.
@@ -205,11 +206,11 @@ func (r *run) publish(ctx context.Context, m message) {
 	due := now.Add(m.delay)
 	r.account.update(func(a *account) {
 		a.record(m.id).published, a.record(m.id).due = now, due
-		a.note(m.id, "is published: %s, delay %v, priority %d, via the exchange %v", m.kind, m.delay, m.priority, m.viaExchange)
+		a.note(m.id, "is published: %s, key %q, delay %v, priority %d, via the exchange %v", m.kind, m.key, m.delay, m.priority, m.viaExchange)
 	})
 	p := amqp.Publishing{
 		MessageId: m.id, Body: []byte(m.id), Priority: m.priority, DeliveryMode: amqp.Persistent,
-		Headers: amqp.Table{kindHeader: string(m.kind)},
+		Headers: amqp.Table{kindHeader: string(m.kind), keyHeader: m.key},
 	}
 	var err error
 	if m.viaExchange {

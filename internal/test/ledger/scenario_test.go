@@ -24,6 +24,7 @@ const (
 	failedQueue    = "work.failed"
 	deadQueue      = "dead" // gets the messages that RabbitMQ drops from workQueue
 	neighbourQueue = "neighbour"
+	healthyKey     = "healthy" // has no outages and no throttles
 
 	unit            = 400 * time.Millisecond
 	levels          = 4
@@ -39,7 +40,7 @@ type scenario struct {
 	has             featureSet
 	length          time.Duration // in which messages are published and events begin
 	initialReplicas int
-	consumer        ladder.ConsumerConfig // without a Connection
+	consumer        ladder.ConsumerConfig // without Connection and Key
 	steps           ladder.FixedSteps     // empty with noRetry
 	lag             brokertest.Direction  // of slowNetwork
 	messages        []message
@@ -50,6 +51,7 @@ type scenario struct {
 type message struct {
 	id          string
 	kind        feature
+	key         string // empty without keys
 	priority    uint8
 	viaExchange bool
 	throttled   bool          // its first call returns UnavailableFor
@@ -196,6 +198,8 @@ func (s *scenario) drawMessages() {
 		count, slowEvery = 200, 5
 	}
 	poisoned := s.random(poison).IntN(count) // only one, because five would look like an outage
+	few := []string{"a", "a", "b", healthyKey}
+	keyNames := pick(s.random("keys"), []string{""}, few, few, []string{"", "a", "b", "c", "d", "e", "f", healthyKey})
 	for i := range count {
 		r := s.random("message", i)
 		m := message{
@@ -215,6 +219,9 @@ func (s *scenario) drawMessages() {
 			m.kind = good
 		case m.kind == slow:
 			m.work = 500*time.Millisecond + upTo(r, 6*time.Second)
+		}
+		if s.has[keyed] {
+			m.key = pick(r, keyNames...)
 		}
 		if !s.has[priorities] {
 			m.priority = 0

@@ -47,6 +47,14 @@ func TestChecks(t *testing.T) {
 	sameAttempt := func(_ *account, m *record) { m.calls[1].attempt = 1 }
 	failed := func(a *account, m *record) { a.checkFailure(m, &ladder.Failure{}) }
 	leftInQueue := func(a *account, m *record) { a.checkFound(m, workQueue, &ladder.Delivery{}) }
+	unavailable := func(_ *account, m *record) { m.calls[0].result = resultUnavailable }
+	holds := func(key string, events ...bool) change {
+		return func(a *account, _ *record) {
+			for _, held := range events {
+				a.checkKeyHold(heldKey{key: key}, held)
+			}
+		}
+	}
 
 	for name, c := range map[string]struct {
 		changes []change
@@ -71,6 +79,10 @@ func TestChecks(t *testing.T) {
 		"attempt not counted":            {[]change{sameAttempt}, wrongAttempt},
 		"failed with attempts left":      {[]change{failed}, wronglyFailed},
 		"left in the queue, not handled": {[]change{copies(0), leftInQueue, copies(1)}, stuck},
+		"a key's hold":                   {[]change{unavailable, holds("", true, false)}, ""},
+		"a hold of another key":          {[]change{unavailable, holds("a", true, false)}, wrongHold},
+		"a hold that begins twice":       {[]change{unavailable, holds("", true, true, false)}, wrongHold},
+		"a hold that never ends":         {[]change{unavailable, holds("", true)}, wrongHold},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, m := correctAccount()
