@@ -25,7 +25,7 @@ func (d *diagnosis) checkPaused() {
 		}
 		problem := "It is paused, but does not exist. A new queue with this name would be paused, too." + about
 		if q.Name != "" {
-			problem = "It is paused." + about + " " + describePausedQueue(q) + d.describePauseRisks(q)
+			problem = "It is paused." + about + " " + describePausedQueue(q) + describeLimits(d.snapshot, q, "a pause", true)
 		}
 		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
 	}
@@ -79,18 +79,19 @@ func describePausedQueue(q management.Queue) string {
 	return fmt.Sprintf("%s, and %d consumers are still subscribed.%s", waiting, *q.Consumers, why)
 }
 
-func (d *diagnosis) describePauseRisks(q management.Queue) string {
-	s := d.snapshot
+// describeLimits names the limits that can drop a queue's backlog during a pause or an outage. Each
+// sentence begins with a space.
+func describeLimits(s *snapshot.Snapshot, q management.Queue, during string, canExpire bool) string {
 	var risks strings.Builder
 	if ttl, ok := s.TTL(q); ok {
-		fmt.Fprintf(&risks, " Its messages expire after %s, also during a pause.", ttl)
+		fmt.Fprintf(&risks, " Its messages expire after %s, also during %s.", ttl, during)
 	}
 	for _, key := range []string{"max-length", "max-length-bytes"} {
 		if limit := s.Setting(q, key); limit != nil && !s.RejectsOnOverflow(q) {
 			fmt.Fprintf(&risks, " It drops its oldest messages when it is full (%s %s).", key, broker.FormatValue(limit))
 		}
 	}
-	if expires := s.Setting(q, "expires"); expires != nil {
+	if expires := s.Setting(q, "expires"); expires != nil && canExpire {
 		fmt.Fprintf(&risks, " RabbitMQ deletes it with its messages after %s ms without consumers (expires).", broker.FormatValue(expires))
 	}
 	return risks.String()

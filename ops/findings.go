@@ -123,6 +123,10 @@ const (
 	FailedNotEmpty Code = "failed-not-empty"
 	// QueuePaused is a queue whose consumers were told to take no messages; see [Operator.Pause].
 	QueuePaused Code = "queue-paused"
+	// BacklogAtRisk is a queue whose consumers hold back, while its TTL, length limit or expiry can
+	// drop the waiting messages. Only [Operator.Inspect] reports it, and only if the journal shows
+	// the [Hold]. Otherwise Report.Notes names the limits of a queue with messages and no consumer.
+	BacklogAtRisk Code = "backlog-at-risk"
 	// BrokerRestarted is a broker that restarted while messages waited. Some of them can be late.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node

@@ -16,6 +16,8 @@ import (
 type Consumers struct {
 	Queues []management.Queue // bound to the ladder, or paused; nil without the management API
 	Paused map[entry.Names]Pause
+	// HeldBack has the names of the queues whose consumers hold back. Only Operator.Inspect sets it.
+	HeldBack []string
 }
 
 // readConsumerQueues reads the users' queues that are bound or paused. It makes at most two list

@@ -1,0 +1,53 @@
+package ops
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+)
+
+const constantKeyAdvice = "set `ConsumerConfig.Key` to a function that returns a constant. The messages then wait in the ladder, where these limits don't apply."
+
+// checkHeldBack reports the limits that can drop messages while a whole queue is held back.
+func (d *diagnosis) checkHeldBack() {
+	for _, q := range d.snapshot.Consumers.Queues {
+		if !slices.Contains(d.snapshot.Consumers.HeldBack, q.Name) {
+			continue
+		}
+		if risks := describeHoldRisks(d.ladder, d.snapshot, q); risks != "" {
+			d.add(Warning, BacklogAtRisk, "queue "+q.Name, "Its consumers hold back, because a dependency is unavailable."+risks, "Remove the limits, or "+constantKeyAdvice)
+		}
+	}
+}
+
+// backlogNotes returns lines for Report.Notes about queues that only look held back. These are not
+// findings, because a queue looks the same before its consumers have started.
+func backlogNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
+	for _, q := range s.Consumers.Queues {
+		if !hasMessages(q) || q.Consumers == nil || *q.Consumers > 0 || slices.Contains(s.Consumers.HeldBack, q.Name) {
+			continue
+		}
+		if risks := describeHoldRisks(l, s, q); risks != "" {
+			notes = append(notes, fmt.Sprintf("Queue %q has messages and no consumer.%s If its consumers are holding back, %s", q.Name, risks, constantKeyAdvice))
+		}
+	}
+	return notes
+}
+
+func hasMessages(q management.Queue) bool { return snapshot.OrZero(q.Messages) > 0 }
+
+func describeHoldRisks(l *ladder.Ladder, s *snapshot.Snapshot, q management.Queue) string {
+	if _, paused := s.Consumers.Paused[entry.Of(l.String(), q.Name)]; paused || q.Type == "stream" {
+		return "" // checkPaused names a paused queue's limits, and a stream's messages are no backlog
+	}
+	// A consumer stays subscribed if it knows that its queue expires. Otherwise it subscribes for
+	// each probe, at least once an hour.
+	expires, _ := snapshot.Integer(s.Setting(q, "expires"))
+	staysSubscribed := q.Arguments["x-expires"] != nil && snapshot.OrZero(q.Consumers) > 0
+	return describeLimits(s, q, "an outage", !staysSubscribed && expires <= time.Hour.Milliseconds())
+}
