@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log"
 	"net/http"
@@ -11,61 +12,55 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-const samples = 12
+// A demo stands in for your application, its database and its customers' servers.
+type demo struct {
+	server *httptest.Server
+	urls   sync.Map // by customer
+}
 
-// sampleEvents stands in for your application. The publisher gives each event its MessageId.
-func sampleEvents(publisher *ladder.Publisher, destination string) ladder.Part {
+// newDemo starts with two customers. The endpoint of "troubled" asks for a pause at each request.
+func newDemo(steadyURL string) *demo {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /up", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("POST /overloaded", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Retry-After", "1")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
+	d := &demo{server: httptest.NewServer(mux)}
+	d.urls.Store("steady", cmp.Or(steadyURL, d.server.URL+"/up"))
+	d.urls.Store("troubled", d.server.URL+"/overloaded")
+	return d
+}
+
+func (d *demo) lookup(_ context.Context, customer string) (string, error) {
+	value, _ := d.urls.Load(customer)
+	url, _ := value.(string)
+	return url, nil
+}
+
+// sampleEvents publishes two events a second for each customer, while the customers change.
+func (d *demo) sampleEvents(publisher *ladder.Publisher) ladder.Part {
 	return ladder.Task(func(ctx context.Context) error {
-		for i := range samples {
-			event, err := ladder.JSONMessage(map[string]any{"type": "order.placed", "order": i + 1})
-			if err != nil {
-				return err
+		log.Print("--- troubled answers 429, and only its own events wait")
+		for order := range 6 {
+			switch order {
+			case 2:
+				log.Print("--- visitor signs up")
+				d.urls.Store("visitor", d.server.URL+"/up")
+			case 4:
+				log.Print("--- visitor leaves")
+				d.urls.Delete("visitor")
 			}
-			if err := publisher.Publish(ctx, destination, event); err != nil {
-				return err
+			for key := range d.urls.Range {
+				customer, _ := key.(string)
+				if err := publish(ctx, publisher, customer, map[string]any{"type": "order.placed", "order": order}); err != nil {
+					return err
+				}
 			}
+			time.Sleep(time.Second / 2)
 		}
+		log.Print("--- troubled changes its URL, and gets its six events in a few seconds; press Ctrl-C to stop")
+		d.urls.Store("troubled", d.server.URL+"/up")
 		return nil
 	})
-}
-
-// builtIn starts two endpoints on the loopback interface. One of them accepts every event, which
-// shows that the outage of the other does not affect it.
-func builtIn() (urls map[string]string, stop func()) {
-	mux := http.NewServeMux()
-	mux.HandleFunc("POST /steady", func(http.ResponseWriter, *http.Request) {})
-	mux.Handle("POST /flaky", new(flaky))
-	server := httptest.NewServer(mux)
-	return map[string]string{"steady": server.URL + "/steady", "flaky": server.URL + "/flaky"}, server.Close
-}
-
-// A flaky endpoint is down for three seconds after its second event. Later it answers 429 once.
-type flaky struct {
-	mu        sync.Mutex
-	accepted  int
-	downUntil time.Time
-	limited   bool
-}
-
-func (f *flaky) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	switch {
-	case time.Now().Before(f.downUntil):
-		w.WriteHeader(http.StatusServiceUnavailable)
-	case f.accepted == samples/2 && !f.limited:
-		f.limited = true
-		log.Print("--- flaky asks for a pause of two seconds")
-		w.Header().Set("Retry-After", "2")
-		w.WriteHeader(http.StatusTooManyRequests)
-	default:
-		f.accepted++
-		switch f.accepted {
-		case 2:
-			f.downUntil = time.Now().Add(3 * time.Second)
-			log.Print("--- flaky goes down for three seconds")
-		case samples:
-			log.Printf("--- flaky has accepted %d events; press Ctrl-C to stop", samples)
-		}
-	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -24,9 +25,8 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-const queue = "webhooks.shop"
-
-// A shop is an endpoint in memory, with the program's consumer in front of it.
+// A shop is a customer's endpoint in memory, with the program's consumer in front of it. Requests
+// to any other host succeed.
 type shop struct {
 	*testing.T
 	*laddertest.Broker
@@ -34,6 +34,9 @@ type shop struct {
 	start    time.Time
 	calls    []time.Duration
 	accepted map[string]time.Duration // by idempotency key
+
+	urls      map[string]string // by customer
+	lookupErr error
 }
 
 func runShop(t *testing.T, f func(s *shop)) {
@@ -44,16 +47,16 @@ func runShop(t *testing.T, f func(s *shop)) {
 	require.NoError(t, err)
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
 		s := &shop{T: t, Broker: b, start: time.Now(), accepted: map[string]time.Duration{}}
-		e, err := newEndpoint("shop", "https://user:secret@shop.invalid/secret?token=secret", s)
-		require.NoError(t, err)
-		b.Consume(consumerConfig(&ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, "shop"), e.send)
+		s.urls = map[string]string{"shop": "https://user:secret@shop.invalid/secret?token=secret"}
+		lookup := func(_ context.Context, customer string) (string, error) { return s.urls[customer], s.lookupErr }
+		b.Consume(consumerConfig(&ladder.Connection{Logger: slog.New(slog.DiscardHandler)}), sender{lookup, s}.send)
 		f(s)
 	})
 }
 
 func (s *shop) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	s.calls = append(s.calls, s.now())
-	if response, err = reply(http.StatusOK); s.answer != nil {
+	if response, err = reply(http.StatusOK); s.answer != nil && r.URL.Host == "shop.invalid" {
 		response, err = s.answer(r)
 	}
 	if err == nil && response.StatusCode/100 == 2 {
@@ -68,9 +71,12 @@ func (s *shop) now() time.Duration { return time.Since(s.start) }
 func (s *shop) publish(n int, interval time.Duration) {
 	publisher := s.Publisher()
 	for i := range n {
-		event := amqp.Publishing{MessageId: strconv.Itoa(i), Body: []byte(`{"order":7}`)}
-		require.NoError(s, publisher.PublishDelayed(s.Context(), destination("shop"), time.Duration(i)*interval, event))
+		require.NoError(s, publisher.PublishDelayed(s.Context(), queue, time.Duration(i)*interval, event("shop", strconv.Itoa(i))))
 	}
+}
+
+func event(customer, id string) amqp.Publishing {
+	return amqp.Publishing{MessageId: id, Headers: amqp.Table{customerHeader: customer}, Body: []byte(`{"order":7}`)}
 }
 
 // reply returns a response that repeats the URL's secret wherever it can.
@@ -102,7 +108,7 @@ func TestRequest(t *testing.T) {
 }
 
 func TestOutageOfThirtyMinutes(t *testing.T) {
-	const outage, events = 30 * time.Minute, 1800
+	const outage, events = 30 * time.Minute, 180
 	downs := map[string]func(*http.Request) (*http.Response, error){
 		"refused": func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") },
 		"timeout": func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() },
@@ -114,15 +120,14 @@ func TestOutageOfThirtyMinutes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runShop(t, func(s *shop) {
 				s.answer = down
-				s.publish(events, time.Second)
+				s.publish(events, outage/events)
 				s.Advance(outage)
 				s.answer = nil
 				s.Drain()
 				assert.Empty(s, s.Failed(queue))
 				assert.Len(s, s.accepted, events)
 				assert.Less(s, len(s.calls), events+100)
-				// The next probe ends the hold, and the backlog then leaves at the rate.
-				assert.LessOrEqual(s, s.now(), outage+40*time.Second+events*time.Second/5)
+				assert.LessOrEqual(s, s.now(), outage+6*time.Minute)
 			})
 		})
 	}
@@ -142,20 +147,44 @@ func TestTooManyRequests(t *testing.T) {
 				s.answer = nil
 				s.Drain()
 				require.Len(s, s.accepted, 3)
-				assert.Equal(s, []time.Duration{0, wait}, s.calls[:2], "the other events wait too")
+				assert.GreaterOrEqual(s, s.calls[1], wait, "the customer's other events wait too")
+				assert.Less(s, s.calls[1], wait+time.Minute)
 			})
 		})
 	}
 }
 
-func TestRate(t *testing.T) {
+func TestCustomersChangeDuringAnOutage(t *testing.T) {
 	runShop(t, func(s *shop) {
-		s.publish(100, 0)
+		s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusTooManyRequests, "600") }
+		s.urls["leaving"] = s.urls["shop"]
+		require.NoError(s, publish(s.Context(), s.Publisher(), "leaving", 7))
+		s.publish(20, 0)
+		s.Advance(time.Minute)
+
+		s.urls["new"] = "https://new.invalid"
+		s.Enqueue(queue, event("new", "welcome"))
+		s.Advance(0)
+		require.Equal(s, map[string]time.Duration{"welcome": time.Minute}, s.accepted, "the new customer does not wait")
+
+		s.urls["shop"] = "https://moved.invalid"
+		delete(s.urls, "leaving")
 		s.Drain()
-		require.Len(s, s.calls, 100)
-		for i, at := range s.calls {
-			require.Equal(s, time.Duration(i)*time.Second/5, at)
-		}
+		assert.Len(s, s.accepted, 21)
+		require.Len(s, s.Failed(queue), 1)
+		assert.Equal(s, `"leaving" is not a customer`, s.Failed(queue)[0].Failure.Reason)
+	})
+}
+
+func TestFailedLookupIsRetried(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.lookupErr = errors.New("the database is down")
+		s.publish(1, 0)
+		s.Advance(time.Hour)
+		require.Empty(s, s.calls)
+		s.lookupErr = nil
+		s.Drain()
+		assert.Len(s, s.accepted, 1)
 	})
 }
 
@@ -167,7 +196,7 @@ func TestRejectionsAndRedirectsFailAtOnce(t *testing.T) {
 			s.Drain()
 			assert.Len(s, s.calls, 1)
 			require.Len(s, s.Failed(queue), 1)
-			assert.Equal(s, fmt.Sprintf("shop answered %d %s", status, http.StatusText(status)), s.Failed(queue)[0].Failure.Reason)
+			assert.Equal(s, fmt.Sprintf(`"shop" answered %d %s`, status, http.StatusText(status)), s.Failed(queue)[0].Failure.Reason)
 		})
 	}
 }
@@ -182,7 +211,7 @@ func TestServerErrorsHoldNoOtherEventBack(t *testing.T) {
 		}
 		s.publish(10, 0)
 		s.Advance(time.Hour)
-		assert.Equal(s, map[string]time.Duration{"9": 9 * time.Second / 5}, s.accepted)
+		assert.Equal(s, map[string]time.Duration{"9": 0}, s.accepted)
 		assert.Empty(s, s.Failed(queue))
 	})
 }
@@ -204,13 +233,14 @@ func TestEventsFailAfterADay(t *testing.T) {
 	}
 }
 
-func TestUnusableIdentifiers(t *testing.T) {
+func TestUnusableEvents(t *testing.T) {
 	runShop(t, func(s *shop) {
-		s.Enqueue(queue, amqp.Publishing{})
-		s.Enqueue(queue, amqp.Publishing{MessageId: "two\nlines"})
+		s.Enqueue(queue, event("shop", ""))
+		s.Enqueue(queue, event("shop", "two\nlines"))
+		s.Enqueue(queue, amqp.Publishing{MessageId: "no customer"})
 		s.Drain()
 		assert.Empty(s, s.calls)
-		assert.Len(s, s.Failed(queue), 2)
+		assert.Len(s, s.Failed(queue), 3)
 	})
 }
 
@@ -238,16 +268,17 @@ func TestEndlessResponse(t *testing.T) {
 }
 
 func TestErrorsKeepTheURLSecret(t *testing.T) {
-	for _, bad := range []string{"", "secret", "ftp://127.0.0.1/secret", "https:///secret", "https://127.0.0.1/secret%"} {
-		_, err := newEndpoint("shop", bad, nil)
-		require.EqualError(t, err, "endpoint shop needs a valid http or https URL", bad)
+	sendTo := func(url string, transport http.RoundTripper) error {
+		s := sender{func(context.Context, string) (string, error) { return url, nil }, transport}
+		return s.send(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1", Headers: amqp.Table{customerHeader: "shop"}}})
+	}
+	for _, bad := range []string{"secret", "ftp://127.0.0.1/secret", "https:///secret", "https://127.0.0.1/secret%"} {
+		require.EqualError(t, sendTo(bad, nil), `"shop" needs a valid http or https URL`, bad)
 	}
 
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer server.Close()
-	e, err := newEndpoint("shop", "http://user:secret@"+server.Listener.Addr().String()+"/secret?token=secret", server.Client().Transport)
-	require.NoError(t, err)
-	err = e.send(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1"}})
+	err := sendTo("http://user:secret@"+server.Listener.Addr().String()+"/secret?token=secret", server.Client().Transport)
 	_, unavailable := ladder.AsUnavailable(err)
 	require.True(t, unavailable, err)
 	assert.NotContains(t, err.Error(), "secret")

@@ -1,16 +1,17 @@
-// Command webhooks sends events to HTTP endpoints. It waits out their outages, keeps to their rate
-// limits, and gives up on an event after a day. It runs until Ctrl-C.
+// Command webhooks sends the events of all customers through one queue. A customer whose endpoint
+// is down, hangs or asks for a pause does not delay the others. Customers can come, change their
+// URL and leave while the program runs. It gives up on an event after a day, and runs until Ctrl-C.
 //
-//	go run ./examples/webhooks                                # to two built-in endpoints
-//	go run ./examples/webhooks -url https://example.com/hook  # to yours
+//	go run ./examples/webhooks                                # to built-in endpoints
+//	go run ./examples/webhooks -url https://example.com/hook  # also to yours
 //
-// The ladder has a journal, so these commands show which events wait for a retry and why, and what
-// has happened to one of them:
+// The ladder has a journal, so these commands show which customers are held back and why, and what
+// has happened to an event:
 //
-//	ladder retries list
+//	ladder retries holds
 //	ladder history MESSAGE-ID
 //
-// Copy this file and endpoint.go. demo.go only has the sample events and the built-in endpoints.
+// Copy this file and endpoint.go. demo.go stands in for your application and its customers.
 package main
 
 import (
@@ -22,24 +23,24 @@ import (
 	"os"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/rabbitladder/ladder"
 )
 
+// queue is the name of both the queue and its destination.
+const queue = "webhooks"
+
 func main() {
-	target := flag.String("url", "", "send the sample events to this `URL` instead of the built-in endpoints")
+	target := flag.String("url", "", "the `URL` of the sample customer \"steady\", instead of a built-in endpoint")
 	flag.Parse()
-	urls := map[string]string{"custom": *target}
-	if *target == "" {
-		urls, _ = builtIn() // they stop with the program
-	}
-	log.Print("--- `ladder retries list` shows the events that wait for a retry, and `ladder history MESSAGE-ID` the attempts of one")
-	if err := run(context.Background(), cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/"), urls); err != nil {
+	broker := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")
+	if err := run(context.Background(), broker, newDemo(*target)); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run sends webhooks to the endpoints, whose URLs it gets by name.
-func run(ctx context.Context, broker string, urls map[string]string) error {
+func run(ctx context.Context, broker string, app *demo) error {
 	l, err := ladder.New(ladder.Config{Journal: true})
 	if err != nil {
 		return err
@@ -49,34 +50,36 @@ func run(ctx context.Context, broker string, urls map[string]string) error {
 	if err != nil {
 		return err
 	}
-	parts := []ladder.Part{publisher}
-	for name, url := range urls {
-		e, err := newEndpoint(name, url, http.DefaultTransport)
-		if err != nil {
-			return err
-		}
-		consumer, err := ladder.NewConsumer(l, consumerConfig(rabbit, name))
-		if err != nil {
-			return err
-		}
-		parts = append(parts, consumer.With(e.send), sampleEvents(publisher, destination(name)))
+	consumer, err := ladder.NewConsumer(l, consumerConfig(rabbit))
+	if err != nil {
+		return err
 	}
-	return ladder.Run(ctx, parts...)
+	// If your customers choose the URLs, use a transport that refuses to dial internal addresses.
+	s := sender{lookup: app.lookup, transport: http.DefaultTransport}
+	return ladder.Run(ctx, publisher, consumer.With(s.send), app.sampleEvents(publisher))
 }
 
-// destination returns where to publish the events for an endpoint.
-func destination(name string) string { return "webhooks." + name }
+// publish queues an event for a customer. The publisher gives the event its MessageId.
+func publish(ctx context.Context, publisher *ladder.Publisher, customer string, event any) error {
+	message, err := ladder.JSONMessage(event)
+	if err != nil {
+		return err
+	}
+	message.Headers = amqp.Table{customerHeader: customer}
+	return publisher.Publish(ctx, queue, message)
+}
 
-// consumerConfig gives an endpoint its own queue. A consumer holds back and limits its whole queue,
-// so in a shared queue, one endpoint's outage would delay the events of all others.
-func consumerConfig(rabbit *ladder.Connection, name string) ladder.ConsumerConfig {
+// consumerConfig sets no RateLimit, because that would apply to all customers together.
+func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	return ladder.ConsumerConfig{
 		Connection:     rabbit,
-		Queue:          destination(name),
-		Destinations:   []string{destination(name)},
-		RateLimit:      ladder.Rate{Messages: 5, Per: time.Second}, // for all replicas together
+		Queue:          queue,
+		Destinations:   []string{queue},
+		Key:            customerOf,
 		HandlerTimeout: 10 * time.Second,
-		MaxAge:         24 * time.Hour,
-		Retry:          ladder.ExponentialBackoff{MaxAttempts: -1}, // MaxAge ends the retries
+		// Each replica uses up to five attempts before it holds a customer back, and does so again
+		// after a restart. So limit an event's age, and not its attempts.
+		MaxAge: 24 * time.Hour,
+		Retry:  ladder.ExponentialBackoff{MaxAttempts: -1},
 	}
 }

@@ -12,16 +12,15 @@ import (
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
 func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
-	urls, stopEndpoints := builtIn()
-	defer stopEndpoints()
+	app := newDemo("")
+	defer app.server.Close()
 	logged, broker := brokertest.Logged(t), brokertest.VHost(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	ended := make(chan error, 1)
-	go func() { ended <- run(ctx, broker, urls) }()
-	logged.WaitFor(t, "flaky goes down")
-	logged.WaitFor(t, "flaky asks for a pause")
-	logged.WaitFor(t, "flaky has accepted 12 events")
+	go func() { ended <- run(ctx, broker, app) }()
+	logged.WaitFor(t, `"steady" accepted`)
+	logged.WaitFor(t, `"troubled" accepted`)
 	stop()
 	require.NoError(t, <-ended)
 }

@@ -68,6 +68,41 @@ func invoices(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	return config
 }
 
+func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
+	// docs: begin
+	config := ladder.ConsumerConfig{
+		Connection: rabbit,
+		Queue:      "webhooks",
+		Key: func(d *ladder.Delivery) string {
+			customer, _ := d.Headers["customer"].(string)
+			return customer
+		},
+		HandlerTimeout: 10 * time.Second,
+		MaxAge:         24 * time.Hour,
+		Retry:          ladder.ExponentialBackoff{MaxAttempts: -1}, // MaxAge ends the retries
+	}
+	// docs: end
+	return config
+}
+
+func TestOneCustomerDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	s, accepted := newSite(t), make(chan string, 10)
+	config := webhooks(s.rabbit)
+	config.Concurrency = 1 // the hold begins before the next message starts
+	s.consume(t, config, func(_ context.Context, d *ladder.Delivery) error {
+		if config.Key(d) == "troubled" {
+			return ladder.UnavailableFor(assert.AnError, time.Hour)
+		}
+		accepted <- config.Key(d)
+		return nil
+	})
+	for _, customer := range []string{"troubled", "troubled", "steady"} {
+		require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "webhooks", false, false, amqp.Publishing{Headers: amqp.Table{"customer": customer}}))
+	}
+	assert.Equal(t, "steady", next(t, accepted))
+}
+
 func TestResultOfEachStatus(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
