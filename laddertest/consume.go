@@ -26,6 +26,10 @@ type consumer struct {
 // set, Consume creates the queues and the binding for retries. Bind a passive consumer's
 // destinations with [Broker.Bind].
 //
+// If Key is set, Unavailable holds back only that key. Its messages are then deferred: they wait in
+// the ladder for a random time, without an attempt. Handlers run one at a time, so a test cannot
+// show how keys share them, and a handler that sleeps delays all keys.
+//
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.
 func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
@@ -53,7 +57,7 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 	}
 }
 
-func (b *Broker) deliver(q *queue, e *entry) {
+func (b *Broker) deliver(q *queue, e *entry) (deferred bool) {
 	c := q.consumer
 	b.mu.Lock()
 	q.entries = q.entries[1:]
@@ -71,13 +75,14 @@ func (b *Broker) deliver(q *queue, e *entry) {
 	e.deliveryCount++
 	end := b.beginHandlerCall(e)
 	defer end()
-	c.worker.Handle(b.t.Context(), raw)
+	return c.worker.Handle(b.t.Context(), raw)
 }
 
 // LoseAcks drops the next n acknowledgements, as if the connection were lost after the handler
 // returned. Each affected message is delivered again at once, with Delivery.Redelivered set. If the
 // consumer had already sent a copy for a retry or to the queue for failed messages, the message
-// exists twice, as with RabbitMQ. The observer is told [ladder.OutcomeLost].
+// exists twice, as with RabbitMQ. The observer is told [ladder.OutcomeLost]. A deferral has an
+// acknowledgement too, but the observer is not told if that is lost.
 func (b *Broker) LoseAcks(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -51,7 +51,7 @@
 //
 // As with RabbitMQ, delays are rounded up to whole units of the ladder. Broker and network take no
 // time. Jitter in a retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for
-// exact times.
+// exact times. The waits of a held key's messages are always random; see [Broker.Consume].
 //
 // # Timers
 //

@@ -1,6 +1,7 @@
 package laddertest
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -30,17 +31,18 @@ const runLimitFactor = 10
 // after [ladder.Unavailable] or has reached its RateLimit. The next call of Drain waits for all
 // this remaining work.
 //
-// Drain fails the test after 100000 deliveries, or a million runs. Use [Broker.Advance] if a
-// handler retries or publishes without end, or keeps returning [ladder.Unavailable]. A handler
-// cannot call Drain.
+// Drain fails the test after 100000 deliveries, including deferrals (see [Broker.Consume]), or a
+// million runs. Use [Broker.Advance] if a handler retries or publishes without end, or keeps
+// returning [ladder.Unavailable]. A handler cannot call Drain.
 func (b *Broker) Drain() {
 	b.t.Helper()
 	b.deliverUntil("Drain", time.Time{})
 }
 
 // Advance moves the virtual clock forward by d and delivers all messages that fall due until then.
-// The clock moves further if a handler sleeps past that time. A negative d counts as zero. Like
-// [Broker.Drain], Advance fails the test after 100000 deliveries, not counting runs of schedules.
+// The clock moves further if a handler sleeps past that time, or if a consumer must wait because it
+// has deferred over 10000 messages at once. A negative d counts as zero. Advance fails the test
+// after 100000 deliveries, not counting deferrals and runs of schedules.
 func (b *Broker) Advance(d time.Duration) {
 	b.t.Helper()
 	b.deliverUntil("Advance", time.Now().Add(max(d, 0)))
@@ -70,7 +72,9 @@ func (b *Broker) deliverUntil(name string, until time.Time) {
 		switch {
 		case e != nil:
 			count.add(q, e)
-			b.deliver(q, e)
+			if deferred := b.deliver(q, e); deferred {
+				count.markDeferred(q, e)
+			}
 			if e == queued {
 				queued = nil
 			}
@@ -97,6 +101,7 @@ type deliveryLimiter struct {
 
 	deliveries, runs int
 	last             *entry // the last delivery that was not a run of a schedule
+	hint             string // added to the failure message
 }
 
 func (c *deliveryLimiter) add(q *queue, e *entry) {
@@ -108,11 +113,21 @@ func (c *deliveryLimiter) add(q *queue, e *entry) {
 		c.runs++
 	case c.deliveries == maxDeliveries:
 		last := c.ladder.ParseDelivery(c.last.raw)
-		c.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?",
-			c.method, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt)
+		c.t.Fatalf("laddertest: %s: stopped after %d deliveries; the last was message %q (destination %q) in queue %q, attempt %d: does its handler retry or publish without end?%s",
+			c.method, c.deliveries, c.last.raw.MessageId, last.Destination, q.name, last.Attempt, c.hint)
 	default:
 		c.deliveries++
 		c.last = e
+	}
+}
+
+// markDeferred records that the last delivery was a deferral. Advance ends in spite of deferrals,
+// because they take time. Drain must count them, or a key that stays down would keep it busy.
+func (c *deliveryLimiter) markDeferred(q *queue, e *entry) {
+	if c.draining {
+		c.hint = fmt.Sprintf(" Drain also counts the deferrals of a held key in queue %q: use Advance for a long outage.", q.name)
+	} else if !e.origin.Run {
+		c.deliveries--
 	}
 }
 

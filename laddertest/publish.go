@@ -107,7 +107,8 @@ type Published struct {
 }
 
 // Published returns all messages sent so far, in order. That includes retries, and the messages
-// that consumers sent to failed queues.
+// that consumers sent to failed queues. It leaves out the messages of a held key that go back into
+// the ladder without using an attempt, because their number is random and can be huge.
 func (b *Broker) Published() []Published {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -155,7 +156,9 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 			record.Destination = destination
 		}
 	}
-	b.published = append(b.published, record)
+	if msg.Headers["ladder-deferred"] == nil {
+		b.published = append(b.published, record)
+	}
 	b.addWaiting(m)
 	return nil
 }
