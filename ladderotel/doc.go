@@ -27,7 +27,7 @@
 // Names and attributes follow version 1.44 of OpenTelemetry's semantic conventions for messaging
 // where possible. All metrics have the attributes messaging.system ("rabbitmq") and ladder (the
 // ladder's String, such as "ladder.25x1s"). The number of series is bounded: no attribute has a
-// destination, a routing key, a message id or a duration.
+// destination, a routing key, a ConsumerConfig.Key, a message id or a duration.
 //
 //	messaging.client.sent.messages      counter      publishes; ladder.level, ladder.held, error.type
 //	messaging.client.operation.duration histogram, s from the call of a publish to its outcome; error.type
@@ -37,6 +37,7 @@
 //	messaging.process.duration          histogram, s duration of handlers; queue, error.type
 //	ladder.lateness                     histogram, s from when a message was due to its first attempt; queue
 //	ladder.holding_back                 up-down      consumers that wait for an unavailable dependency; queue
+//	ladder.held_keys                    up-down      keys that consumers hold back; queue
 //	ladder.journal.dropped              counter      records not written to the journal; see [ladder.JournalObserver]
 //	ladder.connections                  up-down      connections that are up
 //	ladder.connection.losses            counter      connections that were lost
@@ -69,7 +70,8 @@
 // A message that is too old has no duration and no span, because no handler runs for it.
 //
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
-// message's lateness is recorded again later, measured from the new due time.
+// message's lateness is recorded again later, measured from the new due time. A message that waits
+// in the ladder for a held or busy key also gets a new due time, so that wait is not lateness.
 //
 // # Traces
 //

@@ -104,3 +104,34 @@ func TestHoldingBackIsCountedByQueue(t *testing.T) {
 		assert.Equal(t, map[string]float64{holdingBack: step.want, "ladder.holding_back{messaging.destination.name=other}": 1}, o.collect(t).of(""), i)
 	}
 }
+
+func TestMetricsOfHeldKeys(t *testing.T) {
+	t.Parallel()
+	l := newLadder(t, ladder.Config{})
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		const heldKeys = "ladder.held_keys{" + ofWork
+		o, end := newTelemetry(t, l), time.Now().Add(time.Hour)
+		config := ladder.ConsumerConfig{Key: func(d *ladder.Delivery) string { return []string{"ann", "bob"}[d.FirstDue.Second()%2] }}
+		consumeWork(t, b, o, config, 10, func(context.Context, *ladder.Delivery) error {
+			if time.Now().Before(end) {
+				return ladder.UnavailableFor(errTest, time.Hour)
+			}
+			return nil
+		})
+		b.Advance(time.Minute)
+		assert.Equal(t, map[string]float64{heldKeys: 2}, o.collect(t).of("ladder.held_keys"))
+
+		b.Drain()
+		s := o.collect(t)
+		assert.Equal(t, map[string]float64{
+			heldKeys: 0,
+			consumed + "{error.type=unavailable,ladder.outcome=retried," + ofWork: 2,
+			consumed + "{ladder.outcome=handled," + ofWork:                        10,
+			"messaging.process.duration{error.type=unavailable," + ofWork:         2,
+			"messaging.process.duration{" + ofWork:                                10,
+			"ladder.lateness{" + ofWork:                                           10,
+		}, s.of(""))
+		assert.Less(t, s["ladder.lateness{"+ofWork].sum, 10.0, "a deferral is no lateness, except for rounding")
+		assert.Len(t, o.spans.GetSpans(), 12)
+	})
+}

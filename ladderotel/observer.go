@@ -87,12 +87,14 @@ type Observer struct {
 	timers           timerMetrics
 
 	holdingBack  metric.Int64UpDownCounter
+	heldKeys     metric.Int64UpDownCounter
 	droppedNotes metric.Int64Counter
 }
 
 var (
 	_ ladder.Observer         = (*Observer)(nil)
 	_ ladder.HoldBackObserver = (*Observer)(nil)
+	_ ladder.KeyObserver      = (*Observer)(nil)
 	_ ladder.JournalObserver  = (*Observer)(nil)
 )
 
@@ -135,6 +137,7 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 	o.handlerDuration = m.histogram("messaging.process.duration", "Duration of handlers.", processBounds)
 	o.lateness = m.histogram("ladder.lateness", "Time from when a message was due to its first attempt.", latenessBounds)
 	o.holdingBack = m.upDown("ladder.holding_back", "{consumer}", "Consumers that hold back because a dependency is unavailable.")
+	o.heldKeys = m.upDown("ladder.held_keys", "{key}", "Keys that consumers hold back because they are unavailable.")
 	o.droppedNotes = m.counter("ladder.journal.dropped", "{note}", "Notes that consumers have given up because the journal did not take them.")
 	o.connections = m.upDown("ladder.connections", "{connection}", "Connections that are up.")
 	o.connectionLosses = m.counter("ladder.connection.losses", "{connection}", "Connections that were lost.")
@@ -416,6 +419,16 @@ func (o *Observer) HoldBackBegan(e ladder.HoldBackEvent) {
 // HoldBackEnded decrements ladder.holding_back.
 func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
+}
+
+// KeyHoldBegan increments ladder.held_keys for the event's queue. The key is not an attribute.
+func (o *Observer) KeyHoldBegan(e ladder.HoldBackEvent) {
+	o.heldKeys.Add(context.Background(), 1, o.withAttributes(keyDestination.String(e.Queue)))
+}
+
+// KeyHoldEnded decrements ladder.held_keys.
+func (o *Observer) KeyHoldEnded(e ladder.HoldBackEvent) {
+	o.heldKeys.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
 // NotesDropped counts the records that a consumer could not write to the ladder's journal. See
