@@ -37,6 +37,7 @@ type Subscriber struct {
 //     forever. If you limit the attempts, the message ends up in the failed queue.
 //   - Concurrency and Prefetch: one message at a time. With a higher Concurrency a subscription
 //     delivers that many messages before the first is acked, and a Router handles them in parallel.
+//     If Key is set, Prefetch has the consumer's default, so that messages can wait for a busy key.
 //   - ShutdownTimeout: ten seconds. When a subscription ends, running handlers get four fifths of
 //     this timeout to finish. Then their contexts end, and unsettled messages go back to the queue.
 //
@@ -50,7 +51,9 @@ func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig)
 			ladder.ErrInvalidConfig, config.Queue, config.Destinations, config.HandlerTimeout)
 	}
 	config.Concurrency = cmp.Or(config.Concurrency, 1)
-	config.Prefetch = cmp.Or(config.Prefetch, config.Concurrency)
+	if config.Key == nil {
+		config.Prefetch = cmp.Or(config.Prefetch, config.Concurrency)
+	}
 	config.ShutdownTimeout = cmp.Or(config.ShutdownTimeout, 10*time.Second)
 	if config.Retry == nil {
 		config.Retry = ladder.ExponentialBackoff{Max: time.Minute, MaxAttempts: -1}

@@ -247,6 +247,26 @@ func TestUnavailable(t *testing.T) {
 	}
 }
 
+func TestKey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.VHost(t))
+	calls := make(chan string, 10)
+	key := func(d *ladder.Delivery) string { return fmt.Sprint(d.Headers["customer"]) }
+	stop := s.route(ladder.ConsumerConfig{Key: key}, func(m *message.Message) ([]*message.Message, error) {
+		calls <- m.Metadata.Get("customer")
+		return nil, ladder.UnavailableFor(errTest, time.Hour)
+	}, ladderwatermill.PassErrors)
+	defer stop()
+	for _, customer := range []string{"ann", "bob", "eve"} {
+		for range 3 {
+			m := message.NewMessage(watermill.NewUUID(), nil)
+			m.Metadata.Set("customer", customer)
+			require.NoError(t, s.publisher.Publish("work", m))
+		}
+		assert.Equal(t, customer, receive(t, calls), "each key gets one call, and is then held")
+	}
+}
+
 // TestRateLimit allows one message an hour, which each topic gets.
 func TestRateLimit(t *testing.T) {
 	t.Parallel()
