@@ -325,6 +325,9 @@ func TestKeyCannotAlterTheMessage(t *testing.T) {
 	run(t, func(t *testing.T, b *laddertest.Broker) {
 		alter := func(d *ladder.Delivery) string {
 			d.Body[0], d.MessageId, d.Headers["added"], d.Headers["list"].([]any)[0] = 'X', "other", true, "other"
+			if d.Failure != nil {
+				d.Failure.Reason = "other"
+			}
 			assert.ErrorIs(t, d.Ack(false), ladder.ErrSettledByRun)
 			return "ann"
 		}
@@ -339,6 +342,7 @@ func TestKeyCannotAlterTheMessage(t *testing.T) {
 		for _, d := range seen {
 			assert.Equal(t, []any{"body", "id", nil, []any{"first"}}, []any{string(d.Body), d.MessageId, d.Headers["added"], d.Headers["list"]})
 		}
+		assert.Equal(t, errDown.Error(), seen[1].Failure.Reason)
 	})
 }
 
