@@ -51,7 +51,7 @@ func (w *recordedWorker) Send(_ context.Context, m *confirm.Message) error {
 func (w *recordedWorker) deliver(key string, headers amqp.Table, result error) amqp.Table {
 	w.result, w.republished = result, nil
 	w.Handle(w.t.Context(), amqp.Delivery{
-		Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", MessageId: "id", Headers: headers, Body: []byte(key),
+		Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Headers: headers, Body: []byte(key),
 	})
 	return w.republished
 }

@@ -30,6 +30,8 @@ type keyState struct {
 	deferredAt                    time.Time // when a message was last deferred
 	scheduledFrom, scheduledUntil time.Time // deferred messages return throughout this period
 
+	mayYield bool // a message was deferred untried since a probe last yielded; see Permit.Yield
+
 	counted usage         // the key's part of keyTable.usage
 	idle    *list.Element // the key's place in keyTable.idle, or nil
 }

@@ -45,6 +45,22 @@ func (p Permit) Defer() (time.Duration, bool) {
 	return p.gate.chooseDeferral(p.key, time.Now()), true
 }
 
+// Yield reports whether the message with this id should leave the probe to its key's other
+// messages, because it has failed the last two probes. If the ladder cannot spread a key's
+// messages, they always return in the same order, and a bad one at the front would starve the rest.
+func (p Permit) Yield(id string) bool {
+	if p.probeID == 0 || id == "" {
+		return false
+	}
+	p.gate.mu.Lock()
+	defer p.gate.mu.Unlock()
+	if !p.key.mayYield || p.key.breaker.lastProbed != [2]string{id, id} {
+		return false
+	}
+	p.key.mayYield = false
+	return true
+}
+
 // Granted reports whether p allows a handler to run. It is false for the zero Permit.
 func (p Permit) Granted() bool { return p.gate != nil }
 

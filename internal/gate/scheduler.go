@@ -91,6 +91,7 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	if wait = cmp.Or(g.deferrals.waitTime(now), wait); wait > 0 {
 		return Step[T]{Wait: wait, Changed: g.changedChannel()}
 	}
+	q.key.mayYield = true
 	permit := Permit{deferral: g.chooseDeferral(q.key, now)}
 	return Step[T]{Message: s.remove(q, i, now), Permit: permit}
 }
