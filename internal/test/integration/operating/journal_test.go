@@ -90,7 +90,10 @@ func TestJournalShowsWhoHoldsBack(t *testing.T) {
 	j := awaitJournal(t, r, func(c *assert.CollectT, j *ops.Journal) { assert.Len(c, retriesIn(j), 1) })
 	holds := j.Holds(ops.Query{})
 	require.Len(t, holds, 1)
-	assert.Equal(t, ops.Hold{Queue: "hooks", Since: holds[0].Since, Reason: "the provider is down", Consumers: 1}, holds[0])
+	assert.Equal(t, ops.Hold{
+		Queue: "hooks", Since: holds[0].Since, Reason: "the provider is down", Consumers: 1,
+		NextProbe: holds[0].Since.Add(time.Hour), LastError: "the provider is down",
+	}, holds[0])
 	assert.WithinRange(t, holds[0].Since, before, time.Now())
 
 	require.NoError(t, stop())
