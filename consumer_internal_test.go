@@ -2,6 +2,7 @@ package ladder
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -16,6 +17,8 @@ func TestDefaultPrefetch(t *testing.T) {
 		20:    {},
 		100:   {Key: key},
 		30:    {Key: key, Concurrency: 3},
+		50:    {Key: key, HandlerTimeout: 2 * time.Minute},
+		8:     {Key: key, Concurrency: 4, HandlerTimeout: time.Hour},
 		12:    {Key: key, Prefetch: 12},
 		65535: {Key: key, Concurrency: 10_000},
 	} {
