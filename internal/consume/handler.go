@@ -58,8 +58,8 @@ func (w Worker) admit(raw amqp.Delivery) (Handler, gate.Permit) {
 	}
 	scheduler := gate.NewScheduler[Handler](w.Gate, 0)
 	scheduler.Add(w.Key(raw))
-	step := scheduler.Next(0)
-	for ; step.Wait > 0; step = scheduler.Next(0) {
+	step := scheduler.Next(defaultMaxPermitWait)
+	for ; step.Wait > 0; step = scheduler.Next(defaultMaxPermitWait) {
 		time.Sleep(step.Wait) // the limit on deferrals is reached
 	}
 	if !step.CanStart {

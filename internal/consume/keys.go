@@ -29,7 +29,7 @@ var errWoken = errors.New("a waiting message may be able to start")
 func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (job, gate.Permit, error) {
 	maxWait := s.maxPermitWait / 2
 	if s.draining {
-		maxWait = 0
+		maxWait = 0 // handling all of a large prefetch would make a pause slow
 	}
 	for ctx.Err() == nil {
 		if s.contexts.Channel.Err() != nil {

@@ -76,6 +76,7 @@ type Step[T any] struct {
 
 // Next returns the next step. Call it only while a handler is free. A message that cannot start is
 // deferred if its key is held, if it has waited for maxWait, or if too many messages are waiting.
+// If maxWait is 0, all messages are deferred.
 func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	if s.length == 0 {
 		return Step[T]{Wait: UnknownWait}
@@ -84,7 +85,7 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if s.nextToStart(now) != nil {
+	if s.nextToStart(now) != nil && maxWait > 0 {
 		return Step[T]{CanStart: true}
 	}
 	q, i, wait := s.nextToDefer(now, maxWait)

@@ -179,3 +179,12 @@ func TestIdleKeysAreForgotten(t *testing.T) {
 	}
 	assert.Empty(t, start(g, "held", 1))
 }
+
+func TestDrainingSchedulerDefersAllMessages(t *testing.T) {
+	t.Parallel()
+	s := NewScheduler[int](newKeyedGate(10), 10)
+	s.Add("idle", time.Time{}, 7)
+	step := s.Next(0)
+	assert.Equal(t, 7, step.Message)
+	assert.Positive(t, step.Permit.Deferral())
+}

@@ -196,7 +196,7 @@ func (s *scenario) addKeys(r *rand.Rand) {
 		})
 	}
 	// With the default Prefetch, a message waits for up to ten calls of a handler. Slow calls then
-	// exceed consumerTimeout and pauseLimit, so they need a lower Prefetch.
+	// exceed consumerTimeout, so they need a lower Prefetch.
 	if slow := s.handlerTime > time.Second || s.concurrency == 1 && s.has(keyHang); slow && s.prefetch == 0 {
 		s.prefetch = 2 * s.concurrency
 	}
