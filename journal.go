@@ -67,8 +67,9 @@ type recordedHold struct {
 	repeatTimer *time.Timer
 }
 
-// maxRecordedHolds keeps the notes about very many held keys from displacing all other notes.
-const maxRecordedHolds = 250
+// These limits keep the notes about many held keys from displacing all other notes. Beyond
+// maxPromptHolds, a failed probe is recorded only when the hold's note is repeated.
+const maxPromptHolds, maxRecordedHolds = 20, 250
 
 // newJournalRecorder starts a recorder. config.Connection must have been validated.
 func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
@@ -176,11 +177,11 @@ func (s *journalRecorder) recordHold(h gate.Hold, byKey bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total = h.Total
-	r := s.holds[h.Key]
-	if r == nil && len(s.holds) == maxRecordedHolds {
+	r, known := s.holds[h.Key]
+	if !known && len(s.holds) == maxRecordedHolds {
 		return
 	}
-	if r == nil {
+	if !known {
 		r = &recordedHold{note: journal.Note{
 			Kind: journal.Holding, Queue: s.queue, Key: h.Key, Reason: fmt.Sprint(h.Cause), Ref: rand.Text(), Since: h.Since.UnixMilli(),
 		}}
@@ -197,7 +198,9 @@ func (s *journalRecorder) recordHold(h gate.Hold, byKey bool) {
 		s.holds[h.Key] = r
 	}
 	r.note.LastError, r.note.Next = fmt.Sprint(h.LastErr), h.NextProbe.UnixMilli()
-	s.writeHold(r)
+	if !known || len(s.holds) <= maxPromptHolds {
+		s.writeHold(r)
+	}
 }
 
 func (s *journalRecorder) writeHold(r *recordedHold) {
