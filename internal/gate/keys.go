@@ -71,6 +71,7 @@ func (k *keyState) recordCall(now time.Time, took time.Duration, hung bool) {
 type usage struct {
 	all     int
 	failing int // those of failing keys
+	hung    int // those of failing keys whose last call hung
 	heavy   int // those of keys that are failing, are backlogged or run several handlers
 	// backloggedKeys is the number of keys that are working off deferred messages.
 	backloggedKeys int
@@ -79,6 +80,7 @@ type usage struct {
 func (u *usage) add(other usage, sign int) {
 	u.all += sign * other.all
 	u.failing += sign * other.failing
+	u.hung += sign * other.hung
 	u.heavy += sign * other.heavy
 	u.backloggedKeys += sign * other.backloggedKeys
 }
@@ -99,6 +101,8 @@ func (t *keyTable) mayStart(k *keyState, now time.Time) bool {
 	half := max(t.concurrency/2, 1)
 	switch {
 	case k.breaker.waitTime(now) > 0, k.failing() && t.usage.failing >= half:
+		return false
+	case k.hung && t.usage.hung >= max(half-1, 1): // leave one handler for keys that fail quickly
 		return false
 	case k.running == 0:
 		// Heavy keys can always get half of the handlers, or a busy queue would starve them.
@@ -122,6 +126,8 @@ func (t *keyTable) refresh(k *keyState, now time.Time) {
 	t.usage.add(k.counted, -1)
 	k.counted = usage{all: k.running}
 	switch {
+	case k.hung:
+		k.counted.heavy, k.counted.failing, k.counted.hung = k.running, k.running, k.running
 	case k.failing():
 		k.counted.heavy, k.counted.failing = k.running, k.running
 	case k.backlogged(now):

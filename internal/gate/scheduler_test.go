@@ -149,13 +149,24 @@ func TestFailingKeysShareHalfOfTheHandlers(t *testing.T) {
 	for i := range 100 {
 		finish(start(g, fmt.Sprint(i), 1)[0], true)
 	}
+	for _, key := range []string{"refused", "also refused"} {
+		p := start(g, key, 1)[0]
+		p.ReportUnavailable("1", 0, errDown)
+		p.Release()
+	}
+	var healthy []Permit
 	for i := range 5 {
-		require.Len(t, start(g, fmt.Sprint("healthy", i), 1), 1)
+		healthy = append(healthy, start(g, fmt.Sprint("healthy", i), 1)...)
 	}
 	for i := range 100 {
 		running += len(start(g, fmt.Sprint(i), 1))
 	}
-	assert.Equal(t, 5, running, "even if they take the last free handler")
+	assert.Equal(t, 4, running)
+	assert.Len(t, start(g, "refused", 1), 1, "a key that failed quickly does not wait for those that hang")
+	for _, p := range healthy {
+		finish(p, false)
+	}
+	assert.Empty(t, start(g, "also refused", 1))
 }
 
 func TestIdleKeysAreForgotten(t *testing.T) {
