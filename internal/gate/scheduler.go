@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"cmp"
 	"slices"
 	"time"
 )
@@ -89,7 +88,10 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 		return Step[T]{CanStart: true}
 	}
 	q, i, wait := s.nextToDefer(now, maxWait)
-	if wait = cmp.Or(g.deferrals.waitTime(now), wait); wait > 0 {
+	if limited := g.deferrals.waitTime(now); limited > 0 {
+		wait, g.delayedUntil = limited, now
+	}
+	if wait > 0 {
 		return Step[T]{Wait: wait, Changed: g.changedChannel()}
 	}
 	q.key.mayYield = true

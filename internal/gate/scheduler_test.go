@@ -83,6 +83,7 @@ func TestBacklogStaysInTheQueueIfAllKeysAreDown(t *testing.T) {
 		m.run(20 * time.Second)
 		assert.InDelta(t, 10_000+20*250, m.deferrals, 10)
 		assert.Greater(t, len(m.queue), 14_000)
+		assert.True(t, m.gate.CausedDelay(m.began), "the backlog must not be logged as late")
 	})
 }
 
