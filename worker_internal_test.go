@@ -60,3 +60,14 @@ func TestLogIfLate(t *testing.T) {
 		})
 	}
 }
+
+func TestHung(t *testing.T) {
+	t.Parallel()
+	w := new(worker)
+	assert.True(t, w.hung(assert.AnError, time.Second))
+	assert.False(t, w.hung(assert.AnError, time.Second/2))
+	assert.False(t, w.hung(nil, time.Hour))
+	assert.False(t, w.hung(RetryAfter(time.Minute), time.Hour), "a handler that polls is healthy")
+	w.config.HandlerTimeout = time.Second / 2
+	assert.True(t, w.hung(RetryAfter(time.Minute), time.Second/2))
+}
