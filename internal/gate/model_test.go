@@ -44,7 +44,8 @@ func newKeyedGate(concurrency int) *Gate {
 	})
 }
 
-func newModel(concurrency, prefetch int, call func(key string) (time.Duration, error)) *model {
+func newModel(prefetch int, call func(key string) (time.Duration, error)) *model {
+	const concurrency = 10
 	g, random := newKeyedGate(concurrency), rand.New(rand.NewPCG(1, 1))
 	g.randomBelow = func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	return &model{

@@ -18,7 +18,7 @@ func (p Permit) Deferral() time.Duration { return p.deferral }
 
 func (p Permit) hasKey() bool { return p.Granted() && p.key != &p.gate.queue }
 
-// ReportDuration records how long the handler took. hung means that it failed after a long time.
+// ReportDuration records how long the handler took. If hung is true, it failed after a long time.
 func (p Permit) ReportDuration(took time.Duration, hung bool) {
 	if p.hasKey() {
 		p.gate.mu.Lock()

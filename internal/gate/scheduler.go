@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// A key that handles a message per fastKeyInterval is about as fast as deferring would be.
+	// Deferring is no faster than a key that handles one message per fastKeyInterval.
 	fastKeyInterval = time.Millisecond
 	// recheckInterval is how often a Scheduler that is over capacity looks for a stalled key.
 	recheckInterval = 20 * time.Millisecond
@@ -84,7 +84,8 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if s.nextToStart(now) != nil && maxWait > 0 {
+	s.lookUpKeys()
+	if maxWait > 0 && s.nextToStart(now) != nil {
 		return Step[T]{CanStart: true}
 	}
 	q, i, wait := s.nextToDefer(now, maxWait)
@@ -107,23 +108,31 @@ func (s *Scheduler[T]) Start(permit Permit) (message T, _ Permit) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
+	s.lookUpKeys()
 	q := s.nextToStart(now)
 	if q == nil || !permit.Granted() {
 		return message, Permit{}
 	}
-	if q.key.running++; q.key.running == 1 {
+	q.key.running++
+	if q.key.running == 1 {
 		q.key.progressAt = now
 	}
 	return s.remove(q, 0, now), g.grant(q.key)
+}
+
+// lookUpKeys gives each queue the gate's state of its key, if the gate has one.
+func (s *Scheduler[T]) lookUpKeys() {
+	for _, q := range s.queues {
+		if current := s.gate.keys.byName[q.key.name]; current != nil {
+			q.key = current
+		}
+	}
 }
 
 // nextToStart returns the queue whose key has the fewest handlers and may start another, or nil.
 func (s *Scheduler[T]) nextToStart(now time.Time) (next *keyQueue[T]) {
 	keys := &s.gate.keys
 	for _, q := range s.queues {
-		if current := keys.byName[q.key.name]; current != nil {
-			q.key = current
-		}
 		if q.key.breaker.tripped() && s.gate.deferrals.waitTime(now) > 0 {
 			continue // a failed probe is deferred, so the probes of very many keys need the limit too
 		}
@@ -177,7 +186,8 @@ func (s *Scheduler[T]) remove(q *keyQueue[T], i int, now time.Time) T {
 	s.gate.keys.refresh(q.key, now)
 	message := q.messages[i].message
 	q.messages[i] = waiting[T]{}
-	if s.length--; i == 0 {
+	s.length--
+	if i == 0 {
 		q.messages = q.messages[1:]
 	} else {
 		q.messages = q.messages[:i]

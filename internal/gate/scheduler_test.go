@@ -28,7 +28,7 @@ func TestLoneKeyLosesLittleSpeed(t *testing.T) {
 		{2 * time.Second, 1000, 100, 5},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newModel(10, c.prefetch, takes(c.callTime))
+			m := newModel(c.prefetch, takes(c.callTime))
 			m.send(c.messages, 1)
 			m.run(time.Hour)
 			require.Len(t, m.waits[false], c.messages)
@@ -43,7 +43,7 @@ func TestBurstsDoNotDelayOtherKeys(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []int{1, 3, 9} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newModel(10, 100, takes(200*time.Millisecond))
+			m := newModel(100, takes(200*time.Millisecond))
 			m.send(2000, keys)
 			m.sendBystanders(0, 70*time.Second)
 			m.run(time.Hour)
@@ -60,7 +60,7 @@ func TestHangingKeysDelayOthersOnlyOnce(t *testing.T) {
 	for keys, firstCalls := range map[int]time.Duration{1: 0, 50: 6 * timeout} {
 		synctest.Test(t, func(t *testing.T) {
 			recovery := time.Now().Add(outage)
-			m := newModel(10, 100, func(string) (time.Duration, error) {
+			m := newModel(100, func(string) (time.Duration, error) {
 				if time.Now().Before(recovery) {
 					return timeout, errDown
 				}
@@ -78,7 +78,7 @@ func TestHangingKeysDelayOthersOnlyOnce(t *testing.T) {
 func TestBacklogStaysInTheQueueIfAllKeysAreDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newModel(10, 20, func(string) (time.Duration, error) { return time.Millisecond, errDown })
+		m := newModel(20, func(string) (time.Duration, error) { return time.Millisecond, errDown })
 		m.send(30_000, 5)
 		m.run(20 * time.Second)
 		assert.InDelta(t, 10_000+20*250, m.deferrals, 10)
