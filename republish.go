@@ -108,7 +108,7 @@ func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, d
 	})
 	switch {
 	case refusal != nil:
-		return Permanent(fmt.Errorf("the message's key is held or busy, and the message cannot wait in the ladder: %w", refusal))
+		return Permanent(fmt.Errorf("the message's key is held or busy, or its queue is paused, and the message cannot wait in the ladder: %w", refusal))
 	case err != nil:
 		_ = w.settle(d, OutcomeRequeued) // settle logs its error
 	default:

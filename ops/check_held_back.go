@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
-const constantKeyAdvice = "set `ConsumerConfig.Key` to a function that returns a constant. The messages then wait in the ladder, where these limits don't apply."
+const constantKeyAdvice = "set `ConsumerConfig.Key` to a function that returns a constant. Most messages then wait in the ladder; see docs/reference/outages.md."
 
 // checkHeldBack reports the limits that can drop messages while a whole queue is held back.
 func (d *diagnosis) checkHeldBack() {
