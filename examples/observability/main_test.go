@@ -93,7 +93,8 @@ func TestEndpointGivesWhatIsDocumented(t *testing.T) {
 	require.NoError(t, err)
 	var documented []string
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|").FindAllSubmatch(document, -1) {
-		if name := string(row[1]); name != "ladder_level_oldest_age_seconds" { // only with classic queues
+		// The example has neither classic queues nor keys, which these two metrics need.
+		if name := string(row[1]); name != "ladder_level_oldest_age_seconds" && name != "ladder_held_keys" {
 			documented = append(documented, name)
 		}
 	}
