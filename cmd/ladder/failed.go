@@ -9,16 +9,10 @@ import (
 	"iter"
 	"os"
 	"strings"
-	"time"
-	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
-	tables "github.com/rabbitladder/ladder/internal/table"
-	"github.com/rabbitladder/ladder/internal/text/jsontime"
-	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -59,60 +53,6 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		fmt.Fprintln(stdio.err, "Long reasons are cut: add -o json to see them whole.")
 	}
 	return err
-}
-
-// print prints the failed messages, and reports whether it has truncated a failure reason.
-func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (truncated bool, err error) {
-	emptyText := "There are no failed messages."
-	switch {
-	case flags.wantsJSON():
-		return false, writeJSONList(out, list, newFailedJSON)
-	case flags.wantsCSV():
-		return false, sheet.WriteAll(sheet.Failed(unescaped(out), time.Local), list)
-	case c.isSet():
-		emptyText = "No failed message matches."
-	}
-	heading := []any{"message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body"}
-	err = writeTable(newTable(out, ""), list, emptyText, heading, func(d *ladder.Delivery) []any {
-		queue, last, reason := "?", "?", "?"
-		if f := d.Failure; f != nil {
-			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
-			if utf8.RuneCountInString(f.Reason) > 80 {
-				reason, truncated = reason+"...", true
-			}
-		}
-		destination, origin := d.Destination, sheet.OriginOf(d)
-		if origin.Exchange != "" {
-			destination += " from " + origin.Exchange
-		}
-		if d.Failure == nil && len(origin.Deaths) > 0 {
-			queue, reason = origin.Deaths[0].Queue, origin.Deaths[0].Reason
-		}
-		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
-	})
-	return truncated, err
-}
-
-type failedJSON struct {
-	MessageID   string     `json:"message_id"`
-	Destination string     `json:"destination"`
-	Queue       string     `json:"queue"`
-	Attempts    int        `json:"attempts"`
-	Reason      string     `json:"reason"`
-	First       time.Time  `json:"first_failure,omitzero"`
-	Last        time.Time  `json:"last_failure,omitzero"`
-	Headers     amqp.Table `json:"headers"`
-	sheet.Origin
-	bodyJSON
-}
-
-func newFailedJSON(d *ladder.Delivery) failedJSON {
-	s := failedJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyJSON: newBodyJSON(d.ContentType, d.ContentEncoding, d.Body)}
-	s.Origin = sheet.OriginOf(d)
-	if f := d.Failure; f != nil {
-		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
-	}
-	return s
 }
 
 type failedSelection struct {

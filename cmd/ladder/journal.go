@@ -11,11 +11,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 
-	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -148,46 +146,4 @@ func lastN[T any](list iter.Seq[T], limit int) (_ iter.Seq[T], earlier int) {
 			}
 		}
 	}, earlier
-}
-
-// A listFormat describes how to print a list from the journal as CSV and as a table.
-type listFormat[T any] struct {
-	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
-	emptyText    string
-	heading      []any
-	row          func(T) []any
-}
-
-// print prints a list in the output format, and returns its number of rows.
-func (f listFormat[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) (rows int, err error) {
-	write := func(out io.Writer, list iter.Seq[T]) error {
-		switch {
-		case flags.wantsJSON():
-			return writeJSONList(out, list, func(value T) T { return value })
-		case flags.wantsCSV():
-			return sheet.WriteAll(f.newCSVWriter(unescaped(out), time.Local), list)
-		}
-		return writeTable(newTable(out, ""), list, f.emptyText, f.heading, f.row)
-	}
-	err = printList(out, write, func(yield func(T) bool) error {
-		for value := range list {
-			rows++
-			if !yield(value) {
-				break
-			}
-		}
-		return nil
-	})
-	return rows, err
-}
-
-func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime) }
-
-// excerpt truncates text to 200 characters for a table. JSON and CSV output is not truncated.
-func excerpt(text string) string {
-	const limit = 200
-	if utf8.RuneCountInString(text) > limit {
-		return fmt.Sprintf("%.*s...", limit, text)
-	}
-	return text
 }

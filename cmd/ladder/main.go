@@ -8,7 +8,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -159,12 +158,6 @@ func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configC
 
 // An exitPanic carries an exit code from kong's exit function to [commandLine.run].
 type exitPanic int
-
-func writeJSON(w io.Writer, value any) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	return e.Encode(value)
-}
 
 type completionCommand struct{}
 

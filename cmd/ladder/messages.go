@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -18,21 +17,6 @@ import (
 
 func isPrintable(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
-}
-
-// bodyPreview decodes a body and quotes its first 80 characters. It returns "" for a binary body.
-func bodyPreview(contentType, encoding string, body []byte) string {
-	const limit = 80
-	body, err := content.Text(contentType, encoding, body)
-	switch {
-	case err != nil && !isPrintable(body):
-		return fmt.Sprintf("(not decoded: %.40q)", encoding)
-	case len(body) == 0 || !isPrintable(body):
-		return ""
-	case utf8.RuneCount(body) > limit:
-		return fmt.Sprintf("%.*q...", limit, body)
-	}
-	return strconv.Quote(string(body))
 }
 
 type bodyJSON struct {

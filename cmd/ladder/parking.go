@@ -7,13 +7,9 @@ import (
 	"io"
 	"iter"
 	"slices"
-	"time"
 
 	"github.com/alecthomas/kong"
-	amqp "github.com/rabbitmq/amqp091-go"
 
-	tables "github.com/rabbitladder/ladder/internal/table"
-	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -57,49 +53,6 @@ func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		scan:  func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print: func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
 	}.run(flags, parsed, stdio)
-}
-
-func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Parked]) error {
-	emptyText := "Nothing is parked."
-	switch {
-	case flags.wantsJSON():
-		return writeJSONList(out, list, func(p ops.Parked) parkedJSON {
-			return parkedJSON{p, tables.ForJSON(p.Message.Headers), newBodyJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
-		})
-	case flags.wantsCSV():
-		return sheet.WriteAll(sheet.Parked(unescaped(out), time.Local), list)
-	case c.isSet():
-		emptyText = "No parked message matches."
-	}
-	return writeTable(newTable(out, ""), list, emptyText, parkedHeading, parkedRow)
-}
-
-type parkedJSON struct {
-	ops.Parked
-	Headers amqp.Table `json:"headers"`
-	bodyJSON
-}
-
-func printParked(out io.Writer, listed []ops.Parked, indent string) error {
-	t := newTable(out, indent)
-	t.row(parkedHeading...)
-	for _, p := range listed {
-		t.row(parkedRow(p)...)
-	}
-	return t.Flush()
-}
-
-var parkedHeading = []any{"message", "destination", "was due", "bytes", "not routed by", "body"}
-
-func parkedRow(p ops.Parked) []any {
-	due := "?"
-	if !p.NotBefore.IsZero() {
-		due = p.NotBefore.Format(time.DateTime)
-	}
-	if p.ToExchange != "" {
-		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)
-	}
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
 }
 
 type parkingReplayCommand struct {

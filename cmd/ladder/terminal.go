@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -66,24 +65,6 @@ func isTerminal(stream any) bool {
 	}
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
-}
-
-// A table aligns its columns. Tabs and line breaks in a cell are escaped.
-type table struct {
-	*tabwriter.Writer
-	indent string
-}
-
-func newTable(out io.Writer, indent string) table {
-	return table{tabwriter.NewWriter(out, 0, 0, 3, ' ', 0), indent}
-}
-
-func (t table) row(cells ...any) {
-	texts := make([]string, len(cells))
-	for i, cell := range cells {
-		texts[i] = escapeControls(fmt.Sprint(cell), "")
-	}
-	fmt.Fprintln(t, t.indent+strings.Join(texts, "\t"))
 }
 
 // printFirstLines prints the first ten lines, and how many more there are.

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/sheet"
+)
+
+func writeJSON(w io.Writer, value any) error {
+	e := json.NewEncoder(w)
+	e.SetIndent("", "  ")
+	return e.Encode(value)
+}
+
+// listBufferSize is how many bytes of output are buffered while a queue is scanned. Without the
+// buffer, a pager could block the scan for hours. All that time, the scanned messages would stay
+// unacknowledged, and so hidden from other readers.
+const listBufferSize = 8 << 20
+
+// printList streams values from the read function to the write function, and buffers the output.
+// After an error, it drops the buffered output.
+func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
+	buffer := bufio.NewWriterSize(unescaped(out), listBufferSize)
+	var readErr error
+	writeErr := write(escapingWriter{abortableWriter{buffer, &readErr}}, func(yield func(T) bool) {
+		// Catch SIGPIPE. Otherwise a closed pipe would kill the process before it has requeued the
+		// messages in their original order.
+		broken := make(chan os.Signal, 1)
+		signal.Notify(broken, syscall.SIGPIPE)
+		defer signal.Stop(broken)
+		readErr = read(yield)
+	})
+	err := cmp.Or(readErr, writeErr)
+	if err == nil {
+		err = buffer.Flush()
+	}
+	if readErr == nil && errors.Is(err, syscall.EPIPE) {
+		return errors.Join(err, errReported) // a closed pipe, as with `| head`, needs no error message
+	}
+	return err
+}
+
+// An abortableWriter fails all writes once *err is set, so that a partly read list is not printed
+// as if it were complete. The wrapper also hides the underlying bufio.Writer, which encoding/csv
+// would otherwise use directly and flush too early.
+type abortableWriter struct {
+	out io.Writer
+	err *error
+}
+
+func (u abortableWriter) Write(b []byte) (int, error) {
+	if *u.err != nil {
+		return 0, *u.err
+	}
+	return u.out.Write(b)
+}
+
+// writeJSONList writes a list as a JSON array. It encodes one value at a time, to save memory.
+func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) Shown) error {
+	before, end := "[", "[]\n"
+	for value := range list {
+		text, err := json.MarshalIndent(show(value), "  ", "  ")
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintf(out, "%s\n  %s", before, text); err != nil {
+			return err
+		}
+		before, end = ",", "\n]\n"
+	}
+	_, err := io.WriteString(out, end)
+	return err
+}
+
+// A listFormat describes how to print a list from the journal as CSV and as a table.
+type listFormat[T any] struct {
+	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
+	emptyText    string
+	heading      []any
+	row          func(T) []any
+}
+
+// print prints a list in the output format, and returns its number of rows.
+func (f listFormat[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]) (rows int, err error) {
+	write := func(out io.Writer, list iter.Seq[T]) error {
+		switch {
+		case flags.wantsJSON():
+			return writeJSONList(out, list, func(value T) T { return value })
+		case flags.wantsCSV():
+			return sheet.WriteAll(f.newCSVWriter(unescaped(out), time.Local), list)
+		}
+		return writeTable(newTable(out, ""), list, f.emptyText, f.heading, f.row)
+	}
+	err = printList(out, write, func(yield func(T) bool) error {
+		for value := range list {
+			rows++
+			if !yield(value) {
+				break
+			}
+		}
+		return nil
+	})
+	return rows, err
+}
