@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -152,7 +153,7 @@ func (p *confirmPage) suggestTargets(t *replayTargets) {
 	case p.Queue.ParkingLadder != nil:
 		p.Suggestion, _ = suggestDestination(p.MissingTargets[0], t.report)
 	default:
-		p.Suggestion = closestName(p.MissingTargets[0], p.Targets)
+		p.Suggestion = suggest.ClosestName(p.MissingTargets[0], p.Targets)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"html/template"
@@ -121,27 +120,10 @@ func (m message) preview(limit int) string {
 		}
 		return "(The body is not text.)"
 	}
-	var indented bytes.Buffer
-	if len(text) <= limit && nestingDepth(text) < 50 && json.Indent(&indented, text, "", "  ") == nil {
-		text = indented.Bytes()
+	if len(text) <= limit {
+		text = content.IndentJSON(text)
 	}
 	return shorten(string(text[:min(len(text), limit+1)]), limit)
-}
-
-// nestingDepth returns how deeply brackets are nested. Deeply nested JSON is not indented, because
-// the output would grow with the square of the depth.
-func nestingDepth(text []byte) (deepest int) {
-	depth := 0
-	for _, c := range text {
-		switch c {
-		case '[', '{':
-			depth++
-			deepest = max(deepest, depth)
-		case ']', '}':
-			depth--
-		}
-	}
-	return deepest
 }
 
 // HistoryLink returns the URL of the message's history, or "" if it has no ID or no attempts.
