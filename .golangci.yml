@@ -99,7 +99,7 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/**"
-            - "!${base-path}/internal/{session,confirm,entry,management,declare,connpool,suggest,wire,consume,holding,binder,journal,text,test}/**"
+            - "!${base-path}/internal/{session,confirm,entry,management,declare,connpool,suggest,wire,consume,holding,binder,journal,overview,text,test}/**"
             - "!$test"
           deny: &upwards
             - pkg: github.com/rabbitladder/ladder
@@ -192,6 +192,7 @@ linters:
           allow: [
             github.com/rabbitladder/ladder/internal/inside$,
             github.com/rabbitladder/ladder/internal/management$,
+            github.com/rabbitladder/ladder/internal/overview$,
             github.com/rabbitladder/ladder/internal/relay$,
             github.com/rabbitladder/ladder/internal/text/,
             *deadline, *entry, *redact, *suggest, *table,

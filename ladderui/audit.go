@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -44,7 +45,7 @@ const maxNoteRunes = 500
 
 func checkNote(note string) error {
 	if n := utf8.RuneCountInString(note); n > maxNoteRunes {
-		return fmt.Errorf("the note has %s: must have at most %d", pluralize(n, "character"), maxNoteRunes)
+		return fmt.Errorf("the note has %s: must have at most %d", humanize.Count(n, "character"), maxNoteRunes)
 	}
 	return nil
 }
@@ -99,7 +100,7 @@ func describeIDs(ids []string) string {
 	if len(ids) == 0 {
 		return "selected messages that were not found"
 	}
-	return pluralize(len(ids), "message") + ": " + strings.Join(ids, ", ")
+	return humanize.Count(len(ids), "message") + ": " + strings.Join(ids, ", ")
 }
 
 func describeKeys(destination string, keys ...string) string {

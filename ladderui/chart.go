@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -177,7 +178,7 @@ func (s sparkline) Points() string {
 
 // Text describes the line for tooltips and screen readers.
 func (s sparkline) Text() string {
-	return "from " + formatNumber(s[0]) + " to " + formatNumber(s[len(s)-1]) + ", at most " + formatNumber(slices.Max(s))
+	return "from " + humanize.Number(s[0]) + " to " + humanize.Number(s[len(s)-1]) + ", at most " + humanize.Number(slices.Max(s))
 }
 
 // A period is the time range of a page's charts, such as the last hour.
@@ -213,6 +214,8 @@ func (p period) ForBacklogs() period {
 func (p period) edges(now time.Time) []time.Time {
 	return evenEdges(now.Truncate(p.barLength).Add(p.barLength-p.Length), p.barLength, int(p.Length/p.barLength))
 }
+
+func (p period) start(now time.Time) time.Time { return p.edges(now)[0] }
 
 // failureChart returns a chart of the failures for which keep returns true. Each ops.Failures
 // counts the failed attempts in a time interval, and that interval must lie within one bar.

@@ -11,7 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -105,7 +107,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 		ctx = detached
 	}
 	whole := len(p.CheckedKeys) == 0
-	all, read, progress := groupSet{}, 0, r.progressCounter("Counted")
+	all, read, progress := overview.GroupSet{}, 0, r.progressCounter("Counted")
 	p.Scan, err = p.Queue.scan(ctx, h.Operator, p.Selection, func(m message, selected bool) bool {
 		read++
 		progress(read)
@@ -113,7 +115,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 			p.Unsearchable++
 		}
 		if selected && (whole || checked.take(m.Key)) {
-			all.add(m)
+			all.Add(m.Message)
 			p.add(m, t)
 		}
 		return whole || !checked.isEmpty()
@@ -126,7 +128,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	// affects only the counted messages.
 	shown := p.Queue
 	shown.MayChange = false
-	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, all.summarize(maxConfirmGroups, len(p.keys), ops.Scan{}, shown, p.Selection), fingerprintOf(p.keys)
+	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, newGroupSummary(all.Sorted(), len(p.keys), ops.Scan{}, shown, p.Selection).Largest(maxConfirmGroups), fingerprintOf(p.keys)
 	return nil
 }
 
@@ -148,11 +150,7 @@ func (p *confirmPage) add(m message, t *replayTargets) {
 // target only if all messages have the same missing target.
 func (p *confirmPage) suggestTargets(t *replayTargets) {
 	p.Targets = t.names()
-	switch {
-	case len(p.MissingTargets) != 1 || p.Unroutable < p.Messages:
-	case p.Queue.ParkingLadder != nil:
-		p.Suggestion, _ = suggestDestination(p.MissingTargets[0], t.report)
-	default:
+	if len(p.MissingTargets) == 1 && p.Unroutable >= p.Messages {
 		p.Suggestion = suggest.ClosestName(p.MissingTargets[0], p.Targets)
 	}
 }
@@ -206,7 +204,7 @@ func (p *confirmPage) parseRate(messages int) (float64, error) {
 	flags := fmt.Sprintf(" --dry-run --rate %v", rate)
 	return 0, fmt.Errorf("at %v a second, %s would take longer than the %v minutes that the page allows. Raise the rate to %v, "+
 		"or use the command: add filters to %s until it counts the right messages, then remove --dry-run",
-		rate, pluralize(messages, "message"), maxReplayDuration.Minutes(), math.Ceil(float64(messages)/maxReplayDuration.Seconds()*100)/100,
+		rate, humanize.Count(messages, "message"), maxReplayDuration.Minutes(), math.Ceil(float64(messages)/maxReplayDuration.Seconds()*100)/100,
 		replayCommandPrefix.ReplaceAllString(p.Queue.ReplayCommand, "${0}"+flags))
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -142,11 +143,11 @@ func timerFindings(status timer.Status, err error) (all []finding) {
 			"Check that a relay is running, and read its log.", stopped)
 	}
 	if status.Unsendable > 0 {
-		add(ops.Error, "timers-unsendable", "Relays have given up on "+pluralize(int(status.Unsendable), "unsendable timer")+".",
+		add(ops.Error, "timers-unsendable", "Relays have given up on "+humanize.Count(int(status.Unsendable), "unsendable timer")+".",
 			"Remove the cause, then resend.", link{"timers?unsendable=1", "Show unsendable timers"})
 	}
 	if status.Paused > 0 {
-		add(ops.Warning, "schedules-paused", pluralize(int(status.Paused), "paused schedule")+" missed a run.",
+		add(ops.Warning, "schedules-paused", humanize.Count(int(status.Paused), "paused schedule")+" missed a run.",
 			"Resume the schedules that should run.", stopped)
 	}
 	if status.SchedulesUnseen {

@@ -3,30 +3,29 @@ package ladderui
 import (
 	"crypto/rand"
 	"html/template"
-	"math"
 	"net/url"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 )
 
 var templateFuncs = template.FuncMap{
 	"words":    commandline.InWords,
-	"count":    pluralize,
-	"number":   formatNumber[int],
-	"long":     formatNumber[int64],
-	"known":    formatOptional,
+	"count":    humanize.Count,
+	"number":   humanize.Number[int],
+	"long":     humanize.Number[int64],
+	"known":    humanize.Optional,
 	"when":     func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
 	"past":     func(t time.Time) bool { return t.Before(time.Now()) },
-	"rate":     formatRate,
+	"rate":     humanize.Rate,
 	"positive": func(n *int64) bool { return orZero(n) > 0 },
 	"utc":      formatUTC,
 	"short":    formatShortTime,
 	"plain":    errorText,
-	"shorten":  shorten,
+	"shorten":  humanize.Shorten,
 	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,
 	"random":   rand.Text,
@@ -66,42 +65,3 @@ func formatShortTime(t time.Time) string {
 
 // errorText returns the error's message without prefixes such as "ladder: ".
 func errorText(err error) string { return commandline.WithoutPrefixes(err.Error()) }
-
-// pluralize returns a text such as "1 message" or "2,000 messages".
-func pluralize(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return formatNumber(n) + " " + what + "s"
-}
-
-func formatNumber[N int | int64](n N) string {
-	digits := strconv.FormatInt(int64(n), 10)
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
-}
-
-// formatRate returns a text such as "0", "0.3", "4.0" or "1,200".
-func formatRate(perSecond float64) string {
-	if perSecond == 0 || perSecond >= 9.95 {
-		return formatNumber(int64(math.Round(perSecond)))
-	}
-	return strconv.FormatFloat(max(perSecond, 0.1), 'f', 1, 64)
-}
-
-func formatOptional(n *int64) string {
-	if n == nil {
-		return "?"
-	}
-	return formatNumber(*n)
-}
-
-// shorten makes text valid UTF-8. If text exceeds the limit in bytes, it is cut and ends with "…".
-func shorten(text string, limit int) string {
-	if len(text) > limit {
-		return strings.ToValidUTF8(text[:limit], "") + "…"
-	}
-	return strings.ToValidUTF8(text, "\uFFFD")
-}

@@ -3,25 +3,20 @@ package ladderui
 import (
 	"cmp"
 	"context"
-	"errors"
 	"html/template"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // This file groups the messages of failed queues by reason, and those of parking queues by
-// destination. It always scans a whole queue. RabbitMQ reorders requeued messages, so a sample
-// would show different groups on each page load.
+// destination.
 
 const (
-	// A queue with more messages or bytes than this is not grouped.
-	maxGroupedMessages = 10_000
-	maxGroupedBytes    = 256 << 20
 	maxGroupedQueues   = 50               // the fullest queues are chosen
 	groupingTimeout    = 10 * time.Second // after this time, a request starts no more scans
 	maxConcurrentScans = 4                // each scan uses a connection
@@ -30,8 +25,6 @@ const (
 	maxRescanMessages, maxRescanQueues = 1000, 8
 	maxRescanBytes                     = 4 << 20 // per queue
 )
-
-var errOtherReader = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
 
 // A groupsPage has the groups of all failed queues, or of all parking queues.
 type groupsPage struct {
@@ -90,9 +83,7 @@ type groupCache struct {
 
 // cachedGroups is the result of one scan of a queue.
 type cachedGroups struct {
-	groupSummary
-	tooLarge  bool
-	bytes     int
+	overview.GroupScan
 	scannedAt time.Time
 	version   queueVersion
 }
@@ -140,7 +131,7 @@ func (r cachedGroups) isValidFor(version queueVersion) bool {
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
 		if q.length() != 0 || q.Err != nil {
-			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > maxGroupedMessages})
+			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > overview.MaxGroupedMessages})
 		}
 	}
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
@@ -178,7 +169,7 @@ func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Back
 		chosen++
 		version := queueVersion{g.Queue.length(), stats[g.Queue.Name].Published}
 		if last := c.get(g.Queue.Name); last.isValidFor(version) {
-			if reread == maxRescanQueues || version.length > budget || last.bytes > maxRescanBytes || g.Queue.Unacked > 0 {
+			if reread == maxRescanQueues || version.length > budget || last.BytesRead > maxRescanBytes || g.Queue.Unacked > 0 {
 				g.setGroups(last)
 				continue
 			}
@@ -192,34 +183,20 @@ func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Back
 // addBindingHints adds a hint to each of the largest groups of parked messages. The hint says
 // whether a queue is now bound to the group's destination.
 func (g groupedQueue) addBindingHints(report *ops.Report) {
-	if g.Queue.Sibling || report.Destinations == nil {
+	if g.Queue.Sibling {
 		return
 	}
 	for _, group := range g.Largest(maxVisibleGroups).Groups {
-		switch suggestion, bound := suggestDestination(group.Label, report); {
-		case strings.HasPrefix(group.Label, exchangeLabel):
-			group.Hint = "It was missing, or not connected to the ladder."
-		case bound:
-			group.Hint = "A queue is bound to it now."
-		case suggestion != "":
-			group.Hint = "No queue is bound to it. Did you mean " + suggestion + "?"
-		default:
-			group.Hint = "No queue is bound to it."
-		}
+		group.Hint = overview.BindingHint(group.Label, report)
 	}
 }
 
 // setGroups copies cached groups into g. Requests cannot share a group, because its buttons depend
 // on the user's permissions.
 func (g *groupedQueue) setGroups(r cachedGroups) {
-	g.groupSummary, g.TooLarge, g.Groups = r.groupSummary, r.tooLarge, nil
-	if !r.tooLarge {
-		g.Queue.Ready, g.Queue.Unacked = r.Messages, min(g.Queue.Unacked, max(0, g.Queue.length()-r.Messages))
-	}
-	for _, shared := range r.Groups {
-		own := *shared
-		own.Queue = g.Queue
-		g.Groups = append(g.Groups, &own)
+	if g.TooLarge = r.TooLarge; !r.TooLarge {
+		g.Queue.Ready, g.Queue.Unacked = r.Length, min(g.Queue.Unacked, max(0, g.Queue.length()-r.Length))
+		g.groupSummary = newGroupSummary(r.Groups, r.Length, ops.Scan{}, g.Queue, selection{Queue: g.Queue.Name})
 	}
 }
 
@@ -235,23 +212,16 @@ func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersio
 	if last := h.groupCache.get(q.Name); last.scannedAt.After(asked) {
 		return last, nil
 	}
-	all, s, read, size := groupSet{}, selection{Queue: q.Name}, 0, 0
-	scan, err := q.scan(ctx, h.Operator, s, func(m message, _ bool) bool {
-		all.add(m)
-		read, size = read+1, size+m.Size
-		return read < maxGroupedMessages && size <= maxGroupedBytes
-	})
-	switch {
-	case err != nil:
+	o := h.Operator
+	if q.ParkingLadder != nil {
+		o = o.For(q.ParkingLadder)
+	}
+	scan, err := overview.ScanGroups(ctx, o, q.Name)
+	if err != nil {
 		return cachedGroups{}, err
-	case scan.Shared:
-		return cachedGroups{}, errOtherReader
 	}
-	version.length = scan.Read + scan.Unread
-	fresh := cachedGroups{tooLarge: scan.Unread > 0 || size > maxGroupedBytes, scannedAt: time.Now(), version: version, bytes: size}
-	if !fresh.tooLarge {
-		fresh.groupSummary = all.summarize(maxGroups, scan.Read, scan, q, s)
-	}
+	version.length = scan.Length
+	fresh := cachedGroups{scan, time.Now(), version}
 	h.groupCache.set(q.Name, fresh)
 	return fresh, nil
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -82,7 +84,7 @@ func (h *handler) navSection(r *request, name string) string {
 func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 	counts := map[string]*int64{}
 	if report != nil {
-		counts["failed"], counts["parked"] = countFailed(report), countParked(report)
+		counts["failed"], counts["parked"] = overview.CountFailed(report), overview.CountParked(report)
 	}
 	if s.Journal != nil {
 		counts["retrying"] = new(int64(s.Journal.Retrying))
@@ -96,7 +98,7 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 	for _, name := range []string{"", "retrying", "failed", "parked", "timers", "schedules", "history", "findings", "explain"} {
 		l := navLink{link: link{name, pages[name].title}}
 		if n := counts[name]; n != nil {
-			l.Count = formatNumber(*n)
+			l.Count = humanize.Number(*n)
 			if *n > 0 && slices.Contains([]string{"failed", "parked", "findings"}, name) {
 				l.Class = "bad"
 			}
@@ -106,21 +108,4 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 		}
 	}
 	return links
-}
-
-// countFailed returns the number of failed messages, or nil if that is unknown.
-func countFailed(report *ops.Report) *int64 {
-	uncounted := func(q ops.FailedQueue) bool { return slices.Contains(report.Uncounted, q.Queue) }
-	if report.FailedQueues == nil || slices.ContainsFunc(report.FailedQueues, uncounted) {
-		return nil
-	}
-	var failed int64
-	for _, q := range report.FailedQueues {
-		failed += q.Ready + q.Unacknowledged
-	}
-	return &failed
-}
-
-func countParked(report *ops.Report) *int64 {
-	return addIfKnown(report.Parking.Ready, report.Parking.Unacknowledged)
 }

@@ -8,7 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -30,7 +32,7 @@ func parseNoteSearch(r *request, page string) (s noteSearch, err error) {
 		Text: strings.TrimSpace(r.FormValue("search")), ID: r.FormValue("id"), Period: requestedPeriod(r),
 	}
 	if len(s.Text) > maxSearchBytes {
-		return s, fmt.Errorf("the text to search for has %s: must have at most %s", pluralize(len(s.Text), "byte"), formatNumber(maxSearchBytes))
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", humanize.Count(len(s.Text), "byte"), humanize.Number(maxSearchBytes))
 	}
 	if n, err := strconv.ParseUint(r.FormValue("page"), 10, 16); err == nil {
 		s.PageIndex = min(int(n), maxNotePages-1)
@@ -49,25 +51,6 @@ func (s noteSearch) query() ops.Query {
 	return q
 }
 
-// groupMatcher returns a function that reports whether a note's error text belongs to the group of
-// failures that s.Group selects. The function caches its answers.
-func (s noteSearch) groupMatcher() func(cause string) bool {
-	answers := map[string]bool{}
-	return func(cause string) bool {
-		if s.Group == "" {
-			return true
-		}
-		in, known := answers[cause]
-		if !known {
-			label, _ := splitCause(cause)
-			if in = groupID(label) == s.Group; len(answers) < maxGroups {
-				answers[cause] = in
-			}
-		}
-		return in
-	}
-}
-
 func (s noteSearch) urlParams() []string {
 	return []string{"queue", s.Queue, "group", s.Group, "search", s.Text, "id", s.ID}
 }
@@ -84,7 +67,7 @@ func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.Text+s.ID != "" 
 func (s noteSearch) periodQuery(j *ops.Journal) ops.Query {
 	q := s.query()
 	if s.ID == "" {
-		q.Filters = append(q.Filters, ops.Filter{Since: s.Period.edges(j.At)[0]})
+		q.Filters = append(q.Filters, ops.Filter{Since: s.Period.start(j.At)})
 	}
 	return q
 }
@@ -95,7 +78,7 @@ func (s noteSearch) history(j *ops.Journal) iter.Seq[ops.Note] {
 
 func (s noteSearch) filterByGroup(notes iter.Seq[ops.Note]) iter.Seq[ops.Note] {
 	return func(yield func(ops.Note) bool) {
-		inGroup := s.groupMatcher()
+		inGroup := overview.GroupMatcher(s.Group)
 		for n := range notes {
 			if inGroup(n.Cause) && !yield(n) {
 				return
@@ -173,13 +156,13 @@ func (h *handler) showRetrying(r *request) (any, error) {
 	if j == nil {
 		return nil, err
 	}
-	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, s.groupMatcher()
+	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, overview.GroupMatcher(s.Group)
 	if s.Group == "" && s.ID == "" {
 		keys, unrecorded := j.HeldKeys(s.query())
 		visible, listed := min(len(keys), maxVisibleKeys), min(len(keys), maxListedKeys)
 		page.FirstKeys, page.MoreKeys, page.TotalKeys, page.UnrecordedKeys = keys[:visible], keys[visible:listed], len(keys), unrecorded
 	}
-	d := summarizeJournal(j, s.query(), func(n ops.Note) {
+	d := overview.SummarizeJournal(j, s.query(), func(n ops.Note) {
 		if inGroup(n.Cause) {
 			if page.Total/notesPerPage == s.PageIndex {
 				page.Notes = append(page.Notes, n)
@@ -187,9 +170,10 @@ func (h *handler) showRetrying(r *request) (any, error) {
 			page.Total++
 		}
 	})
-	all := reasonSet{}
-	all.addRetries(d)
-	page.Reasons = all.table(2*maxOverviewReasons, d, s.Period, func(r *reasonRow) bool { return s.Group == "" || r.ID == s.Group })
+	reasons := slices.DeleteFunc(overview.Reasons(d, s.Period.start(d.At), nil, nil), func(r *overview.Reason) bool {
+		return r.Retrying == 0 || s.Group != "" && r.ID != s.Group
+	})
+	page.Reasons = newReasonTable(reasons, 2*maxOverviewReasons, d, s.Period)
 	return page, nil
 }
 
@@ -230,7 +214,7 @@ func (h *handler) showHistory(r *request) (any, error) {
 		return page, nil
 	}
 	slices.Reverse(page.Notes)
-	inGroup := s.groupMatcher()
+	inGroup := overview.GroupMatcher(s.Group)
 	page.Chart = s.Period.failureChart(j.At, j.Failures(s.periodQuery(j), s.Period.barLength, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
 	return page, nil
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -13,8 +15,8 @@ const (
 	previewBytes     = 4000
 	maxListGroups    = 100
 	previewLineBytes = 200
-	// A queue with more than maxGroupedMessages is only sampled. The scan stops when the page is
-	// full and either maxGroupedMessages or maxSampleBytes have been read. If the user searches or
+	// A queue with more than overview.MaxGroupedMessages is only sampled. The scan stops when the page is
+	// full and either overview.MaxGroupedMessages or maxSampleBytes have been read. If the user searches or
 	// asks for a full count, the whole queue is scanned.
 	maxSampleBytes = 256 << 20
 )
@@ -45,7 +47,7 @@ type messageRow struct {
 }
 
 func (s messageRow) PreviewLine() string {
-	return shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
+	return humanize.Shorten(strings.Join(strings.Fields(s.Preview), " "), previewLineBytes)
 }
 
 // Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
@@ -83,7 +85,7 @@ func (h *handler) showMessages(r *request) (any, error) {
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.afterKey)
 	whole := page.scanAll != "" || page.Selection.HasFilter()
-	all, progress, targets := groupSet{}, r.progressCounter("Read"), h.loadReplayTargets(r, page.Queue)
+	all, progress, targets := overview.GroupSet{}, r.progressCounter("Read"), h.loadReplayTargets(r, page.Queue)
 	var keys []messageKey
 	var first []messageRow // the first page, which is shown if the requested page is empty
 	read, size := 0, 0
@@ -94,14 +96,14 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 			page.Unsearchable++
 		}
 		if selected {
-			all.add(m)
+			all.Add(m.Message)
 			_, unroutable := targets.missingTarget(m)
 			keys, first = append(keys, m.Key), insertIfOldest(first, m, unroutable)
 			if paged && m.Key.compare(after) > 0 {
 				page.Rows = insertIfOldest(page.Rows, m, unroutable)
 			}
 		}
-		return whole || len(keys) < messagesPerPage || read < maxGroupedMessages && (size < maxSampleBytes || page.Queue.Ready <= maxGroupedMessages)
+		return whole || len(keys) < messagesPerPage || read < overview.MaxGroupedMessages && (size < maxSampleBytes || page.Queue.Ready <= overview.MaxGroupedMessages)
 	})
 	if err != nil {
 		return err
@@ -109,7 +111,7 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	if len(page.Rows) == 0 {
 		page.Rows, page.afterKey = first, ""
 	}
-	page.Loaded, page.groupSummary = true, all.summarize(maxListGroups, len(keys), page.Scan, page.Queue, page.Selection)
+	page.Loaded, page.groupSummary = true, newGroupSummary(all.Sorted(), len(keys), page.Scan, page.Queue, page.Selection).Largest(maxListGroups)
 	if page.Scan.Unread == 0 { // a partial scan gets no page links, because each reload would see different messages
 		page.paginate(keys)
 	}

@@ -12,32 +12,25 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 // A message is a failed or parked message.
 type message struct {
-	Key messageKey
-	// Label is the text by which messages are grouped. For a failed message, it is Reason without
-	// variable parts such as host names. For a parked message, it is the destination.
-	Label, Reason          string
+	overview.Message
+	Key                    messageKey
 	MessageID, Destination string
-	Attempts               int
-	First, Last            time.Time
-	Size                   int
 	ContentType, Encoding  string
 	Origin                 sheet.Origin // set only for failed messages
 	QuotedKey              string       // the routing key, only of a parked message for an exchange
-
-	hosts, words []string // the variable parts of Reason, which Label omits
 
 	headers      amqp.Table
 	body         []byte // possibly compressed; see decodeBody
@@ -65,34 +58,27 @@ func (k messageKey) compare(other messageKey) int {
 
 func newFailedMessage(d *ladder.Delivery) message {
 	m := message{
-		MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, First: table.Timestamp(d.Timestamp), Last: table.Timestamp(d.Timestamp),
+		Message: overview.FailedMessage(d), MessageID: d.MessageId, Destination: d.Destination,
 		ContentType: d.ContentType, Encoding: d.ContentEncoding, Origin: sheet.OriginOf(d), headers: d.Headers, body: d.Body,
 	}
-	if d.Failure != nil {
-		m.Reason, m.First, m.Last = shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
-	}
-	m.Label, m.hosts, m.words = splitReason(m.Reason)
 	return m.withKey(d.CorrelationId)
 }
 
-// exchangeLabel starts the Label of a parked message that was delayed to an exchange.
-const exchangeLabel = "exchange "
-
 func newParkedMessage(p ops.Parked) message {
 	m := message{
-		Label: cmp.Or(p.Destination, "(no destination)"), MessageID: p.MessageID, Destination: p.Destination, First: p.NotBefore, Last: p.NotBefore,
+		Message: overview.ParkedMessage(p), MessageID: p.MessageID, Destination: p.Destination,
 		ContentType: p.Message.ContentType, Encoding: p.Message.ContentEncoding, headers: p.Message.Headers, body: p.Message.Body,
 	}
 	if p.ToExchange != "" {
-		m.Label, m.QuotedKey = exchangeLabel+p.ToExchange, fmt.Sprintf("%q", p.Key)
+		m.QuotedKey = fmt.Sprintf("%q", p.Key)
 	}
 	return m.withKey(p.Message.CorrelationId)
 }
 
-// withKey returns m with Size and Key set. The hash covers every searchable field, so messages that
+// withKey returns m with Key set. The hash covers every searchable field, so messages that
 // share a key always match the same searches.
 func (m message) withKey(correlationID string) message {
-	m.Size, m.Key = len(m.body), messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey, m.Encoding, fmt.Sprint(m.headers))}
+	m.Key = messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey, m.Encoding, fmt.Sprint(m.headers))}
 	return m
 }
 
@@ -106,7 +92,9 @@ func hash(body []byte, parts ...string) uint64 {
 }
 
 // Name returns the message's ID for display, or a placeholder.
-func (m message) Name() string { return cmp.Or(shorten(m.MessageID, 255), "message without ID") }
+func (m message) Name() string {
+	return cmp.Or(humanize.Shorten(m.MessageID, 255), "message without ID")
+}
 
 // decodeBody decompresses the body. On failure it returns the raw body and an error.
 func (m message) decodeBody() ([]byte, error) { return content.Decode(m.Encoding, m.body) }
@@ -116,14 +104,14 @@ func (m message) preview(limit int) string {
 	text, err := content.Text(m.ContentType, m.Encoding, m.body)
 	if !content.IsText(text) {
 		if err != nil {
-			return "(The body cannot be shown: " + shorten(err.Error(), limit) + ".)"
+			return "(The body cannot be shown: " + humanize.Shorten(err.Error(), limit) + ".)"
 		}
 		return "(The body is not text.)"
 	}
 	if len(text) <= limit {
 		text = content.IndentJSON(text)
 	}
-	return shorten(string(text[:min(len(text), limit+1)]), limit)
+	return humanize.Shorten(string(text[:min(len(text), limit+1)]), limit)
 }
 
 // HistoryLink returns the URL of the message's history, or "" if it has no ID or no attempts.
@@ -213,7 +201,7 @@ func (p *messagePage) setMessage(m *message) {
 			value = string(text)
 		}
 		if !sheet.IsOurs(name) { // skip ladder's own headers, whose contents the page shows elsewhere
-			p.Headers = append(p.Headers, [2]string{shorten(name, 255), shorten(fmt.Sprint(value), previewBytes)})
+			p.Headers = append(p.Headers, [2]string{humanize.Shorten(name, 255), humanize.Shorten(fmt.Sprint(value), previewBytes)})
 		}
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -53,7 +55,7 @@ func (h *handler) showOverview(r *request) (any, error) {
 	}
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
 	page.Tabs, page.NoManagementAPI, page.APIUnreachable = page.Period.tabs("./"), report.FailedQueues == nil, hasFinding(report, ops.ManagementUnreachable)
-	page.Healthy = len(findings.Findings)+len(page.Troubled()) == 0 && page.Waiting.StuckWarning == "" && orZero(page.Failed)+orZero(page.Parked) == 0
+	page.Healthy = len(findings.Findings) == 0 && page.IsHealthy()
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
 	why.Unseen = report.Unseen
@@ -71,23 +73,32 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 			page.Failed = append(page.Failed, g)
 		}
 	}
-	all := reasonSet{}
-	if b.Journal != nil {
-		all.addRetries(b.Journal)
-		all.addAttempts(b.Journal, b.Period)
-	}
-	all.addFailed(page.Failed, report)
-	page.Reasons = all.table(maxOverviewReasons, b.Journal, b.Period, func(r *reasonRow) bool { return b.includes(r.Queue) })
+	all := overview.Reasons(b.Journal, b.Period.start(report.Taken), groupsByQueue(page.Failed), report.Queues)
+	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
+	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
 	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool { return !g.Ungrouped() && g.Queue.Unacked == 0 })
 	page.Failed, page.MoreFailed = incomplete[:min(len(incomplete), maxOverviewFindings)], max(0, len(incomplete)-maxOverviewFindings)
 	return page
 }
 
+func groupsByQueue(queues []groupedQueue) map[string][]overview.Group {
+	all := map[string][]overview.Group{}
+	for _, q := range queues {
+		if q.Ungrouped() {
+			all[q.Queue.Name] = nil
+		}
+		for _, g := range q.Groups {
+			all[q.Queue.Name] = append(all[q.Queue.Name], g.Group)
+		}
+	}
+	return all
+}
+
 func errNoLadder(report *ops.Report) error {
 	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
 	for _, sibling := range report.Siblings {
-		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, formatOptional(sibling.Parking.Ready),
+		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, humanize.Optional(sibling.Parking.Ready),
 			commandline.Complete("`ladder ui`", sibling.Ladder))
 	}
 	return err
@@ -97,7 +108,7 @@ func errNoLadder(report *ops.Report) error {
 type queuePage struct {
 	*dashboard
 	Tabs  []tab
-	Queue consumerQueue
+	Queue queueRow
 }
 
 func (h *handler) showQueue(r *request) (any, error) {
@@ -110,7 +121,7 @@ func (h *handler) showQueue(r *request) (any, error) {
 		return nil, fmt.Errorf("there is no queue %.300q that is bound in this ladder, or the management API does not show it", name)
 	}
 	b := h.newDashboard(r, report, waitForExtras, name)
-	r.write("one queue", queuePage{b, b.Period.tabs("queue", "name", name), b.Queues[0]})
+	r.write("one queue", queuePage{b, b.Period.tabs("queue", "name", name), b.Rows[0]})
 	own := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.Name != ladder.FailedQueue(name) })
 	return h.newReasonsSection(r, report, b, own), nil
 }

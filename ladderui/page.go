@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -151,7 +152,7 @@ type handler struct {
 	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
 	countsCache      cache[*ops.Report]
 	lastReport       atomic.Pointer[ops.Report] // gives the header the names of the cluster and vhost
-	journalCache     cache[*journalSummary]
+	journalCache     cache[*overview.Journal]
 	timerCache       cache[timerSummary]
 	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
 	groupCache       groupCache

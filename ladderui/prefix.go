@@ -13,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -169,7 +170,7 @@ func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url
 		return err
 	}
 	if n > counted {
-		return fmt.Errorf("you confirmed %s, but now there are %s", pluralize(counted, "timer"), formatNumber(n))
+		return fmt.Errorf("you confirmed %s, but now there are %s", humanize.Count(counted, "timer"), humanize.Number(n))
 	}
 	key, err := url.QueryUnescape(form.Get("witness"))
 	if err != nil || key == "" || page.Action != "move" {

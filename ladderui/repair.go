@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -75,7 +76,7 @@ func describeResult(result ops.Result, done string, err error) (string, error) {
 	if result.Shared {
 		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
 	}
-	done = pluralize(result.Done, "message") + " " + done + "."
+	done = humanize.Count(result.Done, "message") + " " + done + "."
 	if len(result.Unseen) > 0 {
 		done += " (" + strings.Join(result.Unseen, "; ") + ")"
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -145,7 +146,7 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 			if left := time.Until(end).Round(time.Second); left > 0 {
 				rest = "That takes about " + commandline.InWords(left) + " more."
 			}
-			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", pluralize(len(action.keys), "message"), action.rate, rest))
+			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", humanize.Count(len(action.keys), "message"), action.rate, rest))
 			select {
 			case <-ticks:
 			case <-ctx.Done():

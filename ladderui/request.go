@@ -15,6 +15,7 @@ import (
 	"time"
 	_ "time/tzdata" // containers often have no time zones
 
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -76,7 +77,7 @@ func (r *request) progressCounter(verb string) func(n int) {
 	return func(n int) {
 		if time.Since(written) > time.Second {
 			written = time.Now()
-			r.writeProgress(verb + " " + pluralize(n, "message") + ".")
+			r.writeProgress(verb + " " + humanize.Count(n, "message") + ".")
 		}
 	}
 }

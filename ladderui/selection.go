@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -34,7 +35,7 @@ func parseSelection(r *request) (s selection, err error) {
 		Text: typed("search"), Except: typed("except"), Since: typed("since"), Until: typed("until"), Zone: typed("zone"),
 	}
 	if n := max(len(s.Text), len(s.Except)); n > maxSearchBytes {
-		return s, fmt.Errorf("the text to search for has %s: must have at most %s", pluralize(n, "byte"), formatNumber(maxSearchBytes))
+		return s, fmt.Errorf("the text to search for has %s: must have at most %s", humanize.Count(n, "byte"), humanize.Number(maxSearchBytes))
 	}
 	if s.zone, err = parseZone(s.Zone); err != nil {
 		return s, err

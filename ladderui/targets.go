@@ -1,13 +1,10 @@
 package ladderui
 
 import (
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -55,11 +52,11 @@ func (t *replayTargets) has(name string) bool {
 	case asked:
 		return exists
 	case t.source.ParkingLadder != nil:
-		exists = isBound(name, t.report)
+		exists = overview.IsBound(name, t.report)
 	default:
 		exists = t.report.Queues == nil || slices.Contains(t.names(), name)
 	}
-	if len(t.exists) < maxGroups {
+	if len(t.exists) < overview.MaxGroups {
 		t.exists[name] = exists
 	}
 	return exists
@@ -68,71 +65,10 @@ func (t *replayTargets) has(name string) bool {
 // names returns the existing targets, for the user to choose from.
 func (t *replayTargets) names() (names []string) {
 	if t.source.ParkingLadder != nil {
-		return boundDestinations(t.report)
+		return overview.BoundDestinations(t.report)
 	}
 	for _, q := range t.report.Queues {
 		names = append(names, q.Queue)
 	}
 	return names
-}
-
-// suggestDestination reports whether a queue is bound to the destination. If not, it suggests a
-// bound destination with a similar name, or "" if there is none. If the report lacks the bindings,
-// every destination counts as bound.
-func suggestDestination(destination string, report *ops.Report) (suggestion string, bound bool) {
-	if isBound(destination, report) {
-		return "", true
-	}
-	return suggest.ClosestName(destination, boundDestinations(report)), false
-}
-
-func isBound(destination string, report *ops.Report) bool {
-	_, isExchange := entry.ParseExchangeAddress(destination)
-	if report.Destinations == nil || isExchange || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
-		return true // assume a binding, because the report has no information about this destination
-	}
-	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
-		switch {
-		case destination == entry.RetryPrefix+d.Target:
-			return true
-		case isPattern(d):
-			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
-		}
-		// Ladders in the formats of other libraries bind with keys such as "#.billing", which also
-		// match "sales.billing".
-		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
-	})
-}
-
-func isPattern(d ops.Destination) bool {
-	return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
-}
-
-// matchesTopic reports whether a binding key matches a routing key, as in a topic exchange.
-func matchesTopic(bindingKey, routingKey string) bool {
-	var pattern strings.Builder
-	for word := range strings.SplitSeq(bindingKey, ".") {
-		switch word {
-		case "#":
-			pattern.WriteString(`(\.[^.]*)*`)
-		case "*":
-			pattern.WriteString(`\.[^.]*`)
-		default:
-			pattern.WriteString(regexp.QuoteMeta("." + word))
-		}
-	}
-	matched, err := regexp.MatchString("^"+pattern.String()+"$", "."+routingKey)
-	return matched || err != nil
-}
-
-// boundDestinations returns the bound destinations, sorted. It omits wildcard patterns and the
-// internal destinations for retries.
-func boundDestinations(report *ops.Report) (names []string) {
-	for _, d := range report.Destinations {
-		if !isPattern(d) && !entry.IsRetry(d.Destination) {
-			names = append(names, d.Destination)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }

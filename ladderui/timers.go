@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -318,7 +319,7 @@ func (h *handler) resend(r *request, destination, key string) (string, error) {
 	}
 	h.auditedOperator(r, describePrefix(destination, key)).NoteAction(ctx, actionResendTimers, n)
 	if n > 1 {
-		return "and " + pluralize(n-1, "other timer") + " are back with the relays, which try again.", nil
+		return "and " + humanize.Count(n-1, "other timer") + " are back with the relays, which try again.", nil
 	}
 	return "is back with the relays, which try again.", nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -23,8 +24,8 @@ func TestSilentQueuesAreNeitherEmptyNorRead(t *testing.T) {
 		Parking: ops.Parking{Queue: l.ParkingQueue()}, FailedQueues: []ops.FailedQueue{{Queue: "mailer.failed"}},
 		Uncounted: []string{l.Level(0), l.ParkingQueue(), "mailer.failed"},
 	}
-	assert.Nil(t, countFailed(report))
-	assert.Nil(t, countParked(report))
+	assert.Nil(t, overview.CountFailed(report))
+	assert.Nil(t, overview.CountParked(report))
 	assert.True(t, newWaitingSummary(report).IsLowerBound)
 	assert.Contains(t, newWaitingSummary(report).StuckWarning, "do not answer: 3")
 	all := h.groupQueues(&request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)}, h.queues(report, true), nil)

@@ -1,4 +1,4 @@
-package ladderui
+package overview
 
 import (
 	"testing"

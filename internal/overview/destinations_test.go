@@ -1,6 +1,7 @@
-package ladderui
+package overview
 
 import (
+	"cmp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -8,7 +9,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestSuggestDestination(t *testing.T) {
+func TestBindingHint(t *testing.T) {
 	t.Parallel()
 	report := &ops.Report{Levels: make([]ops.Level, 2), Destinations: []ops.Destination{
 		{Key: "#.billing", Destination: "billing"}, {Key: "#.audit.#"},
@@ -22,12 +23,8 @@ func TestSuggestDestination(t *testing.T) {
 		"mial": "mail", "MAIL": "mail", "email.welcom": "email.welcome", "emial_welcome": "email.welcome",
 		"orders.au": "", "sms": "", "": "", "shop.paid": "", "sales.mail": "", "ladder-retry.gone": "",
 	} {
-		suggestion, isBound := suggestDestination(destination, report)
-		if isBound {
-			suggestion += bound
-		}
-		assert.Equal(t, want, suggestion, destination)
+		hint := map[string]string{bound: "A queue is bound to it now.", "": "No queue is bound to it."}[want]
+		assert.Equal(t, cmp.Or(hint, "No queue is bound to it. Did you mean "+want+"?"), BindingHint(destination, report), destination)
 	}
-	_, isBound := suggestDestination("anything", &ops.Report{})
-	assert.True(t, isBound, "without the management API")
+	assert.True(t, IsBound("anything", &ops.Report{}), "without the management API")
 }

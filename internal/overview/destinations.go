@@ -1,0 +1,80 @@
+package overview
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// BindingHint says whether a queue is now bound to the destination that labels a group of parked
+// messages. It returns "" if the report has no bindings.
+func BindingHint(label string, report *ops.Report) string {
+	switch {
+	case report.Destinations == nil:
+		return ""
+	case strings.HasPrefix(label, exchangeLabel):
+		return "It was missing, or not connected to the ladder."
+	case IsBound(label, report):
+		return "A queue is bound to it now."
+	}
+	if name := suggest.ClosestName(label, BoundDestinations(report)); name != "" {
+		return "No queue is bound to it. Did you mean " + name + "?"
+	}
+	return "No queue is bound to it."
+}
+
+// IsBound reports whether a message for the destination would reach a queue.
+func IsBound(destination string, report *ops.Report) bool {
+	_, isExchange := entry.ParseExchangeAddress(destination)
+	if report.Destinations == nil || isExchange || strings.HasPrefix(destination, entry.HashedRetryPrefix) {
+		return true // assume a binding, because the report has no information about this destination
+	}
+	return slices.ContainsFunc(report.Destinations, func(d ops.Destination) bool {
+		switch {
+		case destination == entry.RetryPrefix+d.Target:
+			return true
+		case isPattern(d):
+			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
+		}
+		// Ladders in the formats of other libraries bind with keys such as "#.billing", which also
+		// match "sales.billing".
+		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
+	})
+}
+
+func isPattern(d ops.Destination) bool {
+	return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
+}
+
+// matchesTopic reports whether a binding key matches a routing key, as in a topic exchange.
+func matchesTopic(bindingKey, routingKey string) bool {
+	var pattern strings.Builder
+	for word := range strings.SplitSeq(bindingKey, ".") {
+		switch word {
+		case "#":
+			pattern.WriteString(`(\.[^.]*)*`)
+		case "*":
+			pattern.WriteString(`\.[^.]*`)
+		default:
+			pattern.WriteString(regexp.QuoteMeta("." + word))
+		}
+	}
+	matched, err := regexp.MatchString("^"+pattern.String()+"$", "."+routingKey)
+	return matched || err != nil
+}
+
+// BoundDestinations returns the bound destinations, sorted. It omits wildcard patterns and the
+// internal destinations for retries.
+func BoundDestinations(report *ops.Report) (names []string) {
+	for _, d := range report.Destinations {
+		if !isPattern(d) && !entry.IsRetry(d.Destination) {
+			names = append(names, d.Destination)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

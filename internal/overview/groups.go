@@ -1,0 +1,153 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/cause"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+const (
+	// MaxGroupedMessages and maxGroupedBytes limit the queues that [ScanGroups] reads.
+	MaxGroupedMessages = 10_000
+	maxGroupedBytes    = 256 << 20
+	// MaxGroups limits memory use if every message of a queue has a different reason.
+	MaxGroups     = 10_000
+	maxLabelBytes = 300
+)
+
+// A Message has the facts by which a failed or parked message is grouped.
+type Message struct {
+	// Label names the message's group. For a failed message, it is Reason without variable parts
+	// such as host names. For a parked message, it is the destination.
+	Label, Reason  string
+	Attempts, Size int
+	First, Last    time.Time
+
+	hosts, words []string // the variable parts of Reason, which Label omits
+}
+
+// FailedMessage describes a message of a failed queue.
+func FailedMessage(d *ladder.Delivery) Message {
+	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: table.Timestamp(d.Timestamp), Last: table.Timestamp(d.Timestamp)}
+	if d.Failure != nil {
+		m.Reason, m.First, m.Last = humanize.Shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
+	}
+	general, words := cause.Of(m.Reason)
+	label, hosts := cause.WithoutHosts(general)
+	m.Label, m.hosts, m.words = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself"), hosts, words
+	return m
+}
+
+// exchangeLabel starts the Label of a parked message that was delayed to an exchange.
+const exchangeLabel = "exchange "
+
+// ParkedMessage describes a message of a parking queue.
+func ParkedMessage(p ops.Parked) Message {
+	m := Message{Label: cmp.Or(p.Destination, "(no destination)"), Size: len(p.Message.Body), First: p.NotBefore, Last: p.NotBefore}
+	if p.ToExchange != "" {
+		m.Label = exchangeLabel + p.ToExchange
+	}
+	return m
+}
+
+// A Group counts the messages that failed for the same reason, or are parked with the same
+// destination.
+type Group struct {
+	ID, Label   string
+	Messages    int
+	First, Last time.Time
+	Attempts    int
+	// Values lists the most frequent of the hosts or words that Label replaces with "…".
+	Values []Value
+
+	hosts, words valueCounter
+}
+
+// GroupID returns a group's ID for URLs. The prefix "g" distinguishes it from the purely
+// hexadecimal IDs of earlier versions, whose links must keep working.
+func GroupID(label string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", len(label), label))
+	return "g" + strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 16)
+}
+
+// A GroupSet maps group IDs to groups. It holds only counts, not the messages.
+type GroupSet map[string]*Group
+
+// Add counts a message in its group.
+func (all GroupSet) Add(m Message) {
+	id := GroupID(m.Label)
+	g := all[id]
+	if g == nil {
+		if len(all) == MaxGroups {
+			return
+		}
+		g = &Group{ID: id, Label: humanize.Shorten(m.Label, maxLabelBytes)}
+		all[id] = g
+	}
+	g.Messages++
+	g.Attempts, g.First = max(g.Attempts, m.Attempts), earlier(g.First, m.First)
+	if m.Last.After(g.Last) {
+		g.Last = m.Last
+	}
+	g.hosts.add(m.hosts, 1, m.First)
+	g.words.add(m.words, 1, time.Time{})
+}
+
+// Sorted returns the groups with their Values, the largest first.
+func (all GroupSet) Sorted() (sorted []Group) {
+	for _, g := range all {
+		g.Values = mostFrequent(g.hosts, g.words, g.Messages)
+		sorted = append(sorted, *g)
+	}
+	slices.SortFunc(sorted, func(a, b Group) int {
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Label, b.Label), cmp.Compare(a.ID, b.ID))
+	})
+	return sorted
+}
+
+// A GroupScan is the result of [ScanGroups].
+type GroupScan struct {
+	Groups            []Group // nil if TooLarge is true
+	Length, BytesRead int
+	TooLarge          bool
+}
+
+// ErrOtherReader means that a queue can't be grouped now.
+var ErrOtherReader = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
+
+// ScanGroups groups all messages of a failed queue, or of the operator's parking queue. It never
+// groups a sample. RabbitMQ reorders requeued messages, so each sample would give other numbers.
+func ScanGroups(ctx context.Context, o *ops.Operator, queue string) (result GroupScan, err error) {
+	all, read := GroupSet{}, 0
+	add := func(m Message) (more bool) {
+		all.Add(m)
+		read, result.BytesRead = read+1, result.BytesRead+m.Size
+		return read < MaxGroupedMessages && result.BytesRead <= maxGroupedBytes
+	}
+	var scan ops.Scan
+	if queue == o.Ladder().ParkingQueue() {
+		scan, err = o.ScanParked(ctx, func(p ops.Parked) bool { return add(ParkedMessage(p)) })
+	} else {
+		scan, err = o.ScanFailed(ctx, queue, func(d *ladder.Delivery) bool { return add(FailedMessage(d)) })
+	}
+	if err != nil || scan.Shared {
+		return GroupScan{}, cmp.Or(err, ErrOtherReader)
+	}
+	result.Length, result.TooLarge = scan.Read+scan.Unread, scan.Unread > 0 || result.BytesRead > maxGroupedBytes
+	if !result.TooLarge {
+		result.Groups = all.Sorted()
+	}
+	return result, nil
+}

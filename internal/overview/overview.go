@@ -1,0 +1,108 @@
+// Package overview judges how a ladder is doing: which queues need attention, and why messages
+// fail. The page and the command both show its results, so that they agree.
+package overview
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// An Overview has the totals and the queues of a ladder. A count is nil if it is unknown.
+type Overview struct {
+	// OnlyQueue, if set, limits Queues, Ready, Growth and HeldKeys to one queue.
+	OnlyQueue string
+	Waiting   Waiting
+	Queues    []Queue // those that need attention come first
+	HeldKeys  int
+
+	Ready, Failed, Parked *int64
+	SomeUncounted         bool // Ready omits a queue whose length is unknown
+	// Growth is the total growth of all queues, in messages per second. It is valid only if
+	// HasStats is true.
+	Growth   float64
+	HasStats bool
+}
+
+// New combines a report with the journal and the result of [ReadStats], which can both be nil.
+func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue string) *Overview {
+	o := &Overview{OnlyQueue: onlyQueue, Waiting: NewWaiting(report), Failed: CountFailed(report), Parked: CountParked(report)}
+	o.Queues = slices.DeleteFunc(newQueues(report, d, stats), func(q Queue) bool { return !o.Includes(q.Queue) })
+	slices.SortStableFunc(o.Queues, func(a, b Queue) int { return cmp.Compare(b.urgency(), a.urgency()) })
+	var ready int64
+	for _, q := range o.Queues {
+		ready += orZero(q.Ready)
+		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
+		if q.Stats != nil {
+			o.Growth, o.HasStats = o.Growth+q.Stats.Growth, true
+		}
+	}
+	if report.Queues != nil {
+		o.Ready = &ready
+	}
+	if d != nil {
+		for queue, keys := range d.heldKeysByQueue {
+			if o.Includes(queue) {
+				o.HeldKeys += keys
+			}
+		}
+	}
+	return o
+}
+
+// Includes reports whether the overview covers a queue.
+func (o *Overview) Includes(queue string) bool { return o.OnlyQueue == "" || o.OnlyQueue == queue }
+
+// Troubled returns the queues that have a backlog or hold back, the fullest first. It omits paused
+// queues, because each has a finding.
+func (o *Overview) Troubled() []Queue {
+	all := slices.DeleteFunc(slices.Clone(o.Queues), func(q Queue) bool { return q.Paused || q.Hold == nil && !q.HasBacklog() })
+	slices.SortStableFunc(all, func(a, b Queue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
+	return all
+}
+
+// IsHealthy reports whether nothing needs attention, apart from the report's findings.
+func (o *Overview) IsHealthy() bool {
+	return len(o.Troubled()) == 0 && o.Waiting.StuckWarning == "" && orZero(o.Failed)+orZero(o.Parked) == 0
+}
+
+// Trend describes whether the total of ready messages is rising or falling.
+func (o *Overview) Trend() string {
+	switch {
+	case !o.HasStats:
+		return "due, and in their queues"
+	case orZero(o.Ready) < backlogThreshold:
+		return "no backlog"
+	case o.Growth > 0:
+		return "rising, " + humanize.Rate(o.Growth) + " a second"
+	case o.Growth < 0:
+		return "falling, " + humanize.Rate(math.Abs(o.Growth)) + " a second"
+	}
+	return "not changing"
+}
+
+// CountFailed returns the number of failed messages, or nil if that is unknown.
+func CountFailed(report *ops.Report) *int64 {
+	uncounted := func(q ops.FailedQueue) bool { return slices.Contains(report.Uncounted, q.Queue) }
+	if report.FailedQueues == nil || slices.ContainsFunc(report.FailedQueues, uncounted) {
+		return nil
+	}
+	var failed int64
+	for _, q := range report.FailedQueues {
+		failed += q.Ready + q.Unacknowledged
+	}
+	return &failed
+}
+
+// CountParked returns the number of parked messages, or nil if that is unknown.
+func CountParked(report *ops.Report) *int64 {
+	if report.Parking.Ready == nil {
+		return nil
+	}
+	return new(*report.Parking.Ready + report.Parking.Unacknowledged)
+}
+
+func orZero(n *int64) int64 { return *cmp.Or(n, new(int64)) }

@@ -1,0 +1,138 @@
+package overview
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A Reason describes the messages of one queue that are retried or have failed for the same reason.
+type Reason struct {
+	ID          string `json:"-"`
+	Label       string `json:"reason"`
+	Queue       string `json:"queue"`
+	FailedQueue string `json:"-"`
+	Retrying    int    `json:"retrying"`
+	Failed      int    `json:"failed"`
+	// Ungrouped is true if Failed is unknown, because the failed queue was not fully scanned.
+	Ungrouped bool `json:"failed_unknown,omitempty"`
+	// Attempts counts the failed attempts in the requested period.
+	Attempts int       `json:"attempts"`
+	Since    time.Time `json:"since,omitzero"`
+	Values   []Value   `json:"values,omitempty"`
+
+	key          reasonKey
+	hosts, words valueCounter
+}
+
+// Reasons says why messages fail, the most common reason first. It combines the journal's waiting
+// retries, its failed attempts since a time, and the groups of the failed queues. A failed queue
+// that could not be grouped has a nil entry in the map. The journal can be nil.
+func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []ops.ConsumerQueue) []*Reason {
+	all := reasonSet{}
+	if d != nil {
+		all.addRetries(d)
+		all.addAttempts(d.Failures(since))
+	}
+	all.addFailed(failed, queues)
+	for _, r := range all {
+		r.Values = mostFrequent(r.hosts, r.words, r.Retrying+r.Failed)
+		if d != nil {
+			r.setStart(d)
+		}
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b *Reason) int {
+		return cmp.Or(cmp.Compare(b.sortWeight(), a.sortWeight()), cmp.Compare(b.Attempts, a.Attempts), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// A reasonSet collects reasons, keyed by queue name and group ID.
+type reasonSet map[[2]string]*Reason
+
+func (all reasonSet) getOrAdd(queue, id, label string) *Reason {
+	r := all[[2]string{queue, id}]
+	if r == nil {
+		r = &Reason{ID: id, Label: humanize.Shorten(label, maxLabelBytes), Queue: queue}
+		all[[2]string{queue, id}] = r
+	}
+	return r
+}
+
+func (all reasonSet) getOrAddByKey(key reasonKey) *Reason {
+	r := all.getOrAdd(key.queue, GroupID(key.label), key.label)
+	r.key = key
+	return r
+}
+
+func (all reasonSet) addRetries(d *Journal) {
+	for key, g := range d.retriesByReason {
+		r := all.getOrAddByKey(key)
+		r.Retrying = g.messages
+		r.hosts.merge(g.hosts)
+		r.words.merge(g.words)
+	}
+}
+
+// addAttempts adds the failed attempts of a period, also for groups that have no messages left.
+func (all reasonSet) addAttempts(failures []ops.Failures) {
+	known, byKey := causeCache{}, map[reasonKey]*Reason{}
+	for _, f := range failures {
+		key := reasonKey{f.Queue, known.parse(f.Cause).label}
+		if byKey[key] == nil {
+			byKey[key] = all.getOrAddByKey(key)
+		}
+		byKey[key].Attempts += f.Attempts()
+	}
+}
+
+// addFailed adds the groups found in failed queues. Each group is listed under the consumer's queue
+// if that queue is known, and otherwise under the failed queue.
+func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQueue) {
+	owners, ungrouped := map[string]string{}, map[string]bool{}
+	for _, q := range queues {
+		owners[ladder.FailedQueue(q.Queue)] = q.Queue
+	}
+	for name, groups := range failed {
+		owner := cmp.Or(owners[name], name)
+		ungrouped[owner] = groups == nil
+		for _, g := range groups {
+			r := all.getOrAdd(owner, g.ID, g.Label)
+			r.Failed, r.Since, r.FailedQueue = g.Messages, g.First, name
+			if r.Retrying > MaxGroupedMessages {
+				r.words = nil // word counts are missing for such a large group of retries, so a total would be wrong
+			} else {
+				r.words.merge(g.words)
+			}
+			r.hosts.merge(g.hosts)
+		}
+	}
+	for _, r := range all {
+		r.Ungrouped = ungrouped[r.Queue]
+	}
+}
+
+func (r *Reason) sortWeight() int {
+	if r.Ungrouped {
+		return max(r.Retrying, r.Attempts)
+	}
+	return r.Retrying + r.Failed
+}
+
+// setStart sets the time when the failures began, for the reason and for each host in its Values.
+func (r *Reason) setStart(d *Journal) {
+	since := func(host string, failed time.Time) time.Time {
+		if s, ok := d.streaks[streakKey{r.key, host}]; ok && (failed.IsZero() || s.isOngoingAt(d.At)) {
+			return s.first
+		}
+		return failed
+	}
+	r.Since = since("", r.Since)
+	for i, v := range r.Values {
+		r.Values[i].Since = since(v.Text, v.Since)
+	}
+}

@@ -1,0 +1,73 @@
+package overview
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Value counts the messages whose error text contains a certain value. A value is a variable
+// part of the text, such as a host name.
+type Value struct {
+	Text     string    `json:"text"`
+	Messages int       `json:"messages"`
+	Since    time.Time `json:"since,omitzero"`
+}
+
+// A valueCounter counts values by their text. A nil valueCounter is ready to use.
+type valueCounter map[string]Value
+
+const (
+	maxShownValues     = 4
+	maxValuesPerReason = 5
+	// maxValues limits the memory of a valueCounter. The factor is 2 because the overview merges
+	// two counters: one for failed messages and one for retries.
+	maxValues = 2 * maxValuesPerReason * MaxGroupedMessages
+)
+
+// add records that n messages contain each of the texts.
+func (t *valueCounter) add(texts []string, n int, since time.Time) {
+	for i, text := range texts[:min(len(texts), maxValuesPerReason)] {
+		v, known := (*t)[text]
+		if slices.Contains(texts[:i], text) || !known && len(*t) == maxValues {
+			continue
+		}
+		if *t == nil {
+			*t = valueCounter{}
+		}
+		if !known {
+			v.Text = strings.Clone(text)
+		}
+		(*t)[v.Text] = Value{v.Text, v.Messages + n, earlier(v.Since, since)}
+	}
+}
+
+func (t *valueCounter) merge(other valueCounter) {
+	for _, v := range other {
+		t.add([]string{v.Text}, v.Messages, v.Since)
+	}
+}
+
+// mostFrequent returns the most frequent hosts. If there are no hosts, it returns the most frequent
+// words instead. A word must occur in a tenth of the messages and at least twice, which excludes
+// unique IDs.
+func mostFrequent(hosts, words valueCounter, messages int) []Value {
+	all := slices.Collect(maps.Values(hosts))
+	if len(all) == 0 {
+		all = slices.DeleteFunc(slices.Collect(maps.Values(words)), func(v Value) bool { return v.Messages < max(2, messages/10) })
+	}
+	slices.SortFunc(all, func(a, b Value) int {
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Text, b.Text))
+	})
+	return slices.Clone(all[:min(len(all), maxShownValues)])
+}
+
+// earlier returns the earlier of two times, ignoring a zero time.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,92 @@
+package overview
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// Waiting counts the messages in the ladder's own queues.
+type Waiting struct {
+	Messages, StuckMessages int64
+	IsLowerBound            bool          // some queues were not counted
+	AllDueBy                time.Time     // all messages are due by this time; zero if unknown
+	HeldDueWithin           time.Duration // the same as a duration, for the holding queues alone
+	Siblings                []ops.Sibling
+	StuckWarning            string // describes due messages that are not being delivered, or ""
+}
+
+// NewWaiting sums up the levels, holding queues and entry queues of a report.
+func NewWaiting(report *ops.Report) Waiting {
+	longest, dated := timeUntilLastHeldDue(report)
+	w := Waiting{Messages: report.Waiting, StuckMessages: report.Stuck, HeldDueWithin: longest, Siblings: report.Siblings, StuckWarning: stuckWarning(report)}
+	for _, l := range report.Levels {
+		if orZero(l.Ready) > 0 {
+			longest = max(longest, 2*l.Wait-report.Levels[0].Wait)
+		}
+	}
+	if _, counted := report.Held(); !counted || len(report.Uncounted) > 0 {
+		w.IsLowerBound = true
+	} else if report.Stuck == 0 && w.StuckWarning == "" && dated && longest > 0 {
+		w.AllDueBy = report.Taken.Add(longest)
+	}
+	return w
+}
+
+func stuckWarning(report *ops.Report) string {
+	var b strings.Builder
+	const blockedThreshold = 32 // a queue stops dead-lettering while this many dead letters are unconfirmed
+	var due, stuck int64
+	count := func(dead *int64, staying int64) {
+		stuck += staying
+		if staying == 0 && dead != nil && *dead >= blockedThreshold {
+			due += *dead
+		}
+	}
+	for _, l := range report.Levels {
+		count(l.DeadLettering, l.Stuck)
+	}
+	for _, q := range report.Holding {
+		count(q.DeadLettering, q.Stuck)
+	}
+	if n := int64(len(report.Uncounted)); n > 0 {
+		b.WriteString("Queues that do not answer: " + humanize.Optional(&n) + ". Their messages are not counted. ")
+	}
+	if stuck > 0 {
+		b.WriteString("Due messages do not leave their levels: " + humanize.Optional(&stuck) + " stuck. ")
+	}
+	if due > 0 {
+		b.WriteString(humanize.Optional(&due) + " messages are held up: the broker is busy, or a queue that is not isolated refuses them. ")
+	}
+	for _, e := range report.Entries {
+		if !e.Stuck {
+			continue
+		}
+		target := "Queue " + cmp.Or(e.Target, e.Queue)
+		if e.Exchange != "" {
+			target = "Exchange " + e.Exchange
+		}
+		b.WriteString(target + " does not take its messages: " + humanize.Optional(&e.Messages) + " waiting in front of it")
+		if e.Since != nil {
+			b.WriteString(" since " + e.Since.UTC().Format(time.DateTime) + " UTC or earlier")
+		}
+		b.WriteString(". ")
+	}
+	return strings.TrimSpace(b.String())
+}
+
+// timeUntilLastHeldDue returns the time until the last message in the holding queues is due,
+// rounded up to seconds.
+func timeUntilLastHeldDue(report *ops.Report) (longest time.Duration, known bool) {
+	for _, q := range report.Holding {
+		if q.LastDue != nil {
+			longest = max(longest, (q.LastDue.Sub(report.Taken) + time.Second - 1).Truncate(time.Second))
+		} else if q.Messages == nil || *q.Messages > 0 {
+			return 0, false
+		}
+	}
+	return longest, true
+}
