@@ -64,8 +64,8 @@ func decoded[T any](t *testing.T, r ran) (list []T) {
 	return list
 }
 
-// column returns one column of a command's CSV.
-func column(t *testing.T, r ran, name string) (cells []string) {
+// csvColumn returns one column of a command's CSV.
+func csvColumn(t *testing.T, r ran, name string) (cells []string) {
 	t.Helper()
 	for _, row := range rowsOf(t, r) {
 		cells = append(cells, row[name])
@@ -125,7 +125,7 @@ func TestHeldKeyOfAConsumerIsListed(t *testing.T) {
 	require.NoError(t, stop())
 	fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error { return nil })
 	eventually(t, func() bool { return strings.Contains(do("history order-17").out, "succeeded") })
-	assert.Equal(t, []string{"1"}, column(t, do("retries count -o csv"), "attempts"))
+	assert.Equal(t, []string{"1"}, csvColumn(t, do("retries count -o csv"), "attempts"))
 	assert.Empty(t, decoded[ops.Note](t, do("retries list -o json")))
 }
 
@@ -144,11 +144,11 @@ func TestScriptsGetHeldKeysOnlyIfTheyAsk(t *testing.T) {
 
 	r = s.do("retries holds -o csv")
 	assert.Contains(t, r.out, "queue,since,since_zone,consumers,reason,next_probe,next_probe_zone,last_error\r\nmailer,")
-	assert.Equal(t, []string{"429"}, column(t, r, "last_error"))
-	assert.Equal(t, []string{formatLocalTime(time.UnixMilli(later))}, column(t, r, "next_probe"))
+	assert.Equal(t, []string{"429"}, csvColumn(t, r, "last_error"))
+	assert.Equal(t, []string{formatLocalTime(time.UnixMilli(later))}, csvColumn(t, r, "next_probe"))
 	assert.Contains(t, r.err, "2 held keys not listed: pass --keys.")
 	assert.Empty(t, decoded[ops.Hold](t, s.do("retries holds hooks -o json")))
-	assert.Equal(t, []string{"", long}, column(t, s.do("retries holds --keys -o csv"), "key"))
+	assert.Equal(t, []string{"", long}, csvColumn(t, s.do("retries holds --keys -o csv"), "key"))
 	assert.Regexp(t, `"key": ?""`, s.do("retries holds --keys -o json").out)
 }
 
@@ -186,7 +186,7 @@ func TestListsFromTheJournal(t *testing.T) {
 			"hooks": {"next", "last"}, "--message-id last --message-id done": {"last"}, "--search LOCKED": {"last"},
 			"--except quota --except mailbox": {"last"}, "--since 1h": {"next", "last"}, "--until 1h": {"stuck"},
 		} {
-			assert.Equal(t, want, column(t, do("retries list -o csv "+line), "message_id"), line)
+			assert.Equal(t, want, csvColumn(t, do("retries list -o csv "+line), "message_id"), line)
 		}
 		notes := decoded[ops.Note](t, do("retries list mailer -o json"))
 		require.Len(t, notes, 1)
@@ -201,7 +201,7 @@ func TestListsFromTheJournal(t *testing.T) {
 		days := decoded[ops.Failures](t, do("retries count hooks --per 1d --search quota -o json"))
 		require.Len(t, days, 1)
 		assert.Equal(t, time.UnixMilli(in(-1)).Format(time.DateOnly)+" 00:00:00", formatLocalTime(days[0].From))
-		assert.Equal(t, []string{"quota"}, column(t, do("retries count --per 1m --most 1 -o csv"), "cause"), "the latest period stays")
+		assert.Equal(t, []string{"quota"}, csvColumn(t, do("retries count --per 1m --most 1 -o csv"), "cause"), "the latest period stays")
 
 		assert.Regexp(t, `\nhooks +`+formatLocalTime(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +unknown +the shop is down\n$`, do("retries holds --until 1h").out)
 		assert.Equal(t, ran{0, "No queue that holds back matches.\n", ""}, do("retries holds --since 1h"))
@@ -214,7 +214,7 @@ func TestListsFromTheJournal(t *testing.T) {
 			`.*hooks +replayed by anna +unlocked\n.* 1 +succeeded *\n$`, r.out)
 		assert.Empty(t, r.err)
 		r = do("history --queue hooks --most 2 -o csv")
-		assert.Equal(t, []string{"last", "next"}, column(t, r, "message_id"))
+		assert.Equal(t, []string{"last", "next"}, csvColumn(t, r, "message_id"))
 		assert.Equal(t, "5 earlier notes not listed: raise --most.\n", r.err)
 		r = do("history stuck --message-id next -o json")
 		assert.Len(t, decoded[ops.Note](t, r), 2)
@@ -228,10 +228,10 @@ func TestListsFromTheJournal(t *testing.T) {
 		do := succeeding(t, s.flags)
 		assert.Regexp(t, `\n.* anna +replay +hooks +1 +all messages; note: unlocked\n.* ben +drop +mailer +7 or more, unfinished *\n$`, do("actions").out)
 		r := do("actions --most 1 -o csv")
-		assert.Equal(t, []string{"ben"}, column(t, r, "by"))
+		assert.Equal(t, []string{"ben"}, csvColumn(t, r, "by"))
 		assert.Equal(t, "1 earlier action not listed: raise --most.\n", r.err)
 		for _, line := range []string{"hooks", "--search ANNA", "--until 1h"} {
-			assert.Equal(t, []string{"anna"}, column(t, do("actions -o csv "+line), "by"), line)
+			assert.Equal(t, []string{"anna"}, csvColumn(t, do("actions -o csv "+line), "by"), line)
 		}
 	})
 }

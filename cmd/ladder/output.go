@@ -32,7 +32,7 @@ const listBufferSize = 8 << 20
 func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
 	buffer := bufio.NewWriterSize(unescaped(out), listBufferSize)
 	var readErr error
-	writeErr := write(escapingWriter{abortableWriter{buffer, &readErr}}, func(yield func(T) bool) {
+	writeErr := write(redirect(out, abortableWriter{buffer, &readErr}), func(yield func(T) bool) {
 		// Catch SIGPIPE. Otherwise a closed pipe would kill the process before it has requeued the
 		// messages in their original order.
 		broken := make(chan os.Signal, 1)

@@ -100,7 +100,7 @@ func TestDropSomeAndReplayTheRest(t *testing.T) {
 	assert.Equal(t, "No failed message matches.\n", s.do("failed", "list", "mailer", "--search", "Schulz").out)
 
 	drop := slices.Concat(s.flags, []string{"failed", "drop", "mailer", "--note=opted out", "--search", `"name": "MÜLLER"`})
-	r = onTerminal(t, func() string { return "drop" }, drop...)
+	r = answering(t, func() string { return "drop" }, drop...)
 	assert.Contains(t, r.err, `Delete all failed messages of mailer with the text "\"name\": \"MÜLLER\""`)
 	assert.Contains(t, r.err, "200 of 3000 failed messages")
 	assert.Equal(t, "dropped 200, kept 2800\n", r.out)

@@ -137,9 +137,9 @@ func (a *asked) Write(text []byte) (int, error) {
 	return a.printed.Write(text)
 }
 
-// onTerminal runs a command line whose standard input is a terminal. It types what answer returns
+// answering runs a command line whose standard input is a terminal. It types what answer returns
 // when the command asks.
-func onTerminal(t *testing.T, answer func() string, arguments ...string) ran {
+func answering(t *testing.T, answer func() string, arguments ...string) ran {
 	t.Helper()
 	keyboard, terminal, err := pty.Open()
 	require.NoError(t, err)
@@ -187,14 +187,14 @@ func TestQuestions(t *testing.T) {
 			[]string{"Move all messages of other.5x100ms into ladder.5x100ms, and remove other.5x100ms", "0 messages wait, 0 are parked"},
 		},
 	} {
-		r := onTerminal(t, func() string { return "no" }, append(flags, c.arguments...)...)
+		r := answering(t, func() string { return "no" }, append(flags, c.arguments...)...)
 		assert.Equal(t, 2, r.code, r.err)
 		for _, says := range append(c.says, place, "nothing was changed") {
 			assert.Contains(t, r.err, says, c.arguments)
 		}
 		assert.NotContains(t, r.err, uri.Password+"@", c.arguments)
 	}
-	r := onTerminal(t, func() string {
+	r := answering(t, func() string {
 		park(4, "emial") // not included in the question
 		return "drop"
 	}, append(flags, "parking", "drop", "--note", "x", "--destination", "emial")...)

@@ -4,30 +4,166 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/rivo/uniseg"
 )
 
-// A table aligns its columns. Tabs and line breaks in a cell are escaped.
+// A column has a title, and says how a table can save space on a terminal.
+type column struct {
+	title    string
+	minor    int                                 // if positive, it can be dropped; the highest goes first
+	minWidth int                                 // if positive, it can be shortened to this width
+	isNumber bool                                // aligns it to the right
+	shorten  func(text string, width int) string // defaults to truncateMiddle
+}
+
+// A table aligns its columns, and escapes tabs and line breaks in its cells. On a terminal, it
+// drops and shortens columns until the rows fit. Other outputs get all of the text.
 type table struct {
-	*tabwriter.Writer
-	indent string
+	out     io.Writer
+	screen  screen
+	indent  string
+	columns []column
+	rows    [][]cell // escaped, and not yet flushed
 }
 
-func newTable(out io.Writer, indent string) table {
-	return table{tabwriter.NewWriter(out, 0, 0, 3, ' ', 0), indent}
-}
+// columnGap is the number of spaces between two columns on a terminal.
+const columnGap = 2
 
-func (t table) row(cells ...any) {
-	texts := make([]string, len(cells))
-	for i, cell := range cells {
-		texts[i] = escapeControls(fmt.Sprint(cell), "")
+// newTable returns a table that begins with the titles of the columns, if there are any.
+func newTable(out io.Writer, indent string, columns ...column) *table {
+	t := &table{out: out, screen: screenOf(out), indent: indent, columns: slices.Clip(columns)}
+	if slices.ContainsFunc(columns, func(c column) bool { return c.title != "" }) {
+		heading := make([]any, len(columns))
+		for i, c := range columns {
+			heading[i] = cell{text: c.title, style: bold}
+		}
+		t.row(heading...)
 	}
-	fmt.Fprintln(t, t.indent+strings.Join(texts, "\t"))
+	return t
+}
+
+// row adds a row. A value that is not a [cell] is formatted as by [fmt.Sprint].
+func (t *table) row(values ...any) {
+	cells := make([]cell, len(values))
+	for i, value := range values {
+		c, ok := value.(cell)
+		if !ok {
+			c.text = fmt.Sprint(value)
+		}
+		cells[i] = cell{text: t.screen.textOf(c), style: c.style}
+		if i == len(t.columns) {
+			t.columns = append(t.columns, column{})
+		}
+	}
+	t.rows = append(t.rows, cells)
+}
+
+// Flush prints the rows that were added since the last call.
+func (t *table) Flush() error {
+	defer func() { t.rows = nil }()
+	if t.screen.isTerminal() {
+		return t.printFitted()
+	}
+	aligned := tabwriter.NewWriter(t.out, 0, 0, 3, ' ', 0)
+	for _, row := range t.rows {
+		texts := make([]string, len(row))
+		for i, c := range row {
+			texts[i] = c.text
+		}
+		fmt.Fprintln(aligned, t.indent+strings.Join(texts, "\t"))
+	}
+	return aligned.Flush()
+}
+
+func (t *table) printFitted() error {
+	whole := make([]int, len(t.columns))
+	for _, row := range t.rows {
+		for i, c := range row {
+			whole[i] = max(whole[i], uniseg.StringWidth(c.text))
+		}
+	}
+	widths := fitColumns(t.columns, whole, t.screen.width-len(t.indent))
+	var lines strings.Builder
+	for _, row := range t.rows {
+		var texts []string
+		for i, c := range row {
+			if widths[i] > 0 {
+				texts = append(texts, t.columns[i].format(t.screen, c, widths[i]))
+			}
+		}
+		fmt.Fprintln(&lines, strings.TrimRight(t.indent+strings.Join(texts, strings.Repeat(" ", columnGap)), " "))
+	}
+	_, err := io.WriteString(unescaped(t.out), lines.String())
+	return err
+}
+
+// format shortens or pads a cell to the given width, and paints it.
+func (c column) format(s screen, content cell, width int) string {
+	if c.shorten == nil {
+		c.shorten = truncateMiddle
+	}
+	text := c.shorten(content.text, width)
+	padding := strings.Repeat(" ", max(width-uniseg.StringWidth(text), 0))
+	if c.isNumber {
+		return padding + s.paint(text, content.style)
+	}
+	return s.paint(text, content.style) + padding
+}
+
+// fitColumns divides the available width among columns whose widest cells have the widths in whole.
+// A dropped column gets the width 0.
+func fitColumns(columns []column, whole []int, available int) []int {
+	widths := make([]int, len(columns))
+	for i, c := range columns {
+		widths[i] = min(whole[i], max(available, 0))
+		if c.minWidth > 0 {
+			widths[i] = min(widths[i], max(c.minWidth, uniseg.StringWidth(c.title)))
+		}
+	}
+	for rowWidth(widths) > max(available, 0) {
+		minor := highestColumn(widths, func(i int) int { return columns[i].minor })
+		if columns[minor].minor > 0 {
+			widths[minor] = 0
+		} else { // the terminal is too narrow even for the minimum widths
+			widths[highestColumn(widths, func(i int) int { return widths[i] })]--
+		}
+	}
+	for range available - rowWidth(widths) {
+		for i := range widths {
+			if widths[i] > 0 && widths[i] < whole[i] && rowWidth(widths) < available {
+				widths[i]++
+			}
+		}
+	}
+	return widths
+}
+
+// highestColumn returns the index of the last visible column with the highest rank.
+func highestColumn(widths []int, rank func(i int) int) int {
+	highest := -1
+	for i, width := range widths {
+		if width > 0 && (highest < 0 || rank(i) >= rank(highest)) {
+			highest = i
+		}
+	}
+	return highest
+}
+
+func rowWidth(widths []int) (sum int) {
+	for _, width := range widths {
+		if width > 0 {
+			sum += width + columnGap
+		}
+	}
+	return sum - columnGap
 }
 
 // writeTable writes list as a table. If list is empty, it writes emptyText instead.
-func writeTable[T any](t table, list iter.Seq[T], emptyText string, heading []any, row func(T) []any) error {
+func writeTable[T any](t *table, list iter.Seq[T], emptyText string, heading []any, row func(T) []any) error {
 	const rowsPerFlush = 10_000 // a table keeps its rows in memory until it is flushed
 	rows := 0
 	for value := range list {

@@ -78,7 +78,7 @@ func (s *timerFixture) line(arguments ...string) []string {
 // answering runs ladder timers on a terminal.
 func (s *timerFixture) answering(answer string, arguments ...string) ran {
 	s.Helper()
-	return onTerminal(s.T, func() string { return answer }, s.line(arguments...)...)
+	return answering(s.T, func() string { return answer }, s.line(arguments...)...)
 }
 
 // feed runs ladder timers schedule with an input.
@@ -183,7 +183,7 @@ func TestTimersCancelAndMove(t *testing.T) {
 	r = s.do("cancel", "reminders", "a")
 	assert.Equal(t, 2, r.code)
 	assert.Contains(t, r.err, "pass --yes")
-	r = onTerminal(t, func() string { return "no" }, "--database", s.url, "--schema", s.schema, "timers", "cancel", "reminders", "a")
+	r = answering(t, func() string { return "no" }, "--database", s.url, "--schema", s.schema, "timers", "cancel", "reminders", "a")
 	assert.Equal(t, 2, r.code)
 	config, err := pgx.ParseConfig(s.url)
 	require.NoError(t, err)

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"github.com/rivo/uniseg"
+)
+
+// splitAtWidth splits text after the last character that fits into width columns of a terminal.
+func splitAtWidth(text string, width int) (head, rest string) {
+	for g := uniseg.NewGraphemes(text); g.Next(); {
+		if width -= g.Width(); width < 0 {
+			at, _ := g.Positions()
+			return text[:at], text[at:]
+		}
+	}
+	return text, ""
+}
+
+// truncate replaces the end of text by "…" if the text is wider than width.
+func truncate(text string, width int) string {
+	if head, rest := splitAtWidth(text, width); rest == "" || width < 1 {
+		return head
+	}
+	head, _ := splitAtWidth(text, width-1)
+	return head + "…"
+}
+
+// truncateMiddle is like [truncate], but keeps both ends of the text. Names often differ only at
+// their end, and an error ends with its cause.
+func truncateMiddle(text string, width int) string {
+	whole := uniseg.StringWidth(text)
+	if whole <= width {
+		return text
+	}
+	head := truncate(text, (width+1)/2)
+	room := width - uniseg.StringWidth(head)
+	_, tail := splitAtWidth(text, whole-room)
+	if uniseg.StringWidth(tail) > room { // the cut is inside a wide character
+		_, tail, _, _ = uniseg.FirstGraphemeClusterInString(tail, -1)
+	}
+	return head + tail
+}
+
+// wordPattern matches a word. A `command` counts as one word.
+var wordPattern = regexp.MustCompile("(?:`[^`]*`|[^ ])+")
+
+// wrap splits text into lines, which keep their trailing spaces. The first line has its own width.
+// A `command` stays whole even if it is too wide, so that the user can copy it.
+func wrap(text string, width, laterWidth int) (lines []string) {
+	start := 0
+	breakAt := func(end int) { lines, start, width = append(lines, text[start:end]), end, laterWidth }
+	for _, word := range wordPattern.FindAllStringIndex(text, -1) {
+		if word[0] > start && uniseg.StringWidth(text[start:word[1]]) > width {
+			breakAt(word[0])
+		}
+		if strings.Count(text[word[0]:word[1]], "`") > 1 {
+			continue
+		}
+		for head, rest := splitAtWidth(text[start:word[1]], width); head != "" && rest != ""; head, rest = splitAtWidth(rest, width) {
+			breakAt(start + len(head))
+		}
+	}
+	return append(lines, text[start:])
+}
+
+// printWrapped joins the parts without a separator, and prints them as one paragraph after indent.
+// On a terminal it wraps the paragraph, and begins each later line with hanging instead.
+func printWrapped(out io.Writer, indent, hanging string, parts ...cell) {
+	s := screenOf(out)
+	texts := make([]string, len(parts))
+	for i, part := range parts {
+		texts[i] = s.textOf(part)
+	}
+	indent, hanging = escapeControls(indent, ""), escapeControls(hanging, "")
+	if !s.isTerminal() {
+		fmt.Fprintln(out, indent+strings.Join(texts, ""))
+		return
+	}
+	offset := 0 // of the line in the paragraph
+	for _, line := range wrap(strings.Join(texts, ""), s.width-uniseg.StringWidth(indent), s.width-uniseg.StringWidth(hanging)) {
+		var painted strings.Builder
+		from, to := offset, offset+len(strings.TrimRight(line, " "))
+		for i, text := range texts {
+			if from < len(text) && to > 0 {
+				painted.WriteString(s.paint(text[max(from, 0):min(to, len(text))], parts[i].style))
+			}
+			from, to = from-len(text), to-len(text)
+		}
+		fmt.Fprintln(unescaped(out), indent+painted.String())
+		indent, offset = hanging, offset+len(line)
+	}
+}
