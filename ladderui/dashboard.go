@@ -79,13 +79,10 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	if d := b.Journal; d != nil {
 		b.Charts = append(b.Charts, b.Period.failureChart(d.At, d.Failures(b.Period.start(d.At)), func(f ops.Failures) bool { return b.Includes(f.Queue) }))
 	}
-	due := b.TimerSummary != nil && only == ""
-	// Only two charts fit side by side. If there are three, omit the backlog chart, because the
-	// table also shows each queue's backlog.
-	if b.HasStats && (!due || b.Journal == nil) {
+	if b.HasStats {
 		b.Charts = append(b.Charts, backlogChart(b.Queues, report.Taken, b.Period))
 	}
-	if due {
+	if b.TimerSummary != nil && only == "" {
 		b.Charts = append(b.Charts, b.TimerSummary.DayChart)
 	}
 	return b

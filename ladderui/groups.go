@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"cmp"
+	"html/template"
 	"strings"
 	"time"
 
@@ -18,6 +19,11 @@ type group struct {
 	// Queue and Selection are used to build the group's links and buttons.
 	Queue     queue
 	Selection selection
+}
+
+// ValueLink returns the URL of the group's messages with this host or word.
+func (g *group) ValueLink(v overview.Value) template.URL {
+	return g.Selection.Link("messages", "search", v.Text)
 }
 
 // A groupSummary holds the largest groups of a set of messages.

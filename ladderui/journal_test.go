@@ -95,8 +95,12 @@ func TestWhoseEndpointIsDownAndSinceWhen(t *testing.T) {
 	assert.Equal(t, now.Add(-4*time.Hour).Unix(), since("slow.example"))
 	page.sees("Retrying\n102")
 
+	page.click(`//a[.="in.globex.example"]`)
+	page.sees("1 message the next one first", "hook-101\t", "This list has no buttons")
+	page.goTo("Overview")
+
 	page.click(`//a[.="day"]`)
-	page.sees("retried 103", "given up 1")
+	page.sees("retried 103", "given up 1", "Failed\n0\nnone waits for your decision")
 	page.click(`//a[.="POST https://…: 503 Service Unavailable"]`)
 	page.sees("102 messages", "hook-0\t", "1 to 50 of 102")
 	assert.Equal(t, down.Unix(), since("hooks.shop24.example"))
@@ -254,7 +258,7 @@ func BenchmarkOverview(b *testing.B) {
 			b.ReportMetric(slowest.Seconds(), "s/slowest")
 		})
 	}
-	measure("empty", "no message has failed")
+	measure("empty", "none waits for your decision")
 	for _, name := range queues {
 		s.store(name, 2000, func(_ int, m *amqp.Publishing) { m.Body = make([]byte, 500) })
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -170,4 +171,31 @@ func TestUnknownQueuesHaveNoPage(t *testing.T) {
 	s := newSite(t, nil)
 	_, page := s.ask(http.MethodGet, "queue?name="+url.QueryEscape("<b>"), nil)
 	assert.Contains(t, plainly(page), `there is no queue "<b>" that is bound in this ladder`)
+}
+
+func TestOverviewHasAllThreeCharts(t *testing.T) {
+	t.Parallel()
+	s, timers := newSite(t, nil), newTimerSite(t)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "audit", Destinations: []string{"audit"}}))
+	require.NoError(t, s.channel().Publish("", "audit", false, false, amqp.Publishing{}))
+	s.serve(s.operator, func(c *ladderui.Config) { c.Timers, c.Database = timers.timers, timers.pool })
+	page := s.open("", true)
+	page.sees("audit stands still. It has 1 message and no consumer.", "Failed attempts", "Backlog in the last hour", "0 timers")
+	assert.Equal(t, 3, eval[int](page, `document.querySelector("#charts").children.length`))
+}
+
+func TestHostsOfFailedMessagesAreLinks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 5, func(i int, m *amqp.Publishing) {
+		m.Headers[ladder.HeaderFailureReason] = "POST https://" + []string{"acme", "globex"}[i%2] + ".example/: refused"
+	})
+	page := s.open("", false)
+	page.reloadUntil("globex.example 2")
+	page.click(`//a[.="globex.example"]`)
+	page.sees("2 messages found")
+	page.goTo("Failed")
+	page.click(`//a[.="acme.example"]`)
+	page.sees("3 messages found")
 }

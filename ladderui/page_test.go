@@ -56,10 +56,10 @@ func TestFailedMessages(t *testing.T) {
 	// The broker's statistics can still count the last message.
 	testwait.Poll(testwait.Limit, func() bool {
 		_, overview := s.ask(http.MethodGet, "", nil)
-		return strings.Contains(overview, "no message has failed")
+		return strings.Contains(overview, "none waits for your decision")
 	})
 	page.do(chromedp.Navigate(s.server.URL + "/admin/ladder"))
-	page.sees("no message has failed")
+	page.sees("none waits for your decision")
 }
 
 func TestWaitingMessagesAndFindings(t *testing.T) {
@@ -70,7 +70,7 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), destination, 6*time.Minute, amqp.Publishing{}))
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
-	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nall due by") // by the script
+	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nincluding retries; all due by") // by the script
 	page.until("No problems found", false)
 	require.Equal(t, "More messages have failed. More messages are parked. Show the changes", eval[string](page, `document.querySelector("[role=status]").textContent`))
 	require.True(t, eval[bool](page, `[...document.querySelectorAll("#tiles time")].every((time) => // in Berlin

@@ -40,12 +40,12 @@ func newReasonTable(all []*overview.Reason, n int, d *overview.Journal, p period
 	return t
 }
 
-func (r *reasonRow) RetryingLink() template.URL {
-	return pageURL("retrying", "queue", r.Queue, "group", r.ID)
+func (r *reasonRow) RetryingLink(search string) template.URL {
+	return pageURL("retrying", "queue", r.Queue, "group", r.ID, "search", search)
 }
 
-func (r *reasonRow) FailedLink() template.URL {
-	return pageURL("messages", "queue", cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue)), "group", r.ID)
+func (r *reasonRow) FailedLink(search string) template.URL {
+	return pageURL("messages", "queue", cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue)), "group", r.ID, "search", search)
 }
 
 // Link returns the URL of the group's failed messages. If there are none, it falls back to the
@@ -53,9 +53,17 @@ func (r *reasonRow) FailedLink() template.URL {
 func (r *reasonRow) Link(p period) template.URL {
 	switch {
 	case r.Failed > 0:
-		return r.FailedLink()
+		return r.FailedLink("")
 	case r.Retrying > 0:
-		return r.RetryingLink()
+		return r.RetryingLink("")
 	}
 	return pageURL("history", "queue", r.Queue, "group", r.ID, "period", p.Name)
+}
+
+// ValueLink returns the URL of the list that has most of the messages with this host or word.
+func (r *reasonRow) ValueLink(v overview.Value) template.URL {
+	if 2*v.Failed >= v.Messages {
+		return r.FailedLink(v.Text)
+	}
+	return r.RetryingLink(v.Text)
 }

@@ -2,6 +2,7 @@ package overview
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -22,6 +23,7 @@ type Journal struct {
 	retriesByQueue                 map[string]int
 	retriesByReason                map[reasonKey]*retryGroup
 	holds                          []ops.Hold
+	keysByQueue                    map[string][]ops.HeldKey
 	heldKeysByQueue                map[string]int // includes the keys that consumers have not recorded
 	recentFailures, hourlyFailures []ops.Failures // the last hour in 10 s buckets; the whole journal in 1 h buckets
 	streaks                        map[streakKey]streak
@@ -62,7 +64,9 @@ func SummarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *J
 	}
 	var keys []ops.HeldKey
 	keys, d.heldKeysByQueue = j.HeldKeys(ops.Query{})
+	d.keysByQueue = map[string][]ops.HeldKey{}
 	for _, k := range keys {
+		d.keysByQueue[k.Queue] = append(d.keysByQueue[k.Queue], k)
 		d.heldKeysByQueue[k.Queue]++
 	}
 	known := causeCache{}
@@ -101,6 +105,16 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 	} else if g.messages > MaxGroupedMessages {
 		g.words = nil // too many messages to count all words, and partial counts would mislead
 	}
+}
+
+// queueNames returns the queues that have waiting retries or holds, sorted.
+func (d *Journal) queueNames() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(d.retriesByQueue)), maps.Keys(d.heldKeysByQueue))
+	for _, h := range d.holds {
+		names = append(names, h.Queue)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // findStreaks finds the latest streak of each group and host.

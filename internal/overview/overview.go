@@ -18,6 +18,9 @@ type Overview struct {
 	Waiting   Waiting
 	Queues    []Queue // those that need attention come first
 	HeldKeys  int
+	// Delayed counts the waiting messages that are not retries. It is an estimate, because the
+	// journal is some seconds behind the broker. Without a journal, it includes the retries.
+	Delayed int64
 
 	Ready, Failed, Parked *int64
 	SomeUncounted         bool // Ready omits a queue whose length is unknown
@@ -31,10 +34,11 @@ type Overview struct {
 func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue string) *Overview {
 	o := &Overview{OnlyQueue: onlyQueue, Waiting: NewWaiting(report), Failed: CountFailed(report), Parked: CountParked(report)}
 	o.Queues = slices.DeleteFunc(newQueues(report, d, stats), func(q Queue) bool { return !o.Includes(q.Queue) })
-	slices.SortStableFunc(o.Queues, func(a, b Queue) int { return cmp.Compare(b.urgency(), a.urgency()) })
+	slices.SortStableFunc(o.Queues, func(a, b Queue) int { return slices.Compare(b.urgency(), a.urgency()) })
 	var ready int64
 	for _, q := range o.Queues {
 		ready += orZero(q.Ready)
+		o.HeldKeys += q.HeldKeys
 		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
 		if q.Stats != nil {
 			o.Growth, o.HasStats = o.Growth+q.Stats.Growth, true
@@ -43,12 +47,9 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 	if report.Queues != nil {
 		o.Ready = &ready
 	}
+	o.Delayed = report.Waiting
 	if d != nil {
-		for queue, keys := range d.heldKeysByQueue {
-			if o.Includes(queue) {
-				o.HeldKeys += keys
-			}
-		}
+		o.Delayed = max(report.Stuck, report.Waiting-int64(d.Retrying-d.Overdue))
 	}
 	return o
 }
@@ -56,17 +57,14 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 // Includes reports whether the overview covers a queue.
 func (o *Overview) Includes(queue string) bool { return o.OnlyQueue == "" || o.OnlyQueue == queue }
 
-// Troubled returns the queues that have a backlog or hold back, the fullest first. It omits paused
-// queues, because each has a finding.
+// Troubled returns the queues that have a [Trouble], the most urgent first.
 func (o *Overview) Troubled() []Queue {
-	all := slices.DeleteFunc(slices.Clone(o.Queues), func(q Queue) bool { return q.Paused || q.Hold == nil && !q.HasBacklog() })
-	slices.SortStableFunc(all, func(a, b Queue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
-	return all
+	return slices.DeleteFunc(slices.Clone(o.Queues), func(q Queue) bool { return q.Trouble() == "" })
 }
 
 // IsHealthy reports whether nothing needs attention, apart from the report's findings.
 func (o *Overview) IsHealthy() bool {
-	return len(o.Troubled()) == 0 && o.Waiting.StuckWarning == "" && orZero(o.Failed)+orZero(o.Parked) == 0
+	return len(o.Troubled())+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && orZero(o.Failed)+orZero(o.Parked) == 0
 }
 
 // Trend describes whether the total of ready messages is rising or falling.
@@ -74,6 +72,8 @@ func (o *Overview) Trend() string {
 	switch {
 	case !o.HasStats:
 		return "due, and in their queues"
+	case orZero(o.Ready) < backlogThreshold && o.HeldKeys > 0:
+		return "not counting held keys"
 	case orZero(o.Ready) < backlogThreshold:
 		return "no backlog"
 	case o.Growth > 0:

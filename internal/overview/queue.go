@@ -19,6 +19,7 @@ type Queue struct {
 	Stats    *ops.Backlog // recent lengths and rates, or nil if the broker has no statistics
 	Retrying int
 	HeldKeys int
+	Keys     []ops.HeldKey // the held keys that the journal names
 	Failed   *int64
 	now      time.Time
 }
@@ -35,7 +36,7 @@ const (
 // by queue name. It needs the management API.
 func ReadStats(ctx context.Context, o *ops.Operator, report *ops.Report, age time.Duration) (map[string]ops.Backlog, error) {
 	var names []string
-	queues := slices.SortedStableFunc(slices.Values(report.Queues), func(a, b ops.ConsumerQueue) int { return cmp.Compare(orZero(b.Ready), orZero(a.Ready)) })
+	queues := slices.SortedStableFunc(slices.Values(report.Queues), func(a, b ops.ConsumerQueue) int { return cmp.Compare(length(b), length(a)) })
 	for _, q := range queues[:min(len(queues), maxStatsQueues)] {
 		names = append(names, q.Queue)
 	}
@@ -48,6 +49,8 @@ func ReadStats(ctx context.Context, o *ops.Operator, report *ops.Report, age tim
 	return o.Backlogs(ctx, age, names...)
 }
 
+func length(q ops.ConsumerQueue) int64 { return orZero(q.Ready) + orZero(q.Unacknowledged) }
+
 func newQueues(report *ops.Report, d *Journal, stats map[string]ops.Backlog) (all []Queue) {
 	failed := map[string]*int64{}
 	for _, q := range report.FailedQueues {
@@ -55,13 +58,19 @@ func newQueues(report *ops.Report, d *Journal, stats map[string]ops.Backlog) (al
 			failed[q.Queue] = new(q.Ready + q.Unacknowledged)
 		}
 	}
-	for _, q := range report.Queues {
+	queues := report.Queues
+	if queues == nil && d != nil { // without the management API, only the journal knows queues
+		for _, name := range d.queueNames() {
+			queues = append(queues, ops.ConsumerQueue{Queue: name})
+		}
+	}
+	for _, q := range queues {
 		row := Queue{ConsumerQueue: q, Failed: failed[ladder.FailedQueue(q.Queue)], now: report.Taken}
 		if b, ok := stats[q.Queue]; ok {
 			row.Stats = &b
 		}
 		if d != nil {
-			row.Retrying, row.HeldKeys = d.retriesByQueue[q.Queue], d.heldKeysByQueue[q.Queue]
+			row.Retrying, row.HeldKeys, row.Keys = d.retriesByQueue[q.Queue], d.heldKeysByQueue[q.Queue], d.keysByQueue[q.Queue]
 			if i := slices.IndexFunc(d.holds, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
 				row.Hold = &d.holds[i]
 			}
@@ -87,26 +96,98 @@ func (q Queue) State() State {
 	case q.Hold != nil:
 		return State{"holding back", "warn", ""}
 	case q.Consumers == nil:
-		return State{"not paused", "note", ""}
-	// With a low rate limit, consumers unsubscribe between messages. So a queue counts as running
-	// whenever messages are leaving it, even if it has no consumer right now.
-	case *q.Consumers > 0 || q.Stats != nil && q.Stats.Out > 0:
-		return State{"running", "good", ""}
-	case orZero(q.Ready) > 0:
+		return State{"unknown", "note", ""}
+	case q.Trouble() == NoConsumer:
 		return State{"no consumer", "bad", "unless it holds back or waits for its rate"}
+	case q.Trouble() == Stalled:
+		return State{"stalled", "bad", ""}
+	case *q.Consumers > 0 || q.isAcknowledging():
+		return State{"running", "good", ""}
 	}
 	return State{"no consumer", "note", ""}
 }
 
-// urgency is the table's sort key. It is higher for queues that need attention.
-func (q Queue) urgency() int {
+// A Trouble says why a queue needs attention. Its text is a code in the JSON of `ladder status`.
+type Trouble string
+
+// A queue stands still in the first three cases.
+const (
+	HoldingBack   Trouble = "holding-back"
+	NoConsumer    Trouble = "no-consumer"
+	Stalled       Trouble = "stalled" // it has consumers, but they acknowledge nothing
+	FallingBehind Trouble = "falling-behind"
+	Backlog       Trouble = "backlog" // it does not shrink, or its trend is unknown
+	CatchingUp    Trouble = "catching-up"
+)
+
+// Trouble returns why the queue needs attention, or "". A pause doesn't count, because it is a
+// finding.
+func (q Queue) Trouble() Trouble {
 	switch {
-	case q.Paused || q.Hold != nil || orZero(q.Ready) >= backlogThreshold:
-		return 2
-	case q.Retrying > 0 || q.HeldKeys > 0 || orZero(q.Failed) > 0:
-		return 1
+	case q.Paused:
+		return ""
+	case q.Hold != nil:
+		return HoldingBack
+	// With a low rate limit, consumers unsubscribe between messages. So a queue counts as running
+	// whenever messages are leaving it, even if it has no consumer right now.
+	case orZero(q.Ready) > 0 && q.Consumers != nil && *q.Consumers == 0 && !q.isAcknowledging():
+		return NoConsumer
+	case q.isStalled():
+		return Stalled
+	case q.IsGrowing():
+		return FallingBehind
+	case !q.DrainedAt().IsZero():
+		return CatchingUp
+	case orZero(q.Ready) >= backlogThreshold:
+		return Backlog
 	}
-	return 0
+	return ""
+}
+
+func (q Queue) isAcknowledging() bool { return q.Stats != nil && q.Stats.Out > 0 }
+
+// isStalled reports whether the queue has had messages for half a minute, and none has left. If
+// consumers have all of its messages, the limit is five minutes, because handlers can be slow.
+func (q Queue) isStalled() bool {
+	if q.Stats == nil || q.Stats.Step == 0 || q.isAcknowledging() || length(q.ConsumerQueue) == 0 {
+		return false
+	}
+	limit := 30 * time.Second
+	if orZero(q.Ready) == 0 {
+		limit = 5 * time.Minute
+	}
+	first := len(q.Stats.Lengths) - 1 - max(1, int(limit/q.Stats.Step))
+	return first >= 0 && q.Stats.Lengths[first] > 0 && slices.IsSorted(q.Stats.Lengths[first:])
+}
+
+// StandsStill reports whether the queue's messages are not being handled, although it isn't paused.
+func (q Queue) StandsStill() bool {
+	return slices.Contains([]Trouble{HoldingBack, NoConsumer, Stalled}, q.Trouble())
+}
+
+// WhyItStandsStill describes the troubles [NoConsumer] and [Stalled] in a sentence.
+func (q Queue) WhyItStandsStill() string {
+	messages := humanize.Count(int(length(q.ConsumerQueue)), "message")
+	if q.Trouble() == NoConsumer {
+		return "It has " + messages + " and no consumer."
+	}
+	return "It has " + messages + ", and its consumers have finished none in the last half minute."
+}
+
+// urgency is a sort key that is higher for queues that need attention. Its second element orders
+// queues of the same kind.
+func (q Queue) urgency() []int64 {
+	switch {
+	case q.StandsStill():
+		return []int64{4, orZero(q.Ready)}
+	case q.Paused || q.Trouble() != "":
+		return []int64{3, orZero(q.Ready)}
+	case q.HeldKeys > 0:
+		return []int64{2}
+	case q.Retrying > 0 || orZero(q.Failed) > 0:
+		return []int64{1, int64(q.Retrying) + orZero(q.Failed)}
+	}
+	return nil
 }
 
 // HasBacklog reports whether so many messages are ready that their trend matters.

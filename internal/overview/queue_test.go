@@ -25,3 +25,40 @@ func TestWhenABacklogIsGone(t *testing.T) {
 		assert.Zero(t, q.DrainedAt(), name)
 	}
 }
+
+func TestTrouble(t *testing.T) {
+	t.Parallel()
+	queue := func(ready, unacked, consumers int64, out, growth float64, lengths ...int64) Queue {
+		q := Queue{ConsumerQueue: ops.ConsumerQueue{Ready: &ready, Unacknowledged: &unacked, Consumers: &consumers}, now: noon}
+		if lengths != nil {
+			q.Stats = &ops.Backlog{Out: out, Growth: growth, Lengths: lengths, Step: time.Minute}
+		}
+		return q
+	}
+	paused, held := queue(50, 0, 0, 0, 0, 50, 50), queue(0, 0, 0, 0, 0)
+	paused.Paused, held.Hold = true, &ops.Hold{}
+	for name, c := range map[string]struct {
+		queue   Queue
+		trouble Trouble
+		state   string
+	}{
+		"idle":                       {queue(0, 0, 1, 0, 0, 0, 0), "", "running"},
+		"before a deployment":        {queue(0, 0, 0, 0, 0, 0, 0), "", "no consumer"},
+		"not counted":                {Queue{}, "", "unknown"},
+		"paused":                     {paused, "", "paused"},
+		"held and empty":             {held, HoldingBack, "holding back"},
+		"one forgotten message":      {queue(1, 0, 0, 0, 0), NoConsumer, "no consumer"},
+		"slow rate limit":            {queue(5, 0, 0, 0.1, 0, 5, 5), "", "running"},
+		"handlers hang":              {queue(2, 20, 1, 0, 0, 21, 22), Stalled, "stalled"},
+		"a burst has just come":      {queue(2, 20, 1, 0, 0, 0, 22), "", "running"},
+		"slow handler":               {queue(0, 1, 1, 0, 0, 0, 0, 0, 1, 1, 1), "", "running"},
+		"all prefetched and hanging": {queue(0, 3, 1, 0, 0, 3, 3, 3, 3, 3, 3), Stalled, "stalled"},
+		"growing":                    {queue(90, 1, 1, 2, 1, 30, 91), FallingBehind, "running"},
+		"steady":                     {queue(90, 1, 1, 2, 0, 91, 91), Backlog, "running"},
+		"no statistics":              {queue(90, 1, 1, 0, 0), Backlog, "running"},
+		"shrinking without rates":    {queue(90, 1, 1, 0, -1, 150, 91), CatchingUp, "running"},
+	} {
+		assert.Equal(t, c.trouble, c.queue.Trouble(), name)
+		assert.Equal(t, c.state, c.queue.State().Name, name)
+	}
+}

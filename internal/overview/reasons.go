@@ -27,6 +27,7 @@ type Reason struct {
 	Values   []Value   `json:"values,omitempty"`
 
 	key          reasonKey
+	failed       Group
 	hosts, words valueCounter
 }
 
@@ -42,6 +43,9 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 	all.addFailed(failed, queues)
 	for _, r := range all {
 		r.Values = mostFrequent(r.hosts, r.words, r.Retrying+r.Failed)
+		for i, v := range r.Values {
+			r.Values[i].Failed = max(r.failed.hosts[v.Text].Messages, r.failed.words[v.Text].Messages)
+		}
 		if d != nil {
 			r.setStart(d)
 		}
@@ -102,7 +106,7 @@ func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQ
 		ungrouped[owner] = groups == nil
 		for _, g := range groups {
 			r := all.getOrAdd(owner, g.ID, g.Label)
-			r.Failed, r.Since, r.FailedQueue = g.Messages, g.First, name
+			r.Failed, r.Since, r.FailedQueue, r.failed = g.Messages, g.First, name, g
 			if r.Retrying > MaxGroupedMessages {
 				r.words = nil // word counts are missing for such a large group of retries, so a total would be wrong
 			} else {

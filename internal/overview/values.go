@@ -14,6 +14,8 @@ type Value struct {
 	Text     string    `json:"text"`
 	Messages int       `json:"messages"`
 	Since    time.Time `json:"since,omitzero"`
+	// Failed is how many of the messages of a [Reason] are in a failed queue.
+	Failed int `json:"-"`
 }
 
 // A valueCounter counts values by their text. A nil valueCounter is ready to use.
@@ -40,7 +42,7 @@ func (t *valueCounter) add(texts []string, n int, since time.Time) {
 		if !known {
 			v.Text = strings.Clone(text)
 		}
-		(*t)[v.Text] = Value{v.Text, v.Messages + n, earlier(v.Since, since)}
+		(*t)[v.Text] = Value{Text: v.Text, Messages: v.Messages + n, Since: earlier(v.Since, since)}
 	}
 }
 
