@@ -200,7 +200,7 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
 	if !listKeys || !c.Keys && len(queues) > 0 {
 		rows, err := listFormat[ops.Hold]{
-			newCSVWriter: holdsSheet, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
+			newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
 			heading: []any{"queue", "since", "", "consumers", "next probe", "reason"},
 			row:     func(h ops.Hold) []any { return holdRow(h, r.At) },
 		}.print(stdio.out, flags, slices.Values(queues[:min(len(queues), r.limit)]))
@@ -214,7 +214,7 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	if listKeys {
 		rows, err := listFormat[ops.HeldKey]{
-			newCSVWriter: heldKeysSheet, emptyText: request.emptyText("No key is held.", "No held key matches."),
+			newCSVWriter: sheet.HeldKeys, emptyText: request.emptyText("No key is held.", "No held key matches."),
 			heading: []any{"held key", "queue", "since", "", "consumers", "next probe", "reason"},
 			row: func(k ops.HeldKey) []any {
 				return append([]any{excerpt(strconv.Quote(k.Key))}, holdRow(k.Hold, r.At)...)
@@ -250,20 +250,4 @@ func describeErrors(h ops.Hold) string {
 		return excerpt(h.Reason)
 	}
 	return excerpt(h.Reason) + "; last error: " + excerpt(h.LastError)
-}
-
-var holdColumns = []string{"queue", "since", "since_zone", "consumers", "reason", "next_probe", "next_probe_zone", "last_error"}
-
-func holdCells(h ops.Hold, zone *time.Location) []string {
-	since, sinceZone := sheet.Time(h.Since, zone)
-	probe, probeZone := sheet.Time(h.NextProbe, zone)
-	return []string{h.Queue, since, sinceZone, strconv.Itoa(h.Consumers), h.Reason, probe, probeZone, h.LastError}
-}
-
-func holdsSheet(w io.Writer, zone *time.Location) *sheet.Writer[ops.Hold] {
-	return sheet.New(w, holdColumns, func(h ops.Hold) []string { return holdCells(h, zone) })
-}
-
-func heldKeysSheet(w io.Writer, zone *time.Location) *sheet.Writer[ops.HeldKey] {
-	return sheet.New(w, append([]string{"key"}, holdColumns...), func(k ops.HeldKey) []string { return append([]string{k.Key}, holdCells(k.Hold, zone)...) })
 }

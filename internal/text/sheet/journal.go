@@ -57,14 +57,6 @@ func Failures(w io.Writer, zone *time.Location) *Writer[ops.Failures] {
 	})
 }
 
-// Holds returns a writer for the queues whose consumers are waiting for an outage to end.
-func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
-	return New(w, []string{"queue", "since", "since_zone", "consumers", "reason"}, func(h ops.Hold) []string {
-		since, sinceZone := Time(h.Since, zone)
-		return []string{h.Queue, since, sinceZone, strconv.Itoa(h.Consumers), h.Reason}
-	})
-}
-
 // Actions returns a writer for the actions of operators, with times in the given zone.
 func Actions(w io.Writer, zone *time.Location) *Writer[ops.Action] {
 	heading := []string{"time", "time_zone", "by", "action", "queue", "count", "filter", "note", "error", "unfinished", "program"}
@@ -74,4 +66,22 @@ func Actions(w io.Writer, zone *time.Location) *Writer[ops.Action] {
 			at, atZone, a.By, string(a.Kind), a.Queue, strconv.Itoa(a.Count), a.Filter, a.Note, a.Error, strconv.FormatBool(a.Unfinished), a.Program,
 		}
 	})
+}
+
+var holdColumns = []string{"queue", "since", "since_zone", "consumers", "reason", "next_probe", "next_probe_zone", "last_error"}
+
+func holdCells(h ops.Hold, zone *time.Location) []string {
+	since, sinceZone := Time(h.Since, zone)
+	probe, probeZone := Time(h.NextProbe, zone)
+	return []string{h.Queue, since, sinceZone, strconv.Itoa(h.Consumers), h.Reason, probe, probeZone, h.LastError}
+}
+
+// Holds returns a writer for the results of [ops.Journal.Holds], with times in the given zone.
+func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
+	return New(w, holdColumns, func(h ops.Hold) []string { return holdCells(h, zone) })
+}
+
+// HeldKeys is like [Holds], for the results of [ops.Journal.HeldKeys].
+func HeldKeys(w io.Writer, zone *time.Location) *Writer[ops.HeldKey] {
+	return New(w, append([]string{"key"}, holdColumns...), func(k ops.HeldKey) []string { return append([]string{k.Key}, holdCells(k.Hold, zone)...) })
 }

@@ -52,8 +52,14 @@ func TestSheetsOfTheJournal(t *testing.T) {
 		"from": "", "from_zone": "", "queue": "hooks", "cause": safe, "attempts": "7", "retried": "4", "postponed": "2", "failed": "1",
 		"first": "2026-12-24 09:00:00", "first_zone": zone, "last": "2026-12-24 09:01:00", "last_zone": zone,
 	}, cellsOf(t, sheet.Failures, ops.Failures{Queue: "hooks", Cause: text, Retried: 4, Postponed: 2, Failed: 1, First: at, Last: later}))
-	assert.Equal(t, map[string]string{"queue": "hooks", "since": "2026-12-24 09:00:00", "since_zone": zone, "consumers": "3", "reason": safe},
-		cellsOf(t, sheet.Holds, ops.Hold{Queue: "hooks", Since: at, Reason: text, Consumers: 3}))
+	hold := ops.Hold{Queue: "hooks", Since: at, Reason: text, Consumers: 3, NextProbe: later, LastError: text}
+	holdCells := map[string]string{
+		"queue": "hooks", "since": "2026-12-24 09:00:00", "since_zone": zone, "consumers": "3", "reason": safe,
+		"next_probe": "2026-12-24 09:01:00", "next_probe_zone": zone, "last_error": safe,
+	}
+	assert.Equal(t, holdCells, cellsOf(t, sheet.Holds, hold))
+	holdCells["key"] = safe
+	assert.Equal(t, holdCells, cellsOf(t, sheet.HeldKeys, ops.HeldKey{Key: text, Hold: hold}))
 	assert.Equal(t, map[string]string{
 		"time": "2026-12-24 09:00:00", "time_zone": zone, "by": "anna", "action": "drop", "queue": "hooks", "count": "5", "filter": "all messages",
 		"note": safe, "error": "cut", "unfinished": "true", "program": "shop",
