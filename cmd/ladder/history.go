@@ -34,6 +34,7 @@ Examples:
 }
 
 const noHistoryHint = `A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
+A message that waits for a held key may have none either: "ladder retries holds" lists these keys.
 The journal keeps notes for seven days by default, and for less if it is full. Consumers without Journal: true write none.`
 
 func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {

@@ -204,7 +204,7 @@ func TestListsFromTheJournal(t *testing.T) {
 		assert.Equal(t, []string{"quota"}, csvColumn(t, do("retries count --per 1m --most 1 -o csv"), "cause"), "the latest period stays")
 
 		assert.Regexp(t, `\nhooks +`+formatLocalTime(time.UnixMilli(in(-90)))+` +1h\w+ ago +1 +unknown +the shop is down\n$`, do("retries holds --until 1h").out)
-		assert.Equal(t, ran{0, "No queue that holds back matches.\n", ""}, do("retries holds --since 1h"))
+		assert.Equal(t, ran{0, "No held queue or key matches.\n", ""}, do("retries holds --since 1h"))
 	})
 	t.Run("history", func(t *testing.T) {
 		t.Parallel()

@@ -200,7 +200,7 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
 	if !listKeys || !c.Keys && len(queues) > 0 {
 		rows, err := listFormat[ops.Hold]{
-			newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back.", "No queue that holds back matches."),
+			newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back, and no key is held.", "No held queue or key matches."),
 			heading: []any{"queue", "since", "", "consumers", "next probe", "reason"},
 			row:     func(h ops.Hold) []any { return holdRow(h, r.At) },
 		}.print(stdio.out, flags, slices.Values(queues[:min(len(queues), r.limit)]))
