@@ -26,7 +26,7 @@ type timersSchedulesCommand struct {
 	Prefix      string  `help:"Only schedules whose keys begin with this."`
 	Search      *string `help:"Only schedules whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
 	Stopped     bool    `help:"Only schedules that are paused or overdue."`
-	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100"`
+	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100" aliases:"limit"`
 }
 
 func (timersSchedulesCommand) Help() string {
@@ -261,7 +261,7 @@ type timersExplainCommand struct {
 	Cron  []string `arg:"" help:"The cron expression or interval, in quotes."`
 	Zone  *string  `help:"The time zone of the expression, such as Europe/Berlin. Default: the zone that the expression names, or else UTC." placeholder:"ZONE"`
 	After *string  `help:"Show the runs after this time, such as \"2027-03-27 12:00\" in the schedule's zone. Default: now." placeholder:"TIME"`
-	Most  int      `help:"How many runs to show, up to 1000." default:"10"`
+	Most  int      `help:"How many runs to show, up to 1000." default:"10" aliases:"limit"`
 }
 
 func (timersExplainCommand) Help() string {

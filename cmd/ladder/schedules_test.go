@@ -192,3 +192,15 @@ func TestTimersExplainRefuses(t *testing.T) {
 		assert.Empty(t, r.out)
 	}
 }
+
+func TestTimerListsAcceptLimit(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	for _, key := range []string{"a", "b", "c", "d"} {
+		s.repeat("reports", key)
+		s.schedule(s.pool, key, time.Hour, "")
+	}
+	assert.Len(t, rowsOf(t, s.do("list", "reminders", "-o", "csv", "--limit", "3")), 3)
+	assert.Len(t, rowsOf(t, s.do("schedules", "-o", "csv", "--limit", "3")), 3)
+	assert.Equal(t, 1+3, strings.Count(s.do("explain", "@daily", "--limit", "3").out, "\n"))
+}

@@ -26,7 +26,7 @@ type timersListCommand struct {
 	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours from now." placeholder:"TIME"`
 	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
 	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
-	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100"`
+	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100" aliases:"limit"`
 }
 
 func (timersListCommand) Help() string {
