@@ -49,7 +49,8 @@ func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	actions, earlier := lastN(slices.Values(r.Actions(r.query)), r.limit)
 	_, err = listFormat[ops.Action]{
 		newCSVWriter: sheet.Actions, emptyText: request.emptyText("The journal has no actions.", "No action matches."),
-		heading: []any{"time", "by", "action", "queue", "count", "details"}, row: actionRow,
+		columns: []column{{title: "time"}, nameColumn("by", 0), {title: "action"}, nameColumn("queue", 0), countColumn("count", 0), {title: "details", minWidth: 24}},
+		row:     actionRow,
 	}.print(stdio.out, flags, actions)
 	if err != nil {
 		return err
@@ -62,9 +63,9 @@ func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 // actionRow returns the table row for an action. The long texts share the last cell, so that they
 // do not widen the other columns.
 func actionRow(a ops.Action) []any {
-	count := strconv.Itoa(a.Count)
+	count := cell{text: strconv.Itoa(a.Count)}
 	if a.Unfinished {
-		count += " or more, unfinished"
+		count = cell{text: count.text + " or more, unfinished", short: count.text + "+ unfinished", style: warn}
 	}
 	var details []string
 	for _, part := range [...]struct{ label, text string }{{"", a.Filter}, {"note: ", a.Note}, {"ended early: ", a.Error}} {
@@ -72,5 +73,6 @@ func actionRow(a ops.Action) []any {
 			details = append(details, part.label+excerpt(part.text))
 		}
 	}
-	return []any{formatLocalTime(a.Time), a.By, a.Kind, a.Queue, count, strings.Join(details, "; ")}
+	text := strings.Join(details, "; ")
+	return []any{timeCell(a.Time), a.By, a.Kind, a.Queue, count, cell{text: text, short: collapseSpace(text)}}
 }

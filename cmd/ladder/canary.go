@@ -37,7 +37,9 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	if flags.wantsJSON() {
 		err = writeJSON(stdio.out, report)
 	} else {
-		err = errors.Join(printCanary(stdio.out, report), printUntestedLevels(stdio.out, l, report), printCanaryPaths(stdio.out, report))
+		err = printCanary(stdio.out, report)
+		printUntestedLevels(stdio.out, l, report)
+		err = errors.Join(err, printCanaryPaths(stdio.out, report))
 	}
 	if err == nil && !report.OK() {
 		return errors.Join(errFindings, errReported)
@@ -46,39 +48,36 @@ func (c *canaryCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 }
 
 // printUntestedLevels names the delay queues (levels) whose TTL exceeds the longest tested delay.
-func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) error {
+func printUntestedLevels(out io.Writer, l *ladder.Ladder, report *ops.CanaryReport) {
 	longest := report.Probes[len(report.Probes)-1].Delay
 	for k := range l.Config().Levels {
 		if wait := l.Config().Unit << k; wait > longest {
-			_, err := fmt.Fprintf(out, "Not tested: level %02d (%s) and above, which wait longer than --max-delay.\n", k, formatDuration(wait))
-			return err
+			printProse(out, fmt.Sprintf("Not tested: level %02d (%s) and above, which wait longer than --max-delay.", k, formatDuration(wait)))
+			return
 		}
 	}
-	return nil
 }
 
 // printCanaryPaths prints one result for each path that messages can take, such as the levels or
 // the parking queue. A failure stands out in capitals.
 func printCanaryPaths(out io.Writer, report *ops.CanaryReport) error {
-	var text strings.Builder
+	_, err := fmt.Fprintln(out)
 	for _, p := range report.Paths {
-		result := string(p.Result)
+		result := cell{text: fmt.Sprintf("%-8s %-8s ", p.Path, p.Result)}
 		if p.Result == ops.PathFailed {
-			result = strings.ToUpper(result)
+			result = cell{text: fmt.Sprintf("%-8s %-8s ", p.Path, strings.ToUpper(string(p.Result))), style: bad}
 		}
-		fmt.Fprintf(&text, "%-8s %-8s %s\n", p.Path, result, p.Detail)
+		printWrapped(out, "", strings.Repeat(" ", len(result.text)), result, cell{text: p.Detail})
 	}
-	_, err := io.WriteString(out, "\n"+text.String())
 	return err
 }
 
 // printCanary prints a table of the canary's test messages, and their totals.
 func printCanary(out io.Writer, report *ops.CanaryReport) error {
-	t := newTable(out, "  ")
-	t.row("delay", "level", "hops", "arrived", "lateness")
+	t := newTable(out, "  ", column{title: "delay"}, nameColumn("level", 0), countColumn("hops", 1), countColumn("arrived", 0), column{title: "lateness"})
 	probes := slices.Concat(report.Probes, report.Holding)
 	for _, p := range probes {
-		level, lateness := "random", formatDuration(p.Lateness.Round(100*time.Microsecond))
+		level, lateness := "random", cell{text: formatDuration(p.Lateness.Round(100 * time.Microsecond))}
 		if p.Level >= 0 {
 			level = fmt.Sprintf("%02d", p.Level)
 		}
@@ -86,7 +85,7 @@ func printCanary(out io.Writer, report *ops.CanaryReport) error {
 			level = strings.TrimPrefix(p.Queue, report.Ladder+".")
 		}
 		if p.Arrived == 0 {
-			lateness = "LOST"
+			lateness = cell{text: "LOST", style: bad}
 		}
 		t.row(formatDuration(p.Delay), level, p.Hops, p.Arrived, lateness)
 	}

@@ -2,14 +2,66 @@ package main
 
 import (
 	"fmt"
-	"strconv"
+	"regexp"
+	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/rivo/uniseg"
 
 	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
+// These columns appear in several lists.
+var (
+	messageColumn = column{title: "message", minWidth: 36, isID: true} // a UUID stays whole
+	bodyColumn    = column{title: "body", minor: 1, minWidth: 16, shorten: truncate}
+)
+
+func nameColumn(title string, minor int) column {
+	return column{title: title, minor: minor, minWidth: 14}
+}
+
+func countColumn(title string, minor int) column {
+	return column{title: title, minor: minor, isNumber: true}
+}
+
+func errorColumn(title string) column {
+	return column{title: title, minWidth: 32, shorten: truncateError}
+}
+
+// requestPrefix matches an error of package net/http up to the host.
+var requestPrefix = regexp.MustCompile(`^.*?[A-Z][a-z]+ "https?://`)
+
+// truncateError keeps both ends of an error. A failed HTTP request begins with the host instead,
+// which tells whose server has failed.
+func truncateError(text string, width int) string {
+	if uniseg.StringWidth(text) > width {
+		text = requestPrefix.ReplaceAllString(text, "…")
+	}
+	return truncateMiddle(text, width)
+}
+
 func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime) }
+
+// formatShortTime formats a local time without the date or the year, if those are the current ones.
+func formatShortTime(t time.Time) string {
+	t, now := t.Local(), time.Now()
+	switch {
+	case t.Year() != now.Year():
+		return t.Format("2006-01-02 15:04")
+	case t.YearDay() != now.YearDay():
+		return t.Format("Jan 02 15:04")
+	}
+	return t.Format(time.TimeOnly)
+}
+
+func timeCell(t time.Time) cell { return cell{text: formatLocalTime(t), short: formatShortTime(t)} }
+
+// collapseSpace replaces each run of white space, including line breaks, by one space.
+func collapseSpace(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+func reasonCell(reason string) cell { return cell{text: excerpt(reason), short: collapseSpace(reason)} }
 
 // excerpt truncates text to 200 characters for a table. JSON and CSV output is not truncated.
 func excerpt(text string) string {
@@ -20,17 +72,24 @@ func excerpt(text string) string {
 	return text
 }
 
-// bodyPreview decodes a body and quotes its first 80 characters. It returns "" for a binary body.
-func bodyPreview(contentType, encoding string, body []byte) string {
-	const limit = 80
+// bodyPreview decodes a body and returns its beginning, or an empty cell for a binary body. Pipes
+// get the first 80 characters in quotes.
+func bodyPreview(contentType, encoding string, body []byte) cell {
+	const pipeLimit, terminalLimit = 80, 500
 	body, err := content.Text(contentType, encoding, body)
 	switch {
 	case err != nil && !isPrintable(body):
-		return fmt.Sprintf("(not decoded: %.40q)", encoding)
+		return cell{text: fmt.Sprintf("(not decoded: %.40q)", encoding)}
 	case len(body) == 0 || !isPrintable(body):
-		return ""
-	case utf8.RuneCount(body) > limit:
-		return fmt.Sprintf("%.*q...", limit, body)
+		return cell{}
 	}
-	return strconv.Quote(string(body))
+	preview := cell{text: fmt.Sprintf("%.*q", pipeLimit, body), short: collapseSpace(fmt.Sprintf("%.*s", terminalLimit, body))}
+	length := utf8.RuneCount(body)
+	if length > pipeLimit {
+		preview.text += "..."
+	}
+	if length > terminalLimit {
+		preview.short += "…"
+	}
+	return preview
 }

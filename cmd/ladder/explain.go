@@ -125,10 +125,10 @@ func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 }
 
 func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) error {
-	fmt.Fprintf(out, "%s on %s (up to %s): waits %s, %s\n\n", formatDuration(w.Asked), w.Ladder, formatDuration(w.Horizon), formatDuration(w.Waits), pluralize(w.Hops, "hop"))
+	printProse(out, fmt.Sprintf("%s on %s (up to %s): waits %s, %s", formatDuration(w.Asked), w.Ladder, formatDuration(w.Horizon), formatDuration(w.Waits), pluralize(w.Hops, "hop")))
+	fmt.Fprintln(out)
 	if len(w.Steps) > 0 {
-		t := newTable(out, "  ")
-		t.row("level", "waits", "from", "until", "queue")
+		t := newTable(out, "  ", column{title: "level"}, column{title: "waits"}, column{title: "from", minor: 2}, column{title: "until"}, nameColumn("queue", 1))
 		for _, s := range w.Steps {
 			t.row(fmt.Sprintf("%02d", s.Level), formatDuration(s.Wait), formatDuration(s.From), formatDuration(s.Until), s.Queue)
 		}
@@ -137,9 +137,10 @@ func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) erro
 		}
 		fmt.Fprintln(out)
 	}
-	fmt.Fprintf(out, "  entry exchange  %s\n  routing key     %s\n", w.Exchange, w.Key)
+	printWrapped(out, "  ", "    ", cell{text: "entry exchange  " + w.Exchange})
+	printWrapped(out, "  ", "    ", cell{text: "routing key     " + w.Key})
 	if slack > 0 {
-		fmt.Fprintf(out, "  slack           up to %s more: %s instead of %s, for %s more\n", formatDuration(slack), pluralize(w.Hops, "hop"), pluralize(exact.Hops, "hop"), formatDuration(w.Waits-exact.Waits))
+		printWrapped(out, "  ", "    ", cell{text: fmt.Sprintf("slack           up to %s more: %s instead of %s, for %s more", formatDuration(slack), pluralize(w.Hops, "hop"), pluralize(exact.Hops, "hop"), formatDuration(w.Waits-exact.Waits))})
 	}
 	return nil
 }

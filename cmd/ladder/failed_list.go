@@ -26,13 +26,18 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	case c.isSet():
 		emptyText = "No failed message matches."
 	}
-	heading := []any{"message", "destination", "attempts", "failed in", "last", "bytes", "reason", "body"}
-	err = writeTable(newTable(out, ""), list, emptyText, heading, func(d *ladder.Delivery) []any {
-		queue, last, reason := "?", "?", "?"
+	columns := []column{
+		messageColumn, nameColumn("destination", 3), countColumn("attempts", 2), nameColumn("failed in", 5),
+		{title: "last"},
+		countColumn("bytes", 4), errorColumn("reason"), bodyColumn,
+	}
+	err = writeTable(out, list, emptyText, columns, func(d *ladder.Delivery) []any {
+		queue, last, reason := "?", cell{text: "?"}, cell{text: "?"}
 		if f := d.Failure; f != nil {
-			queue, last, reason = f.Queue, f.Last.Format(time.DateTime), fmt.Sprintf("%.80q", f.Reason)
+			queue, last = f.Queue, cell{text: f.Last.Format(time.DateTime), short: formatShortTime(f.Last)}
+			reason = cell{text: fmt.Sprintf("%.80q", f.Reason), short: collapseSpace(f.Reason)}
 			if utf8.RuneCountInString(f.Reason) > 80 {
-				reason, truncated = reason+"...", true
+				reason.text, truncated = reason.text+"...", true
 			}
 		}
 		destination, origin := d.Destination, sheet.OriginOf(d)
@@ -40,7 +45,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 			destination += " from " + origin.Exchange
 		}
 		if d.Failure == nil && len(origin.Deaths) > 0 {
-			queue, reason = origin.Deaths[0].Queue, origin.Deaths[0].Reason
+			queue, reason.text = origin.Deaths[0].Queue, origin.Deaths[0].Reason
 		}
 		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
 	})

@@ -50,27 +50,34 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 		return err
 	}
 	notes, earlier := lastN(r.History(r.query), r.limit)
+	message, queue := messageColumn, column{title: "queue", minor: 2, minWidth: 14, isPipedOnly: c.Queue != nil}
+	event := column{title: "what happened", shortTitle: "event", minWidth: 10, shorten: truncate}
+	if len(request.filters.MessageID) == 1 {
+		message.isPipedOnly, event.minWidth = true, 24
+	}
 	rows, err := listFormat[ops.Note]{
 		newCSVWriter: sheet.History, emptyText: request.emptyText("The journal has no notes about messages.", "No note matches."),
-		heading: []any{"time", "message", "queue", "attempt", "what happened", "reason"},
+		columns: []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, errorColumn("reason")},
 		row: func(n ops.Note) []any {
 			attempt := ""
 			if n.Attempt > 0 {
 				attempt = strconv.Itoa(n.Attempt)
 			}
-			return []any{formatLocalTime(n.Time), n.MessageID, n.Queue, attempt, describeEvent(n), excerpt(n.Reason)}
+			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, cell{text: describeEvent(n), style: eventStyles[n.Kind]}, reasonCell(n.Reason)}
 		},
 	}.print(stdio.out, flags, notes)
 	if err != nil {
 		return err
 	}
 	if rows == 0 {
-		fmt.Fprintln(stdio.err, noHistoryHint)
+		printProse(stdio.err, noHistoryHint)
 	}
 	reportOmittedRows(stdio.err, earlier, "earlier note")
 	r.reportGaps(stdio.err, r.countOverdue())
 	return nil
 }
+
+var eventStyles = map[ops.NoteKind]style{ops.NoteFailed: bad, ops.NoteDropped: bad, ops.NoteSucceeded: good}
 
 // describeEvent returns the "what happened" cell for a journal record, such as "late by 3m".
 func describeEvent(n ops.Note) string {

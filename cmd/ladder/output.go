@@ -86,7 +86,7 @@ func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) S
 type listFormat[T any] struct {
 	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
 	emptyText    string
-	heading      []any
+	columns      []column
 	row          func(T) []any
 }
 
@@ -99,7 +99,7 @@ func (f listFormat[T]) print(out io.Writer, flags *ladderFlags, list iter.Seq[T]
 		case flags.wantsCSV():
 			return sheet.WriteAll(f.newCSVWriter(unescaped(out), time.Local), list)
 		}
-		return writeTable(newTable(out, ""), list, f.emptyText, f.heading, f.row)
+		return writeTable(out, list, f.emptyText, f.columns, f.row)
 	}
 	err = printList(out, write, func(yield func(T) bool) error {
 		for value := range list {

@@ -25,7 +25,7 @@ func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.
 	case c.isSet():
 		emptyText = "No parked message matches."
 	}
-	return writeTable(newTable(out, ""), list, emptyText, parkedHeading, parkedRow)
+	return writeTable(out, list, emptyText, parkedColumns, parkedRow)
 }
 
 type parkedJSON struct {
@@ -35,20 +35,24 @@ type parkedJSON struct {
 }
 
 func printParked(out io.Writer, listed []ops.Parked, indent string) error {
-	t := newTable(out, indent)
-	t.row(parkedHeading...)
+	t := newTable(out, indent, parkedColumns...)
 	for _, p := range listed {
 		t.row(parkedRow(p)...)
 	}
 	return t.Flush()
 }
 
-var parkedHeading = []any{"message", "destination", "was due", "bytes", "not routed by", "body"}
+var parkedColumns = []column{
+	messageColumn,
+	{title: "destination", minWidth: 24},
+	{title: "was due"},
+	countColumn("bytes", 2), nameColumn("not routed by", 3), bodyColumn,
+}
 
 func parkedRow(p ops.Parked) []any {
-	due := "?"
+	due := cell{text: "?"}
 	if !p.NotBefore.IsZero() {
-		due = p.NotBefore.Format(time.DateTime)
+		due = cell{text: p.NotBefore.Format(time.DateTime), short: formatShortTime(p.NotBefore)}
 	}
 	if p.ToExchange != "" {
 		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)

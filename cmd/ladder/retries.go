@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -31,6 +32,11 @@ func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retrie
 
 type optionalQueueArgument struct {
 	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer. Default: all queues."`
+}
+
+// queueColumn returns the column "queue", which a terminal omits if the user has named the queue.
+func (a optionalQueueArgument) queueColumn() column {
+	return column{title: "queue", minWidth: 14, isPipedOnly: a.Queue != nil}
 }
 
 type retriesListCommand struct {
@@ -59,13 +65,20 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 	var total, overdue int
 	rows, err := listFormat[ops.Note]{
 		newCSVWriter: sheet.Retries, emptyText: request.emptyText("No message waits for a retry.", "No waiting retry matches."),
-		heading: []any{"message", "queue", "destination", "attempt", "next due", "", "reason"},
+		columns: []column{
+			messageColumn, c.queueColumn(), nameColumn("destination", 2), countColumn("attempt", 1),
+			{title: "next due"},
+			{isPipedOnly: true},
+			errorColumn("reason"),
+		},
 		row: func(n ops.Note) []any {
 			when := commandline.FromNow(n.Next.Sub(r.At))
+			due := cell{text: formatLocalTime(n.Next), short: when}
 			if n.Overdue {
+				due.short, due.style = strings.TrimSuffix(when, " ago")+" overdue", bad
 				when += ", overdue"
 			}
-			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, formatLocalTime(n.Next), when, excerpt(n.Reason)}
+			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, due, when, reasonCell(n.Reason)}
 		},
 	}.print(stdio.out, flags, func(yield func(ops.Note) bool) {
 		for n := range r.Retries(r.query) {
@@ -99,11 +112,11 @@ func printRetriesTotal(out io.Writer, r journalView, total, overdue int) {
 		fmt.Fprintf(out, "\nTotal: %s waiting for a retry.\n", pluralize(total, "message"))
 	}
 	for _, h := range r.Holds(ops.Query{Queue: r.query.Queue}) {
-		line := fmt.Sprintf("%s has been holding back since %s (%s): %s", h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)), describeErrors(h))
-		fmt.Fprintln(out, escapeControls(line, ""))
+		line := fmt.Sprintf("%s has been holding back since %s (%s): ", h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(r.At)))
+		printWrapped(out, "", "  ", cell{text: line, style: warn}, describeErrors(h))
 	}
 	if keys, _ := r.HeldKeys(ops.Query{Queue: r.query.Queue}); len(keys) > 0 {
-		fmt.Fprintln(out, `Messages that wait for a held key are not listed. "ladder retries holds" lists these keys.`)
+		printProse(out, `Messages that wait for a held key are not listed. "ladder retries holds" lists these keys.`)
 	}
 }
 
@@ -143,9 +156,14 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	all := r.Failures(r.query, period, time.Local)
 	rows, err := listFormat[ops.Failures]{
 		newCSVWriter: sheet.Failures, emptyText: request.emptyText("The journal has no failed attempts.", "No failed attempt matches."),
-		heading: []any{"from", "queue", "attempts", "retried", "postponed", "failed", "last", "cause"}[firstColumn:],
+		columns: []column{
+			{title: "from"},
+			c.queueColumn(), countColumn("attempts", 0), countColumn("retried", 3), countColumn("postponed", 4), countColumn("failed", 1),
+			{title: "last", minor: 2},
+			errorColumn("cause"),
+		}[firstColumn:],
 		row: func(f ops.Failures) []any {
-			return []any{formatLocalTime(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, formatLocalTime(f.Last), excerpt(f.Cause)}[firstColumn:]
+			return []any{timeCell(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, timeCell(f.Last), reasonCell(f.Cause)}[firstColumn:]
 		},
 	}.print(stdio.out, flags, slices.Values(latestPeriods(all, r.limit)))
 	if err != nil {
@@ -196,12 +214,13 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	queues := r.Holds(r.query)
 	keys, unrecorded := r.HeldKeys(r.query)
+	columns := []column{nameColumn("queue", 0), {title: "since"}, {isPipedOnly: true}, countColumn("consumers", 1), {title: "next probe"}, errorColumn("reason")}
 	// Scripts take each row of JSON or CSV for a whole queue, so they get keys only if they ask.
 	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
 	if !listKeys || !c.Keys && len(queues) > 0 {
 		rows, err := listFormat[ops.Hold]{
 			newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back, and no key is held.", "No held queue or key matches."),
-			heading: []any{"queue", "since", "", "consumers", "next probe", "reason"},
+			columns: columns,
 			row:     func(h ops.Hold) []any { return holdRow(h, r.At) },
 		}.print(stdio.out, flags, slices.Values(queues[:min(len(queues), r.limit)]))
 		if err != nil {
@@ -215,9 +234,9 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	if listKeys {
 		rows, err := listFormat[ops.HeldKey]{
 			newCSVWriter: sheet.HeldKeys, emptyText: request.emptyText("No key is held.", "No held key matches."),
-			heading: []any{"held key", "queue", "since", "", "consumers", "next probe", "reason"},
+			columns: append([]column{{title: "held key", minWidth: 24}}, columns...),
 			row: func(k ops.HeldKey) []any {
-				return append([]any{excerpt(strconv.Quote(k.Key))}, holdRow(k.Hold, r.At)...)
+				return append([]any{cell{text: excerpt(strconv.Quote(k.Key)), short: k.Key}}, holdRow(k.Hold, r.At)...)
 			},
 		}.print(stdio.out, flags, slices.Values(keys[:min(len(keys), r.limit)]))
 		if err != nil {
@@ -225,29 +244,31 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 		}
 		reportOmittedRows(stdio.err, len(keys)-rows, "more key")
 	} else if len(keys) > 0 {
-		fmt.Fprintf(stdio.err, "%s not listed: pass --keys.\n", pluralize(len(keys), "held key"))
+		printProse(stdio.err, fmt.Sprintf("%s not listed: pass --keys.", pluralize(len(keys), "held key")))
 	}
 	for _, queue := range slices.Sorted(maps.Keys(unrecorded)) {
-		fmt.Fprintf(stdio.err, "A consumer of %q holds back %s than it records in the journal. Its log names all of them.\n", queue, pluralize(unrecorded[queue], "more key"))
+		printProse(stdio.err, fmt.Sprintf("A consumer of %q holds back %s than it records in the journal. Its log names all of them.", queue, pluralize(unrecorded[queue], "more key")))
 	}
 	r.reportGaps(stdio.err, 0)
 	return nil
 }
 
 func holdRow(h ops.Hold, now time.Time) []any {
-	probe := "with the next message"
+	probe := cell{text: "with the next message", short: "next message"}
 	if h.NextProbe.IsZero() {
-		probe = "unknown"
+		probe = cell{text: "unknown"}
 	} else if h.NextProbe.After(now) {
-		probe = commandline.FromNow(h.NextProbe.Sub(now))
+		probe = cell{text: commandline.FromNow(h.NextProbe.Sub(now))}
 	}
-	return []any{h.Queue, formatLocalTime(h.Since), commandline.FromNow(h.Since.Sub(now)), h.Consumers, probe, describeErrors(h)}
+	ago := commandline.FromNow(h.Since.Sub(now))
+	return []any{h.Queue, cell{text: formatLocalTime(h.Since), short: ago}, ago, h.Consumers, probe, describeErrors(h)}
 }
 
 // describeErrors returns the error that began a hold, and the last error if it is different.
-func describeErrors(h ops.Hold) string {
+func describeErrors(h ops.Hold) cell {
 	if h.LastError == "" || h.LastError == h.Reason {
-		return excerpt(h.Reason)
+		return reasonCell(h.Reason)
 	}
-	return excerpt(h.Reason) + "; last error: " + excerpt(h.LastError)
+	const label = "; last error: "
+	return cell{text: excerpt(h.Reason) + label + excerpt(h.LastError), short: collapseSpace(h.Reason + label + h.LastError)}
 }

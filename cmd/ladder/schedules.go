@@ -84,10 +84,10 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 		return err
 	}
 	if overdue {
-		fmt.Fprintln(stdio.err, "A schedule is overdue. Check that a relay is running, and read its log.")
+		printProse(stdio.err, "A schedule is overdue. Check that a relay is running, and read its log.")
 	}
 	if unreadable {
-		fmt.Fprintln(stdio.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")
+		printProse(stdio.err, "This version cannot read a schedule. If a newer program has written it, upgrade this command and the relays.")
 	}
 	return nil
 }
@@ -100,8 +100,19 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone"}
 		return sheet.WriteAll(sheet.New(unescaped(out), heading, listedSchedule.csvRecord), list)
 	}
-	heading := []any{"destination", "key", "cron", "zone", "skip late", "state", "next run (this machine's zone)", "", "then", "error"}
-	return writeTable(newTable(out, ""), list, "There are no such schedules.", heading, listedSchedule.tableRow)
+	columns := []column{
+		nameColumn("destination", 0),
+		{title: "key", minWidth: 20},
+		{title: "cron", minor: 1, minWidth: 16, shorten: truncate},
+		{title: "zone", minor: 2},
+		{title: "skip late", minor: 4},
+		{title: "state"},
+		{title: "next run (this machine's zone)", shortTitle: "next run"},
+		{isPipedOnly: true},
+		{title: "then", minor: 5},
+		{title: "error", minor: 3, minWidth: 20},
+	}
+	return writeTable(out, list, "There are no such schedules.", columns, listedSchedule.tableRow)
 }
 
 func (s listedSchedule) csvRecord() []string {
@@ -131,7 +142,14 @@ func (s listedSchedule) tableRow() []any {
 		skipLate = formatDuration(s.SkipLate)
 	}
 	then := cmp.Or(strings.Join(runs[1:], ", "), "-")
-	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, runs[0], commandline.FromNow(time.Until(s.Next[0])), then, errorCell(s.Error)}
+	when := commandline.FromNow(time.Until(s.Next[0]))
+	state, next := cell{text: s.State}, cell{text: runs[0], short: when}
+	if s.Paused {
+		state.style, next.short = warn, "none"
+	} else if s.Overdue || s.Error != "" {
+		state.style = bad
+	}
+	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, state, next, when, then, errorCell(s.Error)}
 }
 
 // printSchedulesHint tells the user if recurring schedules also match the selection, because the
@@ -142,7 +160,7 @@ func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, 
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, destination, options)
 		if len(found) > 0 {
-			fmt.Fprintf(stdio.err, "There are matching schedules, which this command leaves out: see %s.\n", commandline.For("timers schedules", destination))
+			printProse(stdio.err, fmt.Sprintf("There are matching schedules, which this command leaves out: see %s.", commandline.For("timers schedules", destination)))
 		}
 		return err
 	})
@@ -321,8 +339,7 @@ func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
 
 // print lists the runs with the time between them, which reveals uneven steps and skipped months.
 func (e explainedSchedule) print(out io.Writer) error {
-	t := newTable(out, "")
-	t.row("run ("+e.Zone+")", "in UTC", "after the previous")
+	t := newTable(out, "", column{title: "run (" + e.Zone + ")"}, column{title: "in UTC", minor: 2}, column{title: "after the previous", minor: 1})
 	for i, run := range e.Next {
 		since := "-"
 		if i > 0 {

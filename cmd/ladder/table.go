@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"iter"
@@ -13,11 +14,15 @@ import (
 
 // A column has a title, and says how a table can save space on a terminal.
 type column struct {
-	title    string
-	minor    int                                 // if positive, it can be dropped; the highest goes first
-	minWidth int                                 // if positive, it can be shortened to this width
-	isNumber bool                                // aligns it to the right
-	shorten  func(text string, width int) string // defaults to truncateMiddle
+	title       string
+	shortTitle  string // if set, it replaces title on a terminal
+	minor       int    // if positive, the column can be dropped; the highest goes first
+	minWidth    int    // if positive, the column is shortened to this width before any is dropped
+	isNumber    bool   // aligns the column to the right
+	isID        bool   // users copy these cells, so other columns go below their minWidth first
+	isPipedOnly bool   // a terminal doesn't need the column
+
+	shorten func(text string, width int) string // defaults to truncateMiddle
 }
 
 // A table aligns its columns, and escapes tabs and line breaks in its cells. On a terminal, it
@@ -28,6 +33,7 @@ type table struct {
 	indent  string
 	columns []column
 	rows    [][]cell // escaped, and not yet flushed
+	dropped []string // the titles of the columns that did not fit
 }
 
 // columnGap is the number of spaces between two columns on a terminal.
@@ -39,7 +45,7 @@ func newTable(out io.Writer, indent string, columns ...column) *table {
 	if slices.ContainsFunc(columns, func(c column) bool { return c.title != "" }) {
 		heading := make([]any, len(columns))
 		for i, c := range columns {
-			heading[i] = cell{text: c.title, style: bold}
+			heading[i] = cell{text: c.title, short: c.shortTitle, style: bold}
 		}
 		t.row(heading...)
 	}
@@ -87,6 +93,11 @@ func (t *table) printFitted() error {
 		}
 	}
 	widths := fitColumns(t.columns, whole, t.screen.width-len(t.indent))
+	for i, c := range t.columns {
+		if widths[i] == 0 && !c.isPipedOnly && c.title != "" {
+			t.dropped = append(t.dropped, c.title)
+		}
+	}
 	var lines strings.Builder
 	for _, row := range t.rows {
 		var texts []string
@@ -119,18 +130,29 @@ func (c column) format(s screen, content cell, width int) string {
 func fitColumns(columns []column, whole []int, available int) []int {
 	widths := make([]int, len(columns))
 	for i, c := range columns {
+		if c.isPipedOnly {
+			continue
+		}
 		widths[i] = min(whole[i], max(available, 0))
 		if c.minWidth > 0 {
-			widths[i] = min(widths[i], max(c.minWidth, uniseg.StringWidth(c.title)))
+			widths[i] = min(widths[i], max(c.minWidth, uniseg.StringWidth(cmp.Or(c.shortTitle, c.title))))
 		}
 	}
 	for rowWidth(widths) > max(available, 0) {
 		minor := highestColumn(widths, func(i int) int { return columns[i].minor })
 		if columns[minor].minor > 0 {
 			widths[minor] = 0
-		} else { // the terminal is too narrow even for the minimum widths
-			widths[highestColumn(widths, func(i int) int { return widths[i] })]--
+			continue
 		}
+		// Even the minimum widths are too wide. Take from the widest text while it stays readable,
+		// and then from the widest column of any kind.
+		const readableWidth = 12
+		widths[highestColumn(widths, func(i int) int {
+			if columns[i].minWidth > 0 && !columns[i].isID && widths[i] > readableWidth {
+				return available + widths[i]
+			}
+			return widths[i]
+		})]--
 	}
 	for range available - rowWidth(widths) {
 		for i := range widths {
@@ -162,24 +184,30 @@ func rowWidth(widths []int) (sum int) {
 	return sum - columnGap
 }
 
-// writeTable writes list as a table. If list is empty, it writes emptyText instead.
-func writeTable[T any](t *table, list iter.Seq[T], emptyText string, heading []any, row func(T) []any) error {
+// writeTable writes list as a table, and names the columns that did not fit. If list is empty, it
+// writes emptyText instead.
+func writeTable[T any](out io.Writer, list iter.Seq[T], emptyText string, columns []column, row func(T) []any) error {
 	const rowsPerFlush = 10_000 // a table keeps its rows in memory until it is flushed
-	rows := 0
+	t, rows := newTable(out, "", columns...), 0
 	for value := range list {
-		if rows == 0 {
-			t.row(heading...)
-		}
-		t.row(row(value)...)
-		rows++
-		if rows%rowsPerFlush == 0 {
+		if rows > 0 && rows%rowsPerFlush == 0 {
 			if err := t.Flush(); err != nil {
 				return err
 			}
+			if t.screen.isTerminal() { // repeat the heading, because other columns may fit now
+				t = newTable(out, "", columns...)
+			}
 		}
+		t.row(row(value)...)
+		rows++
 	}
 	if rows == 0 {
-		t.row(emptyText)
+		printWrapped(out, "", "", cell{text: emptyText})
+		return nil
 	}
-	return t.Flush()
+	err := t.Flush()
+	if len(t.dropped) > 0 {
+		printWrapped(out, "", "", cell{text: "Not shown: " + strings.Join(t.dropped, ", ") + ". Add `| cat` for all.", style: dim})
+	}
+	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
@@ -43,7 +45,11 @@ Examples:
 type listedTimer struct {
 	Destination string `json:"destination"`
 	timer.Entry
+	body cell
 }
+
+// timerBodyBytes is how much of each body a table reads, which is more than [bodyPreview] shows.
+const timerBodyBytes = 2 << 10
 
 // unsendableHint says what to do about timers whose sending has failed for good.
 func unsendableHint(destinations []string) string {
@@ -81,13 +87,20 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			if e.Unsendable && !slices.Contains(unsendable, destination) {
 				unsendable = append(unsendable, destination)
 			}
-			return listedTimer{destination, e}
+			return listedTimer{Destination: destination, Entry: e}
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
 	}
 	if c.hasPeriod() || flags.wantsCSV() {
 		err = list.show(stdio, func(yield func(listedTimer) bool) (bool, error) {
-			return readByDueTime(ctx, flags, filter, limit, func(e timer.DueEntry) bool { return yield(list.row(e.Destination, e.Entry)) })
+			return readByDueTime(ctx, flags, filter, limit, func(e timer.DueEntry) bool {
+				row := list.row(e.Destination, e.Entry)
+				if e.Size > len(e.Body) { // the cut may have split a character
+					e.Body = bytes.TrimRight(e.Body, string(utf8.RuneError))
+				}
+				row.body = bodyPreview(e.ContentType, "", e.Body)
+				return yield(row)
+			})
 		})
 	} else {
 		err = list.run(ctx, flags, stdio)
@@ -96,12 +109,12 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		err = printTotal(ctx, flags, stdio, filter)
 	}
 	if err == nil && len(zones) > 0 && !flags.wantsJSON() && !flags.wantsCSV() {
-		fmt.Fprintf(stdio.err, "Times are in this machine's zone (%s).\n", strings.Join(zones, ", "))
+		printProse(stdio.err, fmt.Sprintf("Times are in this machine's zone (%s).", strings.Join(zones, ", ")))
 	}
 	switch {
 	case err != nil:
 	case len(unsendable) > 0:
-		fmt.Fprintln(stdio.err, unsendableHint(unsendable))
+		printProse(stdio.err, unsendableHint(unsendable))
 	case len(zones) == 0 && !c.Unsendable:
 		printSchedulesHint(ctx, flags, stdio, c.Destination, options)
 	}
@@ -123,13 +136,24 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	if c.Destination == "" {
 		emptyText, firstColumn = "There are no such timers.", 0
 	}
-	heading := []any{"destination", "key", "due", "", "message id", "attempts", "error"}
-	return writeTable(newTable(out, ""), list, emptyText, heading[firstColumn:], func(e listedTimer) []any {
+	columns := []column{
+		nameColumn("destination", 0),
+		{title: "key", minWidth: 36, isID: true},
+		{title: "due"},
+		{minor: 2},
+		{title: "message id", minor: 4},
+		countColumn("attempts", 3),
+		{title: "error", minWidth: 32},
+	}
+	if c.hasPeriod() { // only the query by due time returns bodies
+		columns = append(columns, bodyColumn)
+	}
+	return writeTable(out, list, emptyText, columns[firstColumn:], func(e listedTimer) []any {
 		failure := errorCell(e.Error)
 		if e.Unsendable {
-			failure = "unsendable: " + failure
+			failure.text, failure.short = "unsendable: "+failure.text, "unsendable: "+failure.short
 		}
-		return []any{e.Destination, e.Key, e.Due.Local().Format(time.DateTime), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure}[firstColumn:]
+		return []any{e.Destination, e.Key, timeCell(e.Due), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure, e.body}[firstColumn:len(columns)]
 	})
 }
 
@@ -147,7 +171,7 @@ func listDestinations(ctx context.Context, flags *ladderFlags, stdio streams) er
 		return err
 	}
 	_, err = fmt.Fprintln(stdio.out, strings.Join(destinations, "\n"))
-	fmt.Fprintln(stdio.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
+	printProse(stdio.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
 	return err
 }
 
@@ -169,6 +193,9 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 // Each page has its own connection and --timeout.
 func readByDueTime(ctx context.Context, flags *ladderFlags, filter timer.Filter, limit int, yield func(timer.DueEntry) bool) (more bool, err error) {
 	var options timer.DueOptions
+	if !flags.wantsJSON() && !flags.wantsCSV() {
+		options.BodyBytes = timerBodyBytes
+	}
 	for left := limit; ; {
 		var page []timer.DueEntry
 		options.Limit = min(left, timersPageSize-1) + 1 // one extra row reveals whether the list goes on
@@ -205,7 +232,7 @@ func printTotal(ctx context.Context, flags *ladderFlags, stdio streams, filter t
 		if !filter.Until.IsZero() {
 			text += " until " + filter.Until.Format(commandline.WithOffset)
 		}
-		fmt.Fprintln(stdio.err, text+", not counting the coming runs of schedules. `ladder timers schedules` lists those.")
+		printProse(stdio.err, text+", not counting the coming runs of schedules. `ladder timers schedules` lists those.")
 		return nil
 	})
 }

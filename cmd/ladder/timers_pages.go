@@ -59,9 +59,9 @@ func (l pagedList[E, Row]) show(stdio streams, read func(yield func(Row) bool) (
 	switch {
 	case err != nil || !more:
 	case l.limit == 1:
-		fmt.Fprintf(stdio.err, "There are more %s than this one. Use --most to list them.\n", l.pluralNoun)
+		printProse(stdio.err, fmt.Sprintf("There are more %s than this one. Use --most to list them.", l.pluralNoun))
 	default:
-		fmt.Fprintf(stdio.err, "There are more than these %d %s. Use --most to list them.\n", l.limit, l.pluralNoun)
+		printProse(stdio.err, fmt.Sprintf("There are more than these %d %s. Use --most to list them.", l.limit, l.pluralNoun))
 	}
 	return err
 }
@@ -128,14 +128,14 @@ func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (
 		return err
 	})
 	if len(destinations) >= maxDestinations {
-		fmt.Fprintf(stdio.err, "This list covers only the first %d destinations, up to %q. Name a later one to list it.\n", len(destinations), destinations[len(destinations)-1])
+		printProse(stdio.err, fmt.Sprintf("This list covers only the first %d destinations, up to %q. Name a later one to list it.", len(destinations), destinations[len(destinations)-1]))
 	}
 	return destinations, err
 }
 
-func errorCell(failure string) string {
+func errorCell(failure string) cell {
 	if failure == "" {
-		return "-"
+		return cell{text: "-"}
 	}
-	return fmt.Sprintf("%.200q", failure)
+	return cell{text: fmt.Sprintf("%.200q", failure), short: collapseSpace(failure), style: bad}
 }

@@ -94,3 +94,12 @@ func printWrapped(out io.Writer, indent, hanging string, parts ...cell) {
 		indent, offset = hanging, offset+len(line)
 	}
 }
+
+// printProse prints text and a line break. On a terminal it wraps the text as one paragraph.
+func printProse(out io.Writer, text string) {
+	if screenOf(out).isTerminal() {
+		printWrapped(out, "", "", cell{text: strings.ReplaceAll(text, "\n", " ")})
+	} else {
+		fmt.Fprintln(out, text)
+	}
+}
