@@ -30,7 +30,7 @@ func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 	}
 	defer o.Close()
 	if err := o.Bind(ctx, c.Queue, c.Destinations...); err != nil {
-		return err
+		return flags.explainMissingQueue(ctx, o, err, c.Queue)
 	}
 	return c.printResult(flags, stdio, "bound to")
 }
@@ -44,8 +44,9 @@ func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	}
 	defer o.Close()
 	if err := o.Unbind(ctx, c.Queue, c.Destinations...); err != nil {
-		return err
+		return flags.explainMissingQueue(ctx, o, err, c.Queue)
 	}
+	printNotice(stdio.err, flags.describeIfMissing(ctx, o, c.Queue, nil)) // the broker unbinds a missing queue without an error
 	return c.printResult(flags, stdio, "no longer bound to")
 }
 

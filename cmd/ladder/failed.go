@@ -42,7 +42,8 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	err := queueList[*ladder.Delivery]{
 		listFlags: c.listFlags, matches: filter.matchesFailed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
-			return o.ScanFailed(ctx, c.Queue, f)
+			seen, err := o.ScanFailed(ctx, c.Queue, f)
+			return seen, flags.explainMissingQueue(ctx, o, err, c.Queue)
 		},
 		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) (err error) {
 			truncated, err = c.print(out, flags, list)
@@ -106,7 +107,7 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if tooOld {
 		fmt.Fprintln(stdio.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
 	}
-	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
+	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), flags.explainMissingQueue(ctx, o, err, c.Queue))
 }
 
 // configureReplay returns a copy of o with the command's flags applied. The copy also records the
@@ -143,7 +144,7 @@ func (c *failedReplayCommand) replayWithNewBody(ctx context.Context, flags *ladd
 		fmt.Fprintf(stdio.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID[0])
 		return errors.Join(errFindings, errReported)
 	}
-	return reportResult(stdio, flags, verb, result, err)
+	return reportResult(stdio, flags, verb, result, flags.explainMissingQueue(ctx, o, err, c.Queue))
 }
 
 // readNewBody reads a file, or the standard input if path is "-".
@@ -179,6 +180,7 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 	o = o.With(flags.intent(filter.describeForJournal("all messages"), c.Note))
 	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "failed", filter, filter.matchesFailed, o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
-			return o.DropFailed(ctx, c.Queue, reason, choose)
+			result, err := o.DropFailed(ctx, c.Queue, reason, choose)
+			return result, flags.explainMissingQueue(ctx, o, err, c.Queue)
 		})
 }

@@ -57,7 +57,7 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	case errors.Is(err, ops.ErrOtherConsumers):
 		return fmt.Errorf("%w. Update them, or use --force if they never bind the queue or are up to date", err)
 	case err != nil:
-		return err
+		return flags.explainMissingQueue(ctx, o, err, c.Queues...)
 	case flags.wantsJSON():
 		return writeJSON(stdio.out, map[string]any{"queues": queues, "isolated": !c.Undo})
 	}

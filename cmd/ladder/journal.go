@@ -46,6 +46,8 @@ type journalView struct {
 	*ops.Journal
 	query ops.Query
 	limit int
+
+	missingQueue string // a sentence, if the query's queue has no notes and does not exist
 }
 
 func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *kong.Context) (journalView, error) {
@@ -77,7 +79,14 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		debug.SetGCPercent(25)
 	}
 	j, err := o.JournalReader(since).Read(ctx)
-	return journalView{j, ops.Query{Queue: valueOrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit}, err
+	view := journalView{Journal: j, query: ops.Query{Queue: valueOrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit: limit}
+	if err == nil && r.queue != nil && len(notedQueues(j, ops.Query{Queue: *r.queue})) == 0 {
+		if !since.IsZero() {
+			j = nil // the queue can have earlier notes
+		}
+		view.missingQueue = flags.describeIfMissing(ctx, o, *r.queue, j)
+	}
+	return view, err
 }
 
 // emptyText chooses the text for an empty list, depending on whether the request has a filter.
@@ -103,6 +112,7 @@ func (r journalView) countOverdue() (count int) {
 
 // reportGaps prints a warning for each sign that notes are missing from the output.
 func (r journalView) reportGaps(out io.Writer, overdue int) {
+	printNotice(out, r.missingQueue)
 	if !r.From.IsZero() {
 		fmt.Fprintf(out, "This may be incomplete: the journal begins at %s, because it has deleted older notes.\n", r.From.Local().Format(time.DateTime))
 	}

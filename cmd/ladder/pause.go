@@ -60,7 +60,7 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio stream
 		state = fmt.Sprintf("paused for %s, until %s. To end the pause earlier", c.For, result.Until.Format("2006-01-02 15:04:05 MST"))
 	}
 	if err != nil {
-		return err
+		return flags.explainMissingQueue(ctx, o, err, c.Queue)
 	}
 	if !flags.wantsJSON() {
 		fmt.Fprintf(stdio.out, "%s is %s, run %s.\n", c.Queue, state, commandline.Complete(commandline.For("resume", c.Queue), l))
@@ -99,6 +99,9 @@ func (c *resumeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	was, err := o.IsPaused(ctx, c.Queue)
 	if err == nil {
 		err = o.With(flags.intent("", c.Note)).Resume(ctx, c.Queue)
+	}
+	if err == nil && !was {
+		printNotice(stdio.err, flags.describeIfMissing(ctx, o, c.Queue, nil))
 	}
 	switch {
 	case err != nil:
