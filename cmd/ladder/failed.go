@@ -107,7 +107,7 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if tooOld {
 		fmt.Fprintln(stdio.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
 	}
-	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), flags.explainMissingQueue(ctx, o, err, c.Queue))
+	return reportSelected(stdio, flags, verb, filter, result, flags.explainMissingQueue(ctx, o, err, c.Queue))
 }
 
 // configureReplay returns a copy of o with the command's flags applied. The copy also records the
@@ -139,12 +139,11 @@ func (c *failedReplayCommand) replayWithNewBody(ctx context.Context, flags *ladd
 	defer o.Close()
 	o, verb := c.configureReplay(o, flags, stdio, selection)
 	result, err := o.CorrectFailed(ctx, c.Queue, selection.matchesFailed, body)
-	result = selection.withSearchErrors(result)
-	if err == nil && result.Done == 0 && len(result.Errors) == 0 {
+	if err == nil && result.Done == 0 && len(result.Errors) == 0 && selection.unsearchable.count == 0 {
 		fmt.Fprintf(stdio.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID[0])
 		return errors.Join(errFindings, errReported)
 	}
-	return reportResult(stdio, flags, verb, result, flags.explainMissingQueue(ctx, o, err, c.Queue))
+	return reportSelected(stdio, flags, verb, selection, result, flags.explainMissingQueue(ctx, o, err, c.Queue))
 }
 
 // readNewBody reads a file, or the standard input if path is "-".

@@ -31,6 +31,7 @@ func (f filterFlags) isSet() bool {
 // have one of those IDs.
 type filter struct {
 	ids          map[string]bool
+	matchedIDs   map[string]bool // those of ids that a message has matched so far
 	conditions   []ops.Filter
 	unsearchable *unsearchableMessages
 }
@@ -84,7 +85,7 @@ func (f filterFlags) filter() (filter, error) {
 	if err != nil {
 		return filter{}, fmt.Errorf("%w: --%w", errUsage, err)
 	}
-	result := filter{map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearchableMessages)}
+	result := filter{map[string]bool{}, map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearchableMessages)}
 	for _, text := range f.Except {
 		result.conditions = append(result.conditions, ops.Filter{Except: text})
 	}
@@ -128,6 +129,9 @@ func (f filter) matches(id string, passes func(ops.Filter) (bool, error)) bool {
 	if searchErr != nil {
 		f.unsearchable.count++
 		f.unsearchable.firstReason = cmp.Or(f.unsearchable.firstReason, fmt.Sprintf("%q%s", id, strings.TrimPrefix(searchErr.Error(), ops.ErrUnsearchable.Error())))
+	}
+	if f.ids[id] { // an unsearchable message counts too, because it has its own warning
+		f.matchedIDs[id] = true
 	}
 	return searchErr == nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -97,6 +98,7 @@ func confirmAndDrop[T any](
 		return err
 	}
 	*selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
+	clear(selection.matchedIDs)
 	result, err := drop(ctx, o, c.Note, func(message T) bool {
 		if !matches(message) || limit == 0 {
 			return false
@@ -104,7 +106,21 @@ func confirmAndDrop[T any](
 		limit--
 		return true
 	})
-	return reportResult(stdio, flags, "dropped", selection.withSearchErrors(result), err)
+	return reportSelected(stdio, flags, "dropped", selection, result, err)
+}
+
+// reportSelected is [reportResult] for a replay or a drop. It also names each --message-id that has
+// matched nothing.
+func reportSelected(stdio streams, flags *ladderFlags, verb string, selection filter, result ops.Result, err error) error {
+	for _, id := range slices.Sorted(maps.Keys(selection.ids)) {
+		if err == nil && !selection.matchedIDs[id] {
+			printNotice(stdio.err, fmt.Sprintf("no matching message has the identifier %q.", id))
+		}
+	}
+	if isTerminal(stdio.out) && isTerminal(stdio.err) && !flags.wantsJSON() {
+		result.Unseen = nil // replayFlags.apply has already printed these lines
+	}
+	return reportResult(stdio, flags, verb, selection.withSearchErrors(result), err)
 }
 
 // reportResult prints how many messages an operation has processed, and returns the command's

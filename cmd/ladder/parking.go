@@ -103,7 +103,7 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 		return p.Destination
 	}, func(r ops.Result) { show(r.Done) })
 	end()
-	return reportResult(stdio, flags, verb, filter.withSearchErrors(result), err)
+	return reportSelected(stdio, flags, verb, filter, result, err)
 }
 
 type parkingDropCommand struct {

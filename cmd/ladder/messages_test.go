@@ -1,0 +1,36 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func TestAnIdentifierThatMatchesNothingIsNamed(t *testing.T) {
+	t.Parallel()
+	do := withListed(t, amqp.Publishing{MessageId: "m0", Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer"}})
+	const want = "ladder: no matching message has the identifier \"x\".\nladder: no matching message has the identifier \"y\".\n"
+	for _, line := range []string{"failed replay mailer", "parking replay", "failed drop mailer --yes --note=n --message-id=m0", "parking drop --yes --note=n --message-id=m0"} {
+		r := do(strings.Fields(line + " --message-id=y --message-id=x -o json")...)
+		assert.Zero(t, r.code, r.err)
+		assert.Contains(t, r.err, want, line)
+		assert.NotContains(t, r.err, `identifier "m0"`, line)
+		assert.True(t, json.Valid([]byte(r.out)), r.out)
+	}
+}
+
+func TestAReplayWarnsOnceOnATerminal(t *testing.T) {
+	t.Parallel()
+	s := newFailedFixture(t, 1, func(int) string { return "{}" })
+	replay := []string{"failed", "replay", "mailer", "--dry-run", "--management-url="}
+	warnings := strings.Count(s.do(replay...).out, "not checked")
+	require.Positive(t, warnings)
+	assert.Equal(t, warnings, strings.Count(onTerminal(t, 80, 24, slices.Concat(s.flags, replay)...).out, "not checked"))
+}
