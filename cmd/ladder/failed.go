@@ -40,7 +40,7 @@ func (failedListCommand) Help() string {
 func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	truncated := false
 	err := queueList[*ladder.Delivery]{
-		listFlags: c.listFlags, matches: filter.matchesFailed,
+		listFlags: c.listFlags, isFiltered: c.isSet(), matches: filter.matchesFailed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
 			seen, err := o.ScanFailed(ctx, c.Queue, f)
 			return seen, flags.explainMissingQueue(ctx, o, err, c.Queue)

@@ -35,9 +35,10 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 // flags.
 type queueList[T any] struct {
 	listFlags
-	scan    func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
-	matches func(filter, T) bool
-	print   func(io.Writer, iter.Seq[T]) error
+	isFiltered bool
+	scan       func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
+	matches    func(filter, T) bool
+	print      func(io.Writer, iter.Seq[T]) error
 }
 
 func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio streams) error {
@@ -54,7 +55,7 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 		return err
 	}
 	defer o.Close()
-	if !l.isSet() && limit < math.MaxInt {
+	if !l.isFiltered && limit < math.MaxInt {
 		o = o.First(limit) // do not fetch more messages than will be listed
 	}
 	var seen ops.Scan
@@ -72,7 +73,7 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 	if err != nil {
 		return err
 	}
-	reportScan(stdio.err, seen, l.isSet(), listed)
+	reportScan(stdio.err, seen, l.isFiltered, listed)
 	if err := filter.unsearchable.err(); err != nil {
 		fmt.Fprintln(stdio.err, err)
 	}

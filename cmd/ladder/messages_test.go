@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 func TestAnIdentifierThatMatchesNothingIsNamed(t *testing.T) {
@@ -33,4 +34,19 @@ func TestAReplayWarnsOnceOnATerminal(t *testing.T) {
 	warnings := strings.Count(s.do(replay...).out, "not checked")
 	require.Positive(t, warnings)
 	assert.Equal(t, warnings, strings.Count(onTerminal(t, 80, 24, slices.Concat(s.flags, replay)...).out, "not checked"))
+}
+
+func TestParkedMessagesAreSelectedByDestination(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t)
+	for _, destination := range []string{"billing", "billing", "email"} {
+		s.do("publish " + destination + " 100ms --body x")
+	}
+	eventually(t, func() bool { return len(decoded[ops.Parked](t, s.do("parking list -o json"))) == 3 })
+	assert.Equal(t, []string{"email"}, csvColumn(t, s.do("parking list --destination email --most 1 -o csv"), "destination"))
+	assert.Equal(t, "No parked message matches.\n", s.do("parking list --exchange shop").out)
+	for _, line := range []string{"list", "replay", "drop --yes --note=n"} {
+		assert.Contains(t, s.do("parking "+line+" --destination emial").err, `no parked message was found for "emial". Did you mean "email"?`, line)
+		assert.NotContains(t, s.do("parking "+line+" --destination email --search nothing").err, "was found", line)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/alecthomas/kong"
@@ -23,15 +24,35 @@ type parkingCommands struct {
 // A parkedSelection has the flags that select parked messages. A due message is parked if no queue
 // is bound to its destination.
 type parkedSelection struct {
-	Destination string `help:"Only messages for this destination."`
-	Exchange    string `help:"Only messages that were delayed to this exchange."`
+	destinationFlags
 	filterFlags
 }
 
-func (c parkedSelection) matches(filter filter) func(ops.Parked) bool {
-	return func(p ops.Parked) bool {
-		return (c.Destination == "" || p.Destination == c.Destination) && (c.Exchange == "" || p.ToExchange == c.Exchange) && filter.matchesParked(p)
+type destinationFlags struct {
+	Destination string `help:"Only messages for this destination."`
+	Exchange    string `help:"Only messages that were delayed to this exchange."`
+
+	seen map[string]bool // the destinations of the messages that were read
+}
+
+func (c *destinationFlags) hasDestination() bool { return c.Destination != "" || c.Exchange != "" }
+
+func (c *destinationFlags) matches(filter filter, p ops.Parked) bool {
+	if c.seen == nil {
+		c.seen = map[string]bool{}
 	}
+	c.seen[p.Destination] = true
+	return (c.Destination == "" || p.Destination == c.Destination) && (c.Exchange == "" || p.ToExchange == c.Exchange) && filter.matchesParked(p)
+}
+
+// reportUnknownDestination warns if the command has succeeded without seeing a message for
+// --destination. It returns the command's error.
+func (c *destinationFlags) reportUnknownDestination(out io.Writer, err error) error {
+	if err == nil && c.Destination != "" && !c.seen[c.Destination] {
+		others := suggestNames(c.Destination, "Parked destinations", slices.Collect(maps.Keys(c.seen)))
+		printNotice(out, fmt.Sprintf("no parked message was found for %q.%s", c.Destination, others))
+	}
+	return err
 }
 
 func (c parkedSelection) String() string {
@@ -45,14 +66,20 @@ func (c parkedSelection) String() string {
 	return text
 }
 
-type parkingListCommand struct{ listFlags }
+type parkingListCommand struct {
+	destinationFlags
+	listFlags
+}
+
+func (c *parkingListCommand) isSet() bool { return c.hasDestination() || c.listFlags.isSet() }
 
 func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
-	return queueList[ops.Parked]{
-		listFlags: c.listFlags, matches: filter.matchesParked,
+	err := queueList[ops.Parked]{
+		listFlags: c.listFlags, isFiltered: c.isSet(), matches: c.matches,
 		scan:  func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print: func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
 	}.run(flags, parsed, stdio)
+	return c.reportUnknownDestination(stdio.err, err)
 }
 
 type parkingReplayCommand struct {
@@ -91,11 +118,10 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 		details = append(details, fmt.Sprintf("to destination %q", c.To))
 	}
 	o, verb := c.apply(o.With(flags.intent(filter.describeForJournal(c.String(), c.appendRate(details...)...), c.Note)), stdio)
-	matches := c.matches(filter)
 	show, end := startProgress(stdio.err, verb)
 	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {
 		switch {
-		case !matches(p):
+		case !c.matches(filter, p):
 			return ""
 		case c.To != "":
 			return c.To
@@ -103,7 +129,7 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 		return p.Destination
 	}, func(r ops.Result) { show(r.Done) })
 	end()
-	return reportSelected(stdio, flags, verb, filter, result, err)
+	return c.reportUnknownDestination(stdio.err, reportSelected(stdio, flags, verb, filter, result, err))
 }
 
 type parkingDropCommand struct {
@@ -135,10 +161,11 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	defer o.Close()
 	what := fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String())
 	o = o.With(flags.intent(filter.describeForJournal(c.String()), c.Note))
-	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.matches(filter), o,
+	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, func(p ops.Parked) bool { return c.matches(filter, p) }, o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
 			return o.DropParked(ctx, reason, choose)
 		})
+	return c.reportUnknownDestination(stdio.err, err)
 }
 
 type parkingPolicyCommand struct {
