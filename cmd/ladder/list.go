@@ -16,7 +16,7 @@ import (
 // listFlags are the flags of commands that list failed or parked messages.
 type listFlags struct {
 	filterFlags
-	Most int `help:"The most messages to list. With -o csv, the default is all." default:"20"`
+	Most int `aliases:"limit" help:"The most messages to list. With -o csv, the default is all." default:"20"`
 }
 
 // rowLimit validates the value of --most and returns the maximum number of rows. CSV has no limit

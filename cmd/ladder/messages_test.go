@@ -50,3 +50,10 @@ func TestParkedMessagesAreSelectedByDestination(t *testing.T) {
 		assert.NotContains(t, s.do("parking "+line+" --destination email --search nothing").err, "was found", line)
 	}
 }
+
+func TestLimitIsAnotherNameForMost(t *testing.T) {
+	t.Parallel()
+	s := newFailedFixture(t, 5, func(int) string { return "{}" })
+	assert.Len(t, rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv", "--limit", "3")), 3)
+	assert.Contains(t, s.do("history", "--limit", "0").err, "must be at least 1")
+}
