@@ -114,19 +114,19 @@ func (r journalView) countOverdue() (count int) {
 func (r journalView) reportGaps(out io.Writer, overdue int) {
 	printNotice(out, r.missingQueue)
 	if !r.From.IsZero() {
-		fmt.Fprintf(out, "This may be incomplete: the journal begins at %s, because it has deleted older notes.\n", r.From.Local().Format(time.DateTime))
+		printProse(out, fmt.Sprintf("This may be incomplete: the journal begins at %s, because it has deleted older notes.", r.From.Local().Format(time.DateTime)))
 	}
 	if r.Dropped > 0 {
-		fmt.Fprintf(out, "This may be incomplete: programs have dropped %s, because the journal did not take notes in time. Their logs say why.\n",
-			pluralize(r.Dropped, "note"))
+		printProse(out, fmt.Sprintf("This may be incomplete: programs have dropped %s, because the journal did not take notes in time. Their logs say why.",
+			pluralize(r.Dropped, "note")))
 	}
 	if r.Skipped > 0 {
-		fmt.Fprintf(out, "This may be incomplete: the command skipped %s that it does not understand. A later version may understand more.\n",
-			pluralize(r.Skipped, "note"))
+		printProse(out, fmt.Sprintf("This may be incomplete: the command skipped %s that it does not understand. A later version may understand more.",
+			pluralize(r.Skipped, "note")))
 	}
 	if overdue > 0 {
-		fmt.Fprintf(out, "This may be incomplete: the retry of %s is overdue, and the journal has no note of it. "+
-			"Such a message waits in its queue or is stuck, or its note was lost.\n", pluralize(overdue, "message"))
+		printProse(out, fmt.Sprintf("This may be incomplete: the retry of %s is overdue, and the journal has no note of it. "+
+			"Such a message waits in its queue or is stuck, or its note was lost.", pluralize(overdue, "message")))
 	}
 }
 

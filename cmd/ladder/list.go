@@ -75,7 +75,7 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 	}
 	reportScan(stdio.err, seen, l.isFiltered, listed)
 	if err := filter.unsearchable.err(); err != nil {
-		fmt.Fprintln(stdio.err, err)
+		printProse(stdio.err, err.Error())
 	}
 	if flags.wantsCSV() && (seen.Shared || filter.unsearchable.count > 0) { // an incomplete export must not exit with 0
 		return errors.Join(errFindings, errReported)
@@ -87,9 +87,9 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
 	switch {
 	case seen.Shared:
-		fmt.Fprintln(out, "Another reader held messages of the queue, so there may be more: try again when it has finished.")
+		printProse(out, "Another reader held messages of the queue, so there may be more: try again when it has finished.")
 	case seen.Unread > 0 && searched:
-		fmt.Fprintf(out, "%s not searched, so there may be more matches: raise --most.\n", pluralize(seen.Unread, "more message"))
+		printProse(out, fmt.Sprintf("%s not searched, so there may be more matches: raise --most.", pluralize(seen.Unread, "more message")))
 	case seen.Unread > 0:
 		fmt.Fprintf(out, "%s not listed: raise --most.\n", pluralize(seen.Unread, "more message"))
 	case searched && listed > 0:
