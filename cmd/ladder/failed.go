@@ -27,23 +27,27 @@ type failedQueueArgument struct {
 }
 
 type failedListCommand struct {
-	failedQueueArgument
+	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer, or its failed queue. Without it, the command lists the queues that have failed messages."`
 	listFlags
 }
 
 func (failedListCommand) Help() string {
 	return `Examples:
+  ladder failed list
   ladder failed list mailer --search '"customer": 17'
   ladder failed list mailer --since 2026-12-01 --until 2026-12-24 -o csv > failed.csv`
 }
 
 func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	if c.Queue == nil {
+		return c.listQueues(ctx, flags, parsed, stdio)
+	}
 	truncated := false
 	err := queueList[*ladder.Delivery]{
 		listFlags: c.listFlags, isFiltered: c.isSet(), matches: filter.matchesFailed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
-			seen, err := o.ScanFailed(ctx, c.Queue, f)
-			return seen, flags.explainMissingQueue(ctx, o, err, c.Queue)
+			seen, err := o.ScanFailed(ctx, *c.Queue, f)
+			return seen, flags.explainMissingQueue(ctx, o, err, *c.Queue)
 		},
 		print: func(out io.Writer, list iter.Seq[*ladder.Delivery]) (err error) {
 			truncated, err = c.print(out, flags, list)
