@@ -366,3 +366,12 @@ type versionCommand struct{}
 
 // BeforeReset makes "ladder version" behave like --version.
 func (versionCommand) BeforeReset(app *kong.Kong) error { return versionFlag(true).BeforeReset(app) }
+
+// firstArgument returns the command's first positional argument, or the zero value. It is for hooks
+// that run before kong has filled the command's fields.
+func firstArgument[T any](parsed *kong.Context) (value T) {
+	if i := slices.IndexFunc(parsed.Path, func(p *kong.Path) bool { return p.Positional != nil }); i >= 0 {
+		value, _ = reflect.TypeAssert[T](parsed.Value(parsed.Path[i]))
+	}
+	return value
+}

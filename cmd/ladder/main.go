@@ -21,18 +21,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 )
 
-const description = `Operate ladders: delayed messages, retries and timers on RabbitMQ.
-
-Give each command the name, unit and levels that your programs use, or --format for a ladder of NServiceBus or Celery. You can
-set these and the other general flags on the command line, in environment variables (LADDER_NAME for --name) or in a JSON file
-(--config, or ladder.json in the working directory). The command line overrides variables, and variables override the file:
-
-  {"url": ["amqp://user:password@host/vhost"], "management-url": "http://user:password@host:15672", "levels": 20}
-
-Keep passwords in the file or in variables. All users of a machine can see the arguments of a command.
-
-Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the database cannot be reached or --timeout is over, 4 any other error.`
-
 type generalFlags struct {
 	Config  configFlag  `help:"Read general flags from this JSON file of up to 1 MiB. Default: ladder.json, if there is one." default:"ladder.json" placeholder:"FILE" env:"LADDER_CONFIG"`
 	Version versionFlag `help:"Print the version and exit."`
@@ -41,38 +29,45 @@ type generalFlags struct {
 
 // A commandLine describes the commands and flags to the parser, kong. The parser calls the selected
 // command's Run method. For --help, it prints the result of the command's Help method too.
+//
+// The help lists the commands in this order. The tag "summary" replaces a text that is too long for
+// one line of that list.
 type commandLine struct {
 	generalFlags
 
-	Explain     explainCommand     `cmd:"" help:"Show which levels a delay goes through. Needs no broker."`
-	Declare     declareCommand     `cmd:"" help:"Declare the ladder. Adds only missing objects."`
-	Inspect     inspectCommand     `cmd:"" help:"Show levels, destinations and parked messages, and report problems."`
-	Verify      verifyCommand      `cmd:"" help:"Check the ladder during a deployment. Prints only problems."`
-	UI          uiCommand          `cmd:"" name:"ui" help:"Serve a web page that shows, retries and deletes messages."`
-	Canary      canaryCommand      `cmd:"" help:"Test the levels, entry queues, holding queues and parking with messages, in about half a minute."`
-	Publish     publishCommand     `cmd:"" help:"Publish a message with a delay."`
-	Bind        bindCommand        `cmd:"" help:"Bind a queue to destinations."`
-	Unbind      unbindCommand      `cmd:"" help:"Remove bindings of a queue to destinations."`
-	Isolate     isolateCommand     `cmd:"" help:"Keep a queue that is full or down from delaying other queues."`
-	Clean       cleanCommand       `cmd:"" help:"Delete the empty entry and failed queues of queues that are gone."`
-	Pause       pauseCommand       `cmd:"" help:"Make all consumers of a queue stop taking messages."`
-	Resume      resumeCommand      `cmd:"" help:"End the pause of a queue."`
-	Parking     parkingCommands    `cmd:"" help:"List, replay or drop parked messages."`
-	Failed      failedCommands     `cmd:"" help:"List, replay or drop messages that a consumer gave up on."`
-	Retries     retriesCommands    `cmd:"" help:"Show waiting retries and their causes, from the journal."`
-	History     historyCommand     `cmd:"" help:"Show what happened to messages, attempt by attempt, from the journal."`
-	Actions     actionsCommand     `cmd:"" help:"Show who did what, from the journal."`
-	Timers      timersCommands     `cmd:"" help:"List and change timers and schedules in PostgreSQL."`
-	Realign     realignCommand     `cmd:"" help:"Bring late messages back on time after the broker was down."`
-	Move        moveCommand        `cmd:"" help:"Move all waiting messages to another ladder."`
-	Migrate     migrateCommand     `cmd:"" help:"Replace an old ladder with this one, in two steps."`
+	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Show levels, destinations and parked messages, and report problems."`
+	Failed  failedCommands  `cmd:"" group:"Everyday" help:"List, show, replay or drop messages that a consumer gave up on."`
+	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`
+	History historyCommand  `cmd:"" group:"Everyday" summary:"Show what happened to messages, attempt by attempt." help:"Show what happened to messages, attempt by attempt, from the journal."`
+	Parking parkingCommands `cmd:"" group:"Everyday" help:"List, show, replay or drop parked messages."`
+	Pause   pauseCommand    `cmd:"" group:"Everyday" help:"Make all consumers of a queue stop taking messages."`
+	Resume  resumeCommand   `cmd:"" group:"Everyday" help:"End the pause of a queue."`
+	Timers  timersCommands  `cmd:"" group:"Everyday" help:"List and change timers and schedules in PostgreSQL."`
+	Actions actionsCommand  `cmd:"" group:"Everyday" help:"Show who did what, from the journal."`
+	UI      uiCommand       `cmd:"" group:"Everyday" name:"ui" help:"Serve a web page that shows, retries and deletes messages."`
+
+	Declare declareCommand `cmd:"" group:"Setup and test" help:"Declare the ladder. Adds only missing objects."`
+	Verify  verifyCommand  `cmd:"" group:"Setup and test" help:"Check the ladder during a deployment. Prints only problems."`
+	Canary  canaryCommand  `cmd:"" group:"Setup and test" summary:"Test the ladder with messages, in about half a minute." help:"Test the levels, entry queues, holding queues and parking with messages, in about half a minute."`
+	Publish publishCommand `cmd:"" group:"Setup and test" help:"Publish a message with a delay."`
+	Explain explainCommand `cmd:"" group:"Setup and test" help:"Show which levels a delay goes through. Needs no broker."`
+	Bind    bindCommand    `cmd:"" group:"Setup and test" help:"Bind a queue to destinations."`
+	Unbind  unbindCommand  `cmd:"" group:"Setup and test" help:"Remove bindings of a queue to destinations."`
+
+	Isolate isolateCommand `cmd:"" group:"Maintenance" help:"Keep a queue that is full or down from delaying other queues."`
+	Realign realignCommand `cmd:"" group:"Maintenance" help:"Bring late messages back on time after the broker was down."`
+	Clean   cleanCommand   `cmd:"" group:"Maintenance" help:"Delete the empty entry and failed queues of queues that are gone."`
+	Move    moveCommand    `cmd:"" group:"Maintenance" help:"Move all waiting messages to another ladder."`
+	Migrate migrateCommand `cmd:"" group:"Maintenance" help:"Replace an old ladder with this one, in two steps."`
+	Remove  removeCommand  `cmd:"" group:"Maintenance" help:"Remove the ladder if it has no messages."`
+
 	Definitions definitionsCommand `cmd:"" help:"Print a RabbitMQ definitions file that declares the ladder. Needs no broker."`
 	Permissions permissionsCommand `cmd:"" help:"Print the permissions that a role needs. Needs no broker."`
 	Alerts      alertsCommand      `cmd:"" help:"Print alerting rules for Prometheus. Needs no broker."`
 	Dashboard   dashboardCommand   `cmd:"" help:"Print a dashboard for Grafana. Needs no broker."`
-	Completion  completionCommand  `cmd:"" help:"Print the completion script for your shell: ladder completion >> ~/.bashrc"`
-	Remove      removeCommand      `cmd:"" help:"Remove the ladder if it has no messages."`
+	Completion  completionCommand  `cmd:"" help:"Print the completion script for your shell."`
 	ShowVersion versionCommand     `cmd:"" name:"version" help:"Print the version."`
+	ShowHelp    helpCommand        `cmd:"" name:"help" help:"Print the help of a command, or the general flags."`
 
 	environment []string // only for warnings; kong reads the variables itself
 }
@@ -94,8 +89,8 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 	stdio.out, stdio.err = escapingWriter{stdio.out}, escapingWriter{stdio.err}
 	files := configCache{}
 	parser, err := kong.New(
-		line, kong.Name("ladder"), kong.Description(description), kong.UsageOnError(),
-		kong.Writers(unescaped(stdio.out), unescaped(stdio.err)), kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
+		line, kong.Name("ladder"), kong.Help(printHelp), kong.ConfigureHelp(helpOptions),
+		kong.Writers(unescaped(stdio.out), unescaped(stdio.err)),
 		kong.Exit(func(code int) { panic(exitPanic(code)) }), kong.Bind(stdio, &line.ladderFlags, files),
 		decimalInts,
 	)
@@ -120,7 +115,7 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		err = errors.Join(line.applyFormatOverride(parsed, files), line.checkOutput(parsed))
 	}
 	if err != nil {
-		fmt.Fprintf(stdio.err, "ladder: %s\nTry `ladder --help`.\n", shortenLongLines(redactPasswords(err.Error(), true)))
+		printUsageError(stdio.err, parsed, err)
 		return exitUsage
 	}
 	for _, warning := range line.warnings(parsed, files) {
@@ -158,11 +153,3 @@ func (line *commandLine) applyFormatOverride(parsed *kong.Context, files configC
 
 // An exitPanic carries an exit code from kong's exit function to [commandLine.run].
 type exitPanic int
-
-type completionCommand struct{}
-
-// BeforeApply prints the completion script for the user's shell and ends the command.
-func (completionCommand) BeforeApply(ctx *kong.Context) error {
-	// Embedding InstallCompletions instead would add its --uninstall flag, which does nothing.
-	return new(kongplete.InstallCompletions).BeforeApply(ctx)
-}

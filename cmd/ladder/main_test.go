@@ -330,9 +330,8 @@ func TestConfigurationFileAndEnvironment(t *testing.T) { // no t.Parallel: it se
 // Flags of single commands cannot be set in the environment. The URLs of another ladder can,
 // because they have passwords.
 func TestTheEnvironmentIsForGeneralFlags(t *testing.T) { // no t.Parallel: it sets the environment
-	general := command(t, "explain", "--help")
-	want := inHelp.FindAllString(general.out, -1)
-	assert.Contains(t, want, "$LADDER_URL")
+	assert.Contains(t, inHelp.FindAllString(command(t, "help", "settings").out, -1), "$LADDER_URL")
+	assert.Regexp(t, ofOther, command(t, "move", "--help").out)
 	for _, arguments := range [][]string{
 		{"declare"},
 		{"inspect"},
@@ -358,7 +357,7 @@ func TestTheEnvironmentIsForGeneralFlags(t *testing.T) { // no t.Parallel: it se
 		{"remove"},
 	} {
 		r := command(t, append(arguments, "--help")...)
-		assert.Equal(t, want, inHelp.FindAllString(ofOther.ReplaceAllString(r.out, ""), -1), arguments)
+		assert.Empty(t, inHelp.FindAllString(ofOther.ReplaceAllString(r.out, ""), -1), arguments)
 	}
 	for _, name := range []string{"VERSION", "YES", "FORCE", "REMOVE", "SWITCHED"} {
 		t.Setenv("LADDER_"+name, "true")
@@ -409,6 +408,7 @@ func TestCompletion(t *testing.T) {
 	if !strings.Contains(string(script), "complete -C "+os.Args[0]+" ladder\n") {
 		t.Skipf("the login shell is another one: %s", script)
 	}
+	assert.Equal(t, string(script), command(t, "completion", "bash").out)
 	for line, want := range map[string]string{
 		"ladder veri": "verify", "ladder parking re": "replay", "ladder verify --des": "--destinations", "ladder inspect --output j": "json", "ladder --levels 6 mig": "migrate",
 	} {

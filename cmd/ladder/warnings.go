@@ -78,7 +78,7 @@ func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) 
 	})
 	for _, name := range sortedKeys(variables) {
 		if strings.HasPrefix(strings.ToUpper(name), "LADDER_") && !slices.Contains(known, name) && !kubernetesVariablePattern.MatchString(name) {
-			all = append(all, fmt.Sprintf("the variable %.100q has no effect: `ladder --help` shows the names", name))
+			all = append(all, fmt.Sprintf("the variable %.100q has no effect: `ladder help settings` shows the names", name))
 		}
 	}
 	return all

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/alecthomas/kong"
+	"github.com/willabides/kongplete"
+
+	"github.com/rabbitladder/ladder/internal/suggest"
+)
+
+type completionCommand struct {
+	Shell *string `arg:"" optional:"" enum:"bash,zsh,fish" help:"bash, zsh or fish. Default: your login shell."`
+}
+
+func (completionCommand) Help() string {
+	return `Examples:
+  ladder completion bash >> ~/.bashrc
+  ladder completion zsh >> ~/.zshrc
+  ladder completion fish > ~/.config/fish/completions/ladder.fish`
+}
+
+// completionScripts run the program with COMP_LINE set, which makes kongplete print the candidates.
+// The first operand is the program's quoted path. The second is quoted twice, for a shell that
+// evaluates it again.
+var completionScripts = map[string]string{
+	"bash": "complete -C %[2]s ladder\n",
+	"zsh": `(( $+functions[compdef] )) || { autoload -U compinit && compinit }
+_ladder() { compadd -- ${(f)"$(COMP_LINE="${words[1,CURRENT]}" %[1]s)"} || _files }
+compdef _ladder ladder
+`,
+	"fish": `function __complete_ladder
+    COMP_LINE=(commandline -cp) %[1]s
+end
+complete -f -c ladder -a "(__complete_ladder)"
+`,
+}
+
+// BeforeApply prints the completion script and ends the command.
+func (completionCommand) BeforeApply(parsed *kong.Context) error {
+	shell := firstArgument[*string](parsed)
+	if shell == nil {
+		// kongplete has a script for the login shell, but cannot be asked for another shell.
+		return new(kongplete.InstallCompletions).BeforeApply(parsed)
+	}
+	script, ok := completionScripts[*shell]
+	if !ok {
+		return errors.New("the shell must be bash, zsh or fish")
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	quoted := suggest.Word(program)
+	if _, err = fmt.Fprintf(parsed.Stdout, script, quoted, suggest.Word(quoted)); err == nil {
+		parsed.Exit(exitOK)
+	}
+	return err
+}
