@@ -18,6 +18,7 @@ import (
 
 type failedCommands struct {
 	List   failedListCommand   `cmd:"" help:"List failed messages and why they failed. They stay in their queue."`
+	Show   failedShowCommand   `cmd:"" help:"Show one failed message in full, with its history. It stays in its queue."`
 	Replay failedReplayCommand `cmd:"" help:"Send failed messages back to the queue that they failed in. All attempts start again."`
 	Drop   failedDropCommand   `cmd:"" help:"Delete failed messages."`
 }
@@ -55,7 +56,7 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 		},
 	}.run(flags, parsed, stdio)
 	if err == nil && truncated {
-		fmt.Fprintln(stdio.err, "Long reasons are cut: add -o json to see them whole.")
+		printProse(stdio.err, `Long reasons are cut: "ladder failed show QUEUE ID" shows a message in full.`)
 	}
 	return err
 }

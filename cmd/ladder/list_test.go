@@ -77,7 +77,7 @@ func TestACutReasonSaysSo(t *testing.T) {
 	do := withListed(t, amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: reason}})
 	r := do("failed", "list", "mailer")
 	assert.NotContains(t, r.out, reason)
-	assert.Equal(t, "Long reasons are cut: add -o json to see them whole.\n", r.err)
+	assert.Equal(t, "Long reasons are cut: \"ladder failed show QUEUE ID\" shows a message in full.\n", r.err)
 	r = do("failed", "list", "mailer", "-o", "json")
 	assert.Contains(t, r.out, reason)
 	assert.Empty(t, r.err)

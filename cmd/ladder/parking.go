@@ -16,6 +16,7 @@ import (
 
 type parkingCommands struct {
 	List   parkingListCommand   `cmd:"" help:"List parked messages. They stay parked."`
+	Show   parkingShowCommand   `cmd:"" help:"Show one parked message in full. It stays parked."`
 	Replay parkingReplayCommand `cmd:"" help:"Send parked messages to their destination or another one."`
 	Drop   parkingDropCommand   `cmd:"" help:"Delete parked messages."`
 	Policy parkingPolicyCommand `cmd:"" help:"Add a parking queue to a ladder of NServiceBus or Celery."`
@@ -55,8 +56,9 @@ func (c *destinationFlags) reportUnknownDestination(out io.Writer, err error) er
 	return err
 }
 
-func (c parkedSelection) String() string {
-	text := "all messages"
+func (c parkedSelection) String() string { return "all messages" + c.describeDestination() }
+
+func (c *destinationFlags) describeDestination() (text string) {
 	if c.Destination != "" {
 		text += fmt.Sprintf(" for %q", c.Destination)
 	}

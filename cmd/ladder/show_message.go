@@ -1,0 +1,207 @@
+package main
+
+import (
+	"cmp"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/rivo/uniseg"
+
+	"github.com/rabbitladder/ladder"
+	tables "github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A shownMessage is a failed or parked message, prepared for printing in full.
+type shownMessage struct {
+	amqp.Publishing
+	failedIn string // the consumer's queue, if it is known
+	summary  []labeledValue
+	toJSON   func(detailsJSON) any
+}
+
+// detailsJSON has the fields that "show" adds to those of a list.
+type detailsJSON struct {
+	Properties map[string]any `json:"properties"`
+	History    []ops.Note     `json:"history"`
+}
+
+type labeledValue struct{ label, value string }
+
+func newShownFailed(d *ladder.Delivery) shownMessage {
+	f := newFailedJSON(d)
+	m := shownMessage{Publishing: d.Publishing(), failedIn: f.Queue, summary: []labeledValue{
+		{"Destination", f.Destination},
+		{"Failed in", f.Queue},
+		{"Reason", f.Reason},
+		{"Attempts", strconv.Itoa(f.Attempts)},
+		{"Was due", formatIfSet(d.NotBefore)},
+		{"First failure", formatIfSet(f.First)},
+		{"Last failure", formatIfSet(f.Last)},
+		{"Exchange", f.Exchange},
+		{"Routing key", f.RoutingKey},
+		{"Claimed user", f.User},
+		{"Dead-lettered by", f.Died()},
+	}}
+	// Publishing changes these fields for a new trip. The summary covers the ladder's own headers.
+	m.MessageId, m.UserId, m.Expiration = d.MessageId, d.UserId, d.Expiration
+	m.Priority, m.DeliveryMode, m.Headers = d.Priority, d.DeliveryMode, maps.Clone(f.Headers)
+	maps.DeleteFunc(m.Headers, func(name string, _ any) bool { return sheet.IsOurs(name) })
+	m.toJSON = func(details detailsJSON) any {
+		return struct {
+			failedJSON
+			detailsJSON
+		}{f, details}
+	}
+	return m
+}
+
+func newShownParked(p ops.Parked) shownMessage {
+	m := shownMessage{Publishing: p.Message, summary: []labeledValue{
+		{"Destination", p.Destination},
+		{"For exchange", p.ToExchange},
+		{"Was due", formatIfSet(p.NotBefore)},
+		{"Not routed by", p.Exchange},
+		{"Routing key", p.Key},
+	}}
+	m.Headers = tables.ForJSON(m.Headers) // also removes the signature
+	m.toJSON = func(details detailsJSON) any {
+		return struct {
+			parkedJSON
+			detailsJSON
+		}{parkedJSON{p, m.Headers, newBodyJSON(m.ContentType, m.ContentEncoding, m.Body)}, details}
+	}
+	return m
+}
+
+func formatIfSet(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.Local().Format(commandline.WithOffset)
+}
+
+// properties returns the AMQP properties that are set.
+func (m shownMessage) properties() amqp.Table {
+	all := amqp.Table{
+		"content_type": m.ContentType, "content_encoding": m.ContentEncoding, "delivery_mode": m.DeliveryMode, "priority": m.Priority,
+		"correlation_id": m.CorrelationId, "reply_to": m.ReplyTo, "expiration": m.Expiration, "message_id": m.MessageId,
+		"timestamp": m.Timestamp, "type": m.Type, "user_id": m.UserId, "app_id": m.AppId,
+	}
+	maps.DeleteFunc(all, func(_ string, value any) bool { return value == "" || value == uint8(0) || value == time.Time{} })
+	return tables.ForJSON(all)
+}
+
+func (m shownMessage) print(out io.Writer, flags *ladderFlags, history []ops.Note) error {
+	if flags.wantsJSON() {
+		return writeJSON(out, m.toJSON(detailsJSON{m.properties(), history}))
+	}
+	printValues(out, "", append([]labeledValue{{"Message", cmp.Or(m.MessageId, "(no identifier)")}}, m.summary...))
+	printEntries(out, "Properties", m.properties())
+	printEntries(out, "Headers", m.Headers)
+	printBody(out, m.Publishing)
+	if history == nil {
+		return nil
+	}
+	printSectionTitle(out, "History")
+	const limit = 20
+	if len(history) == 0 {
+		_, err := fmt.Fprintln(out, "  The journal has no notes about this message.")
+		return err
+	} else if earlier := len(history) - limit; earlier > 0 {
+		fmt.Fprintf(out, "  %s not listed: -o json has all.\n", pluralize(earlier, "earlier note"))
+		history = history[earlier:]
+	}
+	t := newTable(out, "  ", column{title: "time"}, countColumn("attempt", 0), column{title: "what happened", minWidth: 20}, errorColumn("reason"))
+	for _, n := range history {
+		attempt := strings.TrimPrefix(strconv.Itoa(n.Attempt), "0") // an operator's action has none
+		t.row(timeCell(n.Time), attempt, cell{text: describeEvent(n), style: eventStyles[n.Kind]}, reasonCell(n.Reason))
+	}
+	return t.Flush()
+}
+
+func printSectionTitle(out io.Writer, title string) {
+	fmt.Fprintln(out)
+	printWrapped(out, "", "", cell{text: title + ":", style: bold})
+}
+
+// printValues aligns the values after their labels. It keeps line breaks, and skips empty values.
+func printValues(out io.Writer, indent string, values []labeledValue) {
+	const maxLabelWidth = 28 // a longer label does not move the other values
+	width := 0
+	for _, v := range values {
+		width = min(max(width, uniseg.StringWidth(v.label)), maxLabelWidth)
+	}
+	for _, v := range values {
+		label, blank := v.label+":  "+strings.Repeat(" ", max(width-uniseg.StringWidth(v.label), 0)), strings.Repeat(" ", width+len(":  "))
+		for line := range strings.Lines(strings.ReplaceAll(v.value, "\t", "    ")) {
+			if line = strings.TrimSuffix(line, "\n"); uniseg.StringWidth(label) > len(blank) {
+				label, line = "", label+line // a long label wraps with its value
+			}
+			printWrapped(out, indent+label, indent+blank, cell{text: line})
+			label = blank
+		}
+	}
+}
+
+func printEntries(out io.Writer, title string, entries amqp.Table) {
+	var values []labeledValue
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		values = append(values, flattenValue(name, entries[name])...)
+	}
+	if len(values) > 0 {
+		printSectionTitle(out, title)
+		printValues(out, "  ", values)
+	}
+}
+
+// flattenValue labels each value inside nested tables and arrays with its path, such as "a.b[0]".
+func flattenValue(path string, value any) (values []labeledValue) {
+	format := "%v"
+	switch value := value.(type) {
+	case amqp.Table:
+		for _, name := range slices.Sorted(maps.Keys(value)) {
+			values = append(values, flattenValue(path+"."+name, value[name])...)
+		}
+	case []any:
+		for i, element := range value {
+			values = append(values, flattenValue(fmt.Sprintf("%s[%d]", path, i), element)...)
+		}
+	case []byte:
+		if format = "%s"; !isPrintable(value) {
+			format = "%#x"
+		}
+	}
+	if values == nil {
+		return []labeledValue{{path, cmp.Or(fmt.Sprintf(format, value), `""`)}}
+	}
+	return values
+}
+
+// printBody prints a text in full, and the beginning of any other body as a hex dump. It does not
+// wrap long lines, because the added line breaks would spoil a copy of the body.
+func printBody(out io.Writer, m amqp.Publishing) {
+	const maxDumpBytes = 512
+	printSectionTitle(out, "Body, "+pluralize(len(m.Body), "byte"))
+	body, err := content.Text(m.ContentType, m.ContentEncoding, m.Body)
+	if err != nil {
+		printWrapped(out, "  ", "  ", cell{text: "(not decoded: " + err.Error() + ")", style: warn})
+	}
+	text := hex.Dump(body[:min(len(body), maxDumpBytes)])
+	if content.IsText(body) {
+		text = strings.ReplaceAll(string(content.IndentJSON(body)), "\r\n", "\n")
+	} else if len(body) > maxDumpBytes {
+		text += fmt.Sprintf("and %s: -o json has all.", pluralize(len(body)-maxDumpBytes, "more byte"))
+	}
+	fmt.Fprintln(out, "  "+strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n  "))
+}
