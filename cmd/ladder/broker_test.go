@@ -28,13 +28,13 @@ func at(t *testing.T) (flags []string, address string) {
 	return []string{"--levels", "5", "--unit", "100ms", "--url", address, "--management-url", broker.ManagementURL(), patient}, address
 }
 
-func channel(t *testing.T, address string) *amqp.Channel {
-	t.Helper()
+func channel(tb testing.TB, address string) *amqp.Channel {
+	tb.Helper()
 	conn, err := amqp.Dial(address)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
 	ch, err := conn.Channel()
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	return ch
 }
 
@@ -56,7 +56,7 @@ func TestTheLifeOfALadder(t *testing.T) {
 	r = do("inspect")
 	require.Equal(t, 0, r.code, r.out+r.err)
 	assert.Contains(t, r.out, "All is well.")
-	assert.Contains(t, r.out, "  04      1.6s ")
+	assert.NotContains(t, r.out, "  04 ", "an empty level")
 	r = do("canary", "--max-delay", "1600ms", "--random", "2")
 	assert.NotRegexp(t, `[1-9]\d* early`, r.out, brokertest.LostOrEarly)
 	require.Equal(t, 0, r.code, r.out+r.err)

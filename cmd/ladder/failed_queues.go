@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -46,12 +45,9 @@ func (c *failedListCommand) listQueues(ctx context.Context, flags *ladderFlags, 
 		return fmt.Errorf("name a queue, because the queues cannot be listed: %s", strings.Join(report.Unseen, "; "))
 	}
 	var counts []failedCount
-	for _, q := range report.FailedQueues {
-		if n := q.Ready + q.Unacknowledged; n > 0 {
-			counts = append(counts, failedCount{consumerQueueOf(q.Queue), q.Queue, n})
-		}
+	for _, q := range nonEmptyFailedQueues(report, "") {
+		counts = append(counts, failedCount{consumerQueueOf(q.Queue), q.Queue, q.Ready + q.Unacknowledged})
 	}
-	slices.SortStableFunc(counts, func(a, b failedCount) int { return cmp.Compare(b.Failed, a.Failed) })
 	counts = slices.Compact(counts) // --failed-queues can name a queue that is found anyway
 	rows, err := listFormat[failedCount]{
 		newCSVWriter: failedCountsSheet, emptyText: "No queue has failed messages.",

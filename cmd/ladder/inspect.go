@@ -6,13 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -25,8 +29,8 @@ type inspectCommand struct {
 func (inspectCommand) Help() string {
 	return `Exits with 1 if there are findings. Each names the problem and its remedy.
 
-With --database, it also reports overdue and unsendable timers, and stopped schedules. These do not change the exit code. If messages
-are parked, it names up to ten schedules whose destination has no queue.
+It also reports queues that stand still or have a backlog, and with --database overdue and unsendable timers and stopped schedules.
+These do not change the exit code. If messages are parked, it names up to ten schedules whose destination has no queue.
 
 Examples:
   ladder inspect
@@ -35,106 +39,144 @@ Examples:
   ladder inspect --output json | jq '.findings[].code'`
 }
 
-// An inspection is the report about the broker, with the timers if a database is configured.
-type inspection struct {
-	*ops.Report
-	Timers          *timersCheck     `json:"timers,omitempty"`
-	ParkedSchedules []parkedSchedule `json:"parked_schedules,omitempty"`
-}
-
 func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
+	o, l, err := flags.operator(func(config *ops.Config) { config.Destinations = c.Destinations })
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	inspect := func() (inspection, error) {
-		// Allow extra time, because detecting stuck dead letters can take twelve seconds.
-		ctx, cancel := deadline.Within(ctx, flags.Timeout+30*time.Second)
-		defer cancel()
-		timers := make(chan *timersCheck, 1)
-		go func() { timers <- flags.checkTimers(ctx) }()
-		report, err := o.Inspect(ctx)
-		if err != nil {
-			cancel()
-			return inspection{Timers: <-timers}, err
+	i := inspector{flags: flags, operator: o}
+	show := func(out io.Writer) error {
+		if !flags.wantsJSON() {
+			i.journal = o.JournalReader(time.Now()) // enough for holds, which repeat their notes
 		}
-		checked := <-timers
-		return inspection{report, checked, flags.parkedSchedules(ctx, report, checked)}, nil
-	}
-	if c.Watch {
-		return c.watch(ctx, flags, stdio, inspect)
-	}
-	report, err := inspect()
-	if err != nil {
+		found, err := i.inspect(ctx)
+		switch {
+		case err != nil:
+		case flags.wantsJSON():
+			err = writeJSON(out, found)
+		default:
+			printVerdict(out, l, found)
+			err = printReport(out, found.Report)
+		}
+		if err == nil && len(found.Findings) > 0 {
+			return errors.Join(errFindings, errReported)
+		}
 		return err
 	}
-	err = c.print(stdio.out, flags, report)
-	if err == nil && len(report.Findings) > 0 {
-		return errors.Join(errFindings, errReported)
+	if c.Watch {
+		return watch(ctx, flags, stdio, c.Every, show)
+	}
+	return show(stdio.out)
+}
+
+// maxQueueProblems limits the paragraphs of "inspect" about queues that stand still or lag.
+const maxQueueProblems = 10
+
+// printVerdict prints what is wrong, or that all is well.
+func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
+	printHeadline(out, r.Report)
+	queues := queueProblems(overview.New(r.Report, r.journal, r.stats, ""), r.journal != nil, r.Taken)
+	timers, unseen := r.timerProblems(), r.allUnseen()
+	// A queue that stands still is more urgent than the warnings, of which there can be hundreds.
+	firstWarning := sort.Search(len(r.Findings), func(i int) bool { return r.Findings[i].Severity != ops.Error })
+	printProblems(out, r.Findings[:firstWarning], nil)
+	for _, p := range queues[:min(len(queues), maxQueueProblems)] {
+		printParagraph(out, cell{text: "QUEUE", style: styleOf(p.Severity)}, p.Problem, commandline.Complete(p.Remedy, l))
+	}
+	if more := len(queues) - maxQueueProblems; more > 0 {
+		printParagraph(out, cell{text: "QUEUE", style: warn}, commandline.Complete("`ladder status --all` shows "+pluralize(more, "more problem")+".", l))
+	}
+	for _, p := range timers {
+		printParagraph(out, cell{text: "TIMERS", style: styleOf(p.Severity)}, p.Problem, p.Remedy)
+	}
+	printProblems(out, r.Findings[firstWarning:], unseen)
+	if len(r.Findings)+len(queues)+len(timers)+len(unseen) == 0 {
+		fmt.Fprintln(out)
+		printWrapped(out, "", "", cell{text: "All is well.", style: good})
+	}
+	if r.Timers != nil && len(timers)+len(r.Timers.unseen()) == 0 {
+		fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")
+	}
+	for _, note := range r.Notes {
+		printParagraph(out, cell{text: "NOTE"}, note)
+	}
+}
+
+// printHeadline names the installation, so that nobody mistakes production for staging.
+func printHeadline(out io.Writer, r *ops.Report) {
+	printWrapped(out, "", "  ", cell{text: r.Ladder + " in " + r.VHost, style: bold},
+		cell{text: fmt.Sprintf(", RabbitMQ %s, %s", orUnknown(r.Broker.Version), formatLocalTime(r.Taken))})
+}
+
+// printReport prints where the ladder's messages are.
+func printReport(out io.Writer, r *ops.Report) error {
+	err := errors.Join(printBoundQueues(out, r), printLevels(out, r), printEntryQueues(out, r), printWaiting(out, r), printSamples(out, r))
+	printJournalStream(out, r.Journal)
+	if len(r.Exchanges) > 0 {
+		printFact(out, "exchanges: "+strings.Join(r.Exchanges, ", "))
 	}
 	return err
 }
 
-func (*inspectCommand) print(out io.Writer, flags *ladderFlags, report inspection) error {
-	if flags.wantsJSON() {
-		return writeJSON(out, report)
-	}
-	problems := report.Timers.problems()
-	for _, s := range report.ParkedSchedules {
-		problems = append(problems, s.problem())
-	}
-	err := printReport(out, report.Report, problems...)
-	if err == nil && report.Timers != nil && len(problems) == 0 {
-		_, err = fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")
-	}
-	return err
+func printFact(out io.Writer, text string) {
+	fmt.Fprintln(out)
+	printWrapped(out, "  ", "    ", cell{text: text})
 }
 
-// inspectToText runs one inspection for --watch, and returns the report or the error as text. An
-// error does not end the watch, because the broker may come back.
-func (c *inspectCommand) inspectToText(flags *ladderFlags, inspect func() (inspection, error)) string {
-	var b strings.Builder
-	report, err := inspect()
-	if err == nil {
-		err = c.print(&b, flags, report)
+// printBoundQueues prints a row for each queue or exchange that is bound to destinations.
+func printBoundQueues(out io.Writer, r *ops.Report) error {
+	if len(r.Destinations) == 0 {
+		return nil
 	}
-	if err != nil {
-		fmt.Fprintln(&b, "ladder:", flags.describeError(err))
+	failed, byTarget := map[string]int64{}, map[string][]ops.Destination{}
+	for _, q := range r.FailedQueues {
+		failed[q.Queue] = q.Ready + q.Unacknowledged
 	}
-	return b.String()
+	for _, d := range r.Destinations {
+		if d.ToExchange {
+			d.Target = "exchange " + d.Target
+		}
+		byTarget[d.Target] = append(byTarget[d.Target], d)
+	}
+	fmt.Fprintln(out)
+	t := newTable(out, "  ", column{title: "destination", minWidth: 20}, column{title: "bound", minWidth: 24},
+		column{title: "ready", isNumber: true}, column{title: "consumers", isNumber: true}, column{title: "failed", isNumber: true})
+	for _, target := range slices.Sorted(maps.Keys(byTarget)) {
+		bindings := byTarget[target]
+		if slices.ContainsFunc(bindings, func(d ops.Destination) bool { return d.Isolated }) {
+			target += " (isolated)"
+		}
+		d := bindings[0]
+		t.row(joinDestinations(bindings), target, formatCount(d.Ready), formatCount(d.Consumers), failed[ladder.FailedQueue(d.Target)])
+	}
+	return t.Flush()
 }
 
-// watch prints reports until ctx ends. On a terminal, each report replaces the previous one.
-func (c *inspectCommand) watch(ctx context.Context, flags *ladderFlags, stdio streams, inspect func() (inspection, error)) error {
-	if c.Every < 100*time.Millisecond {
-		return fmt.Errorf("%w: --every %s: must be at least 100ms", errUsage, c.Every)
-	}
-	for ctx.Err() == nil {
-		text := c.inspectToText(flags, inspect)
-		if ctx.Err() != nil {
-			break // text would only say that ctx was cancelled
-		}
-		if isTerminal(stdio.out) && !flags.wantsJSON() {
-			fmt.Fprint(unescaped(stdio.out), "\x1b[H\x1b[2J")
-		}
-		if _, err := fmt.Fprint(stdio.out, text); err != nil {
-			return err
-		}
-		select {
-		case <-time.After(c.Every):
-		case <-ctx.Done():
+// joinDestinations lists a queue's destinations. Each consumer's queue has one for its retries,
+// which is named only if there is no other.
+func joinDestinations(bindings []ops.Destination) string {
+	var names []string
+	for _, d := range bindings {
+		if !entry.IsRetry(d.Destination) {
+			names = append(names, cmp.Or(d.Destination, strconv.Quote(d.Key)))
 		}
 	}
-	return nil //nolint:nilerr // the user ended it
+	return cmp.Or(strings.Join(slices.Compact(names), ","), bindings[0].Destination)
 }
 
-// printReport prints a report as text, followed by any problems with timers.
-func printReport(out io.Writer, r *ops.Report, timerProblems ...string) error {
-	fmt.Fprintf(out, "%s in %s, RabbitMQ %s, %s\n\n", r.Ladder, r.VHost, orUnknown(r.Broker.Version), r.Taken.Format(time.DateTime))
-	t := newTable(out, "  ")
-	t.row("level", "waits", "ready", "dead-lettering", "oldest", "leader")
-	for _, level := range slices.Backward(r.Levels) {
+// printLevels prints the levels that may have messages, are missing, or have the wrong TTL.
+func printLevels(out io.Writer, r *ops.Report) error {
+	levels := slices.DeleteFunc(slices.Clone(r.Levels), func(l ops.Level) bool {
+		return l.Exists && l.Ready != nil && *l.Ready+l.Unacknowledged+valueOrZero(l.DeadLettering) == 0 && (l.TTL == nil || *l.TTL == l.Wait)
+	})
+	if len(levels) == 0 || hasFinding(r.Findings, ops.LadderMissing) {
+		return nil
+	}
+	fmt.Fprintln(out)
+	t := newTable(out, "  ", column{title: "level"}, column{title: "waits"}, column{title: "ready", isNumber: true},
+		column{title: "dead-lettering", isNumber: true}, column{title: "oldest", minor: 1}, column{title: "leader", minor: 2, minWidth: 16})
+	for _, level := range slices.Backward(levels) {
 		ready := formatWithUnacked(level.Ready, level.Unacknowledged)
 		if !level.Exists {
 			ready = "missing"
@@ -145,46 +187,7 @@ func printReport(out io.Writer, r *ops.Report, timerProblems ...string) error {
 		}
 		t.row(fmt.Sprintf("%02d", level.K), formatLevelWait(level), ready, formatCount(level.DeadLettering), oldest, orUnknown(level.Leader))
 	}
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	if err := errors.Join(printEntryQueues(out, r), printWaiting(out, r), printSamples(out, r), printJournalStream(out, r.Journal)); err != nil {
-		return err
-	}
-	if len(r.Destinations) > 0 {
-		fmt.Fprintln(out)
-		t := newTable(out, "  ")
-		t.row("destination", "bound", "ready", "consumers", "failed")
-		failed := map[string]int64{}
-		for _, q := range r.FailedQueues {
-			failed[q.Queue] = q.Ready + q.Unacknowledged
-		}
-		for _, d := range r.Destinations {
-			name := d.Destination
-			if name == "" {
-				name = strconv.Quote(d.Key)
-			}
-			target := d.Target
-			if d.ToExchange {
-				target = "exchange " + target
-			}
-			if d.Isolated {
-				target += " (isolated)"
-			}
-			t.row(name, target, formatCount(d.Ready), formatCount(d.Consumers), failed[ladder.FailedQueue(d.Target)])
-		}
-		if err := t.Flush(); err != nil {
-			return err
-		}
-	}
-	if len(r.Exchanges) > 0 {
-		fmt.Fprintf(out, "\n  exchanges: %s\n", escapeControls(strings.Join(r.Exchanges, ", "), ""))
-	}
-	for _, note := range r.Notes {
-		fmt.Fprintf(out, "\nNOTE: %s\n", escapeControls(note, ""))
-	}
-	printFindings(out, r, timerProblems...)
-	return nil
+	return t.Flush()
 }
 
 // printEntryQueues prints the entry queues that have messages. An entry queue buffers due messages
@@ -194,8 +197,7 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 		return nil
 	}
 	fmt.Fprintln(out)
-	t := newTable(out, "  ")
-	t.row("entry queue of", "messages", "stuck")
+	t := newTable(out, "  ", column{title: "entry queue of", minWidth: 20}, column{title: "messages", isNumber: true}, column{title: "stuck"})
 	for _, e := range r.Entries {
 		stuck := "-"
 		if e.Since != nil {
@@ -215,11 +217,12 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 // printWaiting prints the totals of waiting and parked messages. Before that it lists any holding
 // queues, in which messages wait for their whole delay on RabbitMQ 4.4.
 func printWaiting(out io.Writer, r *ops.Report) error {
-	if len(r.Holding) > 0 {
+	holding := slices.DeleteFunc(slices.Clone(r.Holding), func(q ops.HoldingQueue) bool { return q.Messages != nil && *q.Messages+valueOrZero(q.Ready) == 0 })
+	if len(holding) > 0 {
 		fmt.Fprintln(out)
-		t := newTable(out, "  ")
-		t.row("holding queue", "messages", "delayed", "ready", "dead-lettering", "leader")
-		for _, q := range r.Holding {
+		t := newTable(out, "  ", column{title: "holding queue"}, column{title: "messages", isNumber: true}, column{title: "delayed", isNumber: true},
+			column{title: "ready", isNumber: true}, column{title: "dead-lettering", isNumber: true}, column{title: "leader", minor: 1, minWidth: 16})
+		for _, q := range holding {
 			t.row(strings.TrimPrefix(q.Queue, r.Ladder+"."), formatCount(q.Messages), formatCount(q.Delayed), formatCount(q.Ready), formatCount(q.DeadLettering), orUnknown(q.Leader))
 		}
 		if err := t.Flush(); err != nil {
@@ -245,7 +248,7 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 		err = printParked(out, r.Parking.Sample, "  ")
 	}
 	for _, sibling := range r.Siblings {
-		fmt.Fprintf(out, "\n  in %s: waiting %s, parked %s\n", sibling.Name, formatCount(sibling.Waiting), formatCount(sibling.Parking.Ready))
+		printFact(out, fmt.Sprintf("in %s: waiting %s, parked %s", sibling.Name, formatCount(sibling.Waiting), formatCount(sibling.Parking.Ready)))
 		if len(sibling.Parking.Sample) > 0 {
 			err = errors.Join(err, printParked(out, sibling.Parking.Sample, "  "))
 		}
@@ -254,9 +257,9 @@ func printSamples(out io.Writer, r *ops.Report) (err error) {
 }
 
 // printJournalStream prints the length, retention and replicas of the journal stream, if any.
-func printJournalStream(out io.Writer, j *ops.JournalStream) error {
+func printJournalStream(out io.Writer, j *ops.JournalStream) {
 	if j == nil {
-		return nil
+		return
 	}
 	facts := []string{"batches of notes " + formatCount(j.Batches)}
 	if j.MaxAge > 0 {
@@ -268,8 +271,7 @@ func printJournalStream(out io.Writer, j *ops.JournalStream) error {
 	if len(j.Members) > 0 {
 		facts = append(facts, fmt.Sprintf("replicas running %d of %d", len(j.Online), len(j.Members)))
 	}
-	_, err := fmt.Fprintf(out, "\n  journal: %s\n", strings.Join(facts, ", "))
-	return err
+	printFact(out, "journal: "+strings.Join(facts, ", "))
 }
 
 // formatLevelWait formats the TTL of a level's queue, and adds the expected TTL if the two differ.
@@ -278,35 +280,6 @@ func formatLevelWait(level ops.Level) string {
 		return formatDuration(*level.TTL) + ", not " + formatDuration(level.Wait)
 	}
 	return formatDuration(level.Wait)
-}
-
-func printFindings(out io.Writer, r *ops.Report, timerProblems ...string) {
-	printProblems(out, r.Findings, r.Unseen)
-	for _, problem := range timerProblems {
-		fmt.Fprintf(out, "\n%s\n", problem)
-	}
-	if len(r.Findings) == 0 && len(r.Unseen) == 0 && len(timerProblems) == 0 {
-		fmt.Fprintln(out, "\nAll is well.")
-	}
-}
-
-func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
-	var last string
-	for _, f := range findings {
-		if f.Remedy == last {
-			f.Remedy = "The remedy is the same."
-		} else {
-			last = f.Remedy
-		}
-		fmt.Fprintf(out, "\n%s %s: %s\n  %s\n  %s\n", strings.ToUpper(string(f.Severity)), f.Code, escapeControls(f.Object, ""), escapeControls(f.Problem, ""), escapeControls(f.Remedy, ""))
-	}
-	for _, u := range unseen {
-		fmt.Fprintf(out, "\nNOT SEEN: %s\n", escapeControls(u, ""))
-	}
-}
-
-func hasFinding(findings []ops.Finding, code ops.Code) bool {
-	return slices.ContainsFunc(findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
 func formatCount(n *int64) string {
@@ -328,47 +301,4 @@ func orUnknown(s string) string {
 		return "?"
 	}
 	return s
-}
-
-type verifyCommand struct {
-	Destinations []string `help:"Destinations that must have a queue." placeholder:"DESTINATION"`
-	Warnings     bool     `help:"Also fail on warnings." default:"true" negatable:""`
-	Exchange     []string `help:"An exchange of yours that must be connected to the ladder. Can be repeated." placeholder:"NAME" sep:"none"`
-}
-
-func (verifyCommand) Help() string {
-	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints the checks that it skipped, for
-example because it has no management API. Skipped checks do not change the exit code.
-
-Examples:
-  ladder verify --destinations billing
-  ladder verify --no-warnings`
-}
-
-func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations, config.Exchanges = c.Destinations, c.Exchange })
-	if err != nil {
-		return err
-	}
-	defer o.Close()
-	report, err := o.Survey(ctx)
-	if err != nil {
-		return err
-	}
-	atLeast := ops.Error
-	if c.Warnings {
-		atLeast = ops.Warning
-	}
-	bad := report.Has(atLeast)
-	if flags.wantsJSON() {
-		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen}); err != nil {
-			return err
-		}
-	} else if bad || len(report.Unseen) > 0 {
-		printFindings(stdio.out, report)
-	}
-	if bad {
-		return errors.Join(errFindings, errReported)
-	}
-	return nil
 }

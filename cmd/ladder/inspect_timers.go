@@ -47,30 +47,38 @@ func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
 	return &timersCheck{Error: redactPasswords(f.describeError(err), false)}
 }
 
-// problems returns a paragraph for each problem.
-func (c *timersCheck) problems() (all []string) {
-	if c == nil {
+func timerProblem(severity ops.Severity, code ops.Code, problem, remedy string) ops.Finding {
+	return ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}
+}
+
+func (c *timersCheck) problems() (all []ops.Finding) {
+	if c == nil || c.Status == nil {
 		return nil
 	}
-	if c.Status == nil {
-		return []string{"NOT SEEN: timers could not be checked: " + escapeControls(c.Error, "")}
-	}
 	if c.Overdue > time.Minute {
-		all = append(all, "TIMERS: A timer or schedule is overdue by "+formatDuration(c.Overdue.Round(time.Second))+".\n"+
-			"  Check that a relay is running, and read its log. `ladder timers schedules --stopped` shows overdue schedules.")
+		all = append(all, timerProblem(ops.Error, "timers-overdue", "A timer or schedule is overdue by "+formatDuration(c.Overdue.Round(time.Second))+".",
+			"Check that a relay is running, and read its log. `ladder timers schedules --stopped` shows overdue schedules."))
 	}
 	if c.Unsendable > 0 {
-		all = append(all, "TIMERS: Relays have given up on "+pluralize(int(c.Unsendable), "unsendable timer")+".\n"+
-			"  `ladder timers list --unsendable` shows why.")
+		all = append(all, timerProblem(ops.Error, "timers-unsendable", "Relays have given up on "+pluralize(int(c.Unsendable), "unsendable timer")+".",
+			"`ladder timers list --unsendable` shows why."))
 	}
 	if c.Paused > 0 {
-		all = append(all, "TIMERS: "+pluralize(int(c.Paused), "paused schedule")+" missed a run.\n"+
-			"  See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause.")
-	}
-	if c.SchedulesUnseen {
-		all = append(all, "NOT SEEN: schedules, because the database user may not read them. `ladder timers schedules` says what to grant.")
+		all = append(all, timerProblem(ops.Warning, "schedules-paused", pluralize(int(c.Paused), "paused schedule")+" missed a run.",
+			"See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause."))
 	}
 	return all
+}
+
+func (c *timersCheck) unseen() []string {
+	switch {
+	case c == nil:
+	case c.Status == nil:
+		return []string{"timers could not be checked: " + c.Error}
+	case c.SchedulesUnseen:
+		return []string{"schedules, because the database user may not read them. `ladder timers schedules` says what to grant."}
+	}
+	return nil
 }
 
 // maxParkedSchedules limits how many schedules a report names.
@@ -83,9 +91,9 @@ type parkedSchedule struct {
 	Key         string `json:"key"`
 }
 
-func (s parkedSchedule) problem() string {
-	return "TIMERS: " + escapeControls(fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination), "") +
-		"\n  Start a consumer for them. If no program needs the schedule any more, run " + escapeControls(commandline.For("timers end", s.Destination, s.Key), "") + "."
+func (s parkedSchedule) problem() ops.Finding {
+	return timerProblem(ops.Warning, "schedule-parked", fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination),
+		"Start a consumer for them. If no program needs the schedule any more, run "+commandline.For("timers end", s.Destination, s.Key)+".")
 }
 
 // leadsToExchange reports whether the destination of a schedule or a parked message stands for a

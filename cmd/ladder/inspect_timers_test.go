@@ -53,7 +53,7 @@ func TestInspectChecksTimers(t *testing.T) {
 func TestProblemsOfTimers(t *testing.T) {
 	t.Parallel()
 	assert.Empty(t, (&timersCheck{Status: &timer.Status{Overdue: time.Minute}}).problems())
-	assert.Contains(t, (&timersCheck{Status: &timer.Status{SchedulesUnseen: true}}).problems()[0], "NOT SEEN: schedules")
+	assert.Contains(t, (&timersCheck{Status: &timer.Status{SchedulesUnseen: true}}).unseen()[0], "schedules, because")
 }
 
 func TestInspectNamesSchedulesWhoseRunsAreParked(t *testing.T) {

@@ -29,10 +29,10 @@ type journalFixture struct {
 	do      func(line string) ran
 }
 
-func newJournalFixture(t *testing.T) journalFixture {
+func newJournalFixture(t *testing.T, more ...string) journalFixture {
 	t.Helper()
 	flags, address := at(t)
-	flags = append(flags, "--levels=1", "--queue-type=classic")
+	flags = slices.Concat(flags, []string{"--levels=1", "--queue-type=classic"}, more)
 	s := journalFixture{t, flags, address, succeeding(t, flags)}
 	s.do("declare --journal")
 	return s

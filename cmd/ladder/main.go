@@ -1,7 +1,7 @@
 // Command ladder declares, inspects, tests, repairs and removes ladders on RabbitMQ.
 //
 //	ladder explain 42s
-//	ladder inspect
+//	ladder status
 //
 // See ladder --help, and docs/operations.md.
 package main
@@ -35,6 +35,7 @@ type generalFlags struct {
 type commandLine struct {
 	generalFlags
 
+	Status  statusCommand   `cmd:"" group:"Everyday" help:"Show what is wrong, the queues, and why messages fail."`
 	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Show levels, destinations and parked messages, and report problems."`
 	Failed  failedCommands  `cmd:"" group:"Everyday" help:"List, show, replay or drop messages that a consumer gave up on."`
 	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`

@@ -253,15 +253,20 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	return nil
 }
 
-func holdRow(h ops.Hold, now time.Time) []any {
-	probe := cell{text: "with the next message", short: "next message"}
-	if h.NextProbe.IsZero() {
-		probe = cell{text: "unknown"}
-	} else if h.NextProbe.After(now) {
-		probe = cell{text: commandline.FromNow(h.NextProbe.Sub(now))}
+// describeProbe says when the consumers next try a message.
+func describeProbe(h ops.Hold, now time.Time) cell {
+	switch {
+	case h.NextProbe.IsZero():
+		return cell{text: "unknown"}
+	case h.NextProbe.After(now):
+		return cell{text: commandline.FromNow(h.NextProbe.Sub(now))}
 	}
+	return cell{text: "with the next message", short: "next message"}
+}
+
+func holdRow(h ops.Hold, now time.Time) []any {
 	ago := commandline.FromNow(h.Since.Sub(now))
-	return []any{h.Queue, cell{text: formatLocalTime(h.Since), short: ago}, ago, h.Consumers, probe, describeErrors(h)}
+	return []any{h.Queue, cell{text: formatLocalTime(h.Since), short: ago}, ago, h.Consumers, describeProbe(h, now), describeErrors(h)}
 }
 
 // describeErrors returns the error that began a hold, and the last error if it is different.

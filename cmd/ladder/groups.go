@@ -1,0 +1,72 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// messageGroups has the failed messages by reason, and the parked messages by destination.
+type messageGroups struct {
+	byQueue map[string][]overview.Group // lacks the queues that were not read in full
+	readAt  time.Time
+}
+
+// These limits keep "status" quick. The fullest queues that fit are read.
+const maxGroupedQueues, maxGroupedTotal = 8, 2 * overview.MaxGroupedMessages
+
+// readGroups reads failed queues and the parking queue. It skips a queue if reading could harm its
+// messages, or if a replay seems to be running.
+func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue) *messageGroups {
+	ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
+	defer cancel()
+	groups := &messageGroups{map[string][]overview.Group{}, r.Taken}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	started, budget := 0, int64(maxGroupedTotal)
+	for _, q := range queues {
+		if q.Ready == 0 || started == maxGroupedQueues || q.Ready > min(budget, overview.MaxGroupedMessages) || q.Limited || q.Unacknowledged > 0 || slices.Contains(r.Uncounted, q.Queue) {
+			continue
+		}
+		started, budget = started+1, budget-q.Ready
+		wg.Go(func() {
+			scan, _ := overview.ScanGroups(ctx, o, q.Queue) // "failed list" explains an error
+			mu.Lock()
+			defer mu.Unlock()
+			groups.byQueue[q.Queue] = scan.Groups
+		})
+	}
+	wg.Wait()
+	return groups
+}
+
+// parkingQueueOf describes the parking queue for readGroups.
+func parkingQueueOf(r *ops.Report) []ops.FailedQueue {
+	return []ops.FailedQueue{{Queue: r.Parking.Queue, Ready: valueOrZero(r.Parking.Ready), Unacknowledged: r.Parking.Unacknowledged, Limited: r.Parking.Limited}}
+}
+
+// nonEmptyFailedQueues returns the failed queues with messages, the fullest first. If only is set,
+// it considers only the failed queue of that consumer's queue.
+func nonEmptyFailedQueues(r *ops.Report, only string) []ops.FailedQueue {
+	all := slices.DeleteFunc(slices.Clone(r.FailedQueues), func(q ops.FailedQueue) bool {
+		return q.Ready+q.Unacknowledged == 0 || only != "" && q.Queue != ladder.FailedQueue(only)
+	})
+	slices.SortStableFunc(all, func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged) })
+	return all
+}
+
+// ofFailedQueues returns the groups of the failed queues that still have messages. The entry is nil
+// for a queue that was not read.
+func (g *messageGroups) ofFailedQueues(r *ops.Report) map[string][]overview.Group {
+	all := map[string][]overview.Group{}
+	for _, q := range nonEmptyFailedQueues(r, "") {
+		all[q.Queue] = g.byQueue[q.Queue]
+	}
+	return all
+}

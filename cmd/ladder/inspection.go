@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// An inspection is the report about the broker, with the timers if a database is configured. Its
+// exported fields are the JSON of "inspect".
+type inspection struct {
+	*ops.Report
+	Timers          *timersCheck     `json:"timers,omitempty"`
+	ParkedSchedules []parkedSchedule `json:"parked_schedules,omitempty"`
+
+	journal *overview.Journal // nil if there is none, or it could not be read
+	stats   map[string]ops.Backlog
+	unread  []string // why the journal or the statistics are missing
+}
+
+// An inspector makes inspections. With --watch, it reads only the journal's new notes each time.
+type inspector struct {
+	flags    *ladderFlags
+	operator *ops.Operator
+	journal  *ops.JournalReader // nil skips the journal and the statistics
+	// hasJournal saves repeating a check that, without the management API, makes the broker log an
+	// error.
+	hasJournal bool
+}
+
+// optionalDataTimeout limits the wait for data without which an inspection is still useful.
+const optionalDataTimeout = 10 * time.Second
+
+func (i *inspector) inspect(ctx context.Context) (found inspection, err error) {
+	// Allow extra time, because detecting stuck dead letters can take twelve seconds.
+	ctx, cancel := deadline.Within(ctx, i.flags.Timeout+30*time.Second)
+	defer cancel()
+	var wg sync.WaitGroup
+	var journalErr error
+	wg.Go(func() { found.Timers = i.flags.checkTimers(ctx) })
+	if i.journal != nil {
+		wg.Go(func() { found.journal, journalErr = i.readJournal(ctx) })
+	}
+	if found.Report, err = i.operator.Inspect(ctx); err != nil {
+		cancel()
+		wg.Wait()
+		return inspection{}, err
+	}
+	if i.journal != nil && found.Queues != nil {
+		ctx, cancel := deadline.Within(ctx, optionalDataTimeout)
+		defer cancel()
+		if found.stats, err = overview.ReadStats(ctx, i.operator, found.Report, 10*time.Minute); err != nil {
+			found.addUnread("whether backlogs grow or shrink", err)
+		}
+	}
+	wg.Wait()
+	if journalErr != nil {
+		found.addUnread("retries and holds, because the journal could not be read", journalErr)
+	}
+	found.ParkedSchedules = i.flags.parkedSchedules(ctx, found.Report, found.Timers)
+	return found, nil
+}
+
+// readJournal returns nil if the ladder has no journal.
+func (i *inspector) readJournal(ctx context.Context) (*overview.Journal, error) {
+	ctx, cancel := deadline.Within(ctx, optionalDataTimeout)
+	defer cancel()
+	if !i.hasJournal {
+		var err error
+		if i.hasJournal, err = i.operator.HasJournal(ctx); !i.hasJournal {
+			return nil, err
+		}
+	}
+	j, err := i.journal.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return overview.SummarizeJournal(j, ops.Query{}, func(ops.Note) {}), nil
+}
+
+func (r *inspection) addUnread(what string, err error) {
+	r.unread = append(r.unread, what+": "+redactPasswords(commandline.WithoutPrefixes(err.Error()), false))
+}
+
+// allUnseen lists everything that could not be checked.
+func (r *inspection) allUnseen() []string {
+	return slices.Concat(r.Unseen, r.unread, r.Timers.unseen())
+}
+
+func (r *inspection) timerProblems() []ops.Finding {
+	all := r.Timers.problems()
+	for _, s := range r.ParkedSchedules {
+		all = append(all, s.problem())
+	}
+	return all
+}

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func hasFinding(findings []ops.Finding, code ops.Code) bool {
+	return slices.ContainsFunc(findings, func(f ops.Finding) bool { return f.Code == code })
+}
+
+// queueProblems describes the queues that stand still, have a backlog or hold back keys. These are
+// not among a report's findings, because "verify" must pass before the consumers have started.
+func queueProblems(o *overview.Overview, hasJournal bool, now time.Time) (all []ops.Finding) {
+	var backlogs []ops.Finding
+	for _, q := range o.Queues {
+		if q.StandsStill() {
+			all = append(all, describeTrouble(q, hasJournal, now))
+		} else if q.Trouble() != "" {
+			backlogs = append(backlogs, describeTrouble(q, hasJournal, now))
+		}
+		if q.HeldKeys > 0 {
+			all = append(all, describeHeldKeys(q, now))
+		}
+	}
+	return append(all, backlogs...)
+}
+
+func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Finding {
+	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue, Remedy: "If that is too slow, add consumers, or raise their Concurrency or RateLimit."}
+	switch backlog := humanize.Optional(q.Ready); q.Trouble() {
+	case overview.HoldingBack:
+		f.Problem = fmt.Sprintf("has been holding back since %s. Next probe: %s. Last error: %s", formatShortTime(q.Hold.Since), describeProbe(*q.Hold, now).text, cmp.Or(q.Hold.LastError, q.Hold.Reason))
+		f.Remedy = "Repair the service that its handlers call. The consumers continue when a probe succeeds."
+	case overview.NoConsumer:
+		f.Severity, f.Problem = ops.Error, "stands still. "+q.WhyItStandsStill()
+		if !hasJournal {
+			f.Problem += " Consumers that hold back look the same."
+		}
+		f.Remedy = "Start its consumers. If they are running, read their log: they may be holding back, or waiting for a slow RateLimit."
+	case overview.Stalled:
+		f.Severity, f.Problem = ops.Error, "stands still. "+q.WhyItStandsStill()
+		f.Remedy = "Read the log of its consumers. Their handlers may hang, or be very slow."
+	case overview.FallingBehind:
+		f.Problem = fmt.Sprintf("is falling behind: %s messages a second arrive, and %s leave.", humanize.Rate(q.Stats.In), humanize.Rate(q.Stats.Out))
+	case overview.CatchingUp:
+		f.Problem = fmt.Sprintf("is catching up. Its backlog of %s will be gone %s.", backlog, commandline.FromNow(q.DrainedAt().Sub(now)))
+	case overview.Backlog:
+		f.Problem = "has a backlog of " + backlog + "."
+	}
+	f.Problem = q.Queue + " " + f.Problem
+	return f
+}
+
+func describeHeldKeys(q overview.Queue, now time.Time) ops.Finding {
+	const maxNamed = 3
+	var named []string
+	for _, k := range q.Keys[:min(len(q.Keys), maxNamed)] {
+		named = append(named, fmt.Sprintf("%q (next probe %s)", k.Key, describeProbe(k.Hold, now).text))
+	}
+	if more := q.HeldKeys - len(named); more > 0 {
+		named = append(named, "and "+humanize.Number(more)+" more")
+	}
+	return ops.Finding{
+		Severity: ops.Warning, Code: keysHeld, Object: "queue " + q.Queue,
+		Problem: fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), strings.Join(named, ", ")),
+		Remedy:  "Their messages wait in the ladder until a probe succeeds. `ladder retries holds` shows the errors.",
+	}
+}
+
+const keysHeld ops.Code = "keys-held"
+
+// withLadderFlags makes the commands in the remedies select the given ladder.
+func withLadderFlags(l *ladder.Ladder, problems []ops.Finding) []ops.Finding {
+	for i, p := range problems {
+		problems[i].Remedy = commandline.Complete(p.Remedy, l)
+	}
+	return problems
+}
+
+func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
+	var last string
+	for _, f := range findings {
+		if f.Remedy == last {
+			f.Remedy = "The remedy is the same."
+		} else {
+			last = f.Remedy
+		}
+		printParagraph(out, cell{text: strings.ToUpper(string(f.Severity)) + " " + string(f.Code), style: styleOf(f.Severity)}, f.Object, f.Problem, f.Remedy)
+	}
+	for _, u := range unseen {
+		printParagraph(out, cell{text: "NOT SEEN", style: warn}, u)
+	}
+}
+
+// printParagraph prints an empty line, a labelled text, and indented details.
+func printParagraph(out io.Writer, label cell, text string, details ...string) {
+	fmt.Fprintln(out)
+	printWrapped(out, "", "  ", label, cell{text: ": " + text})
+	for _, detail := range details {
+		printWrapped(out, "  ", "  ", cell{text: detail})
+	}
+}
+
+func styleOf(severity ops.Severity) style {
+	if severity == ops.Error {
+		return bad
+	}
+	return warn
+}

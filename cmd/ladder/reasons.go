@@ -1,0 +1,73 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+)
+
+const maxReasons = 10
+
+var reasonColumn = column{title: "reason", minWidth: 48}
+
+// printReasons prints a table of reasons. The hosts or other frequent values of a reason stand in
+// the line below it.
+func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFailed bool) error {
+	columns := []column{reasonColumn, {title: "queue", minWidth: 12}, countColumn("retrying", 0), countColumn("failed", 0), countColumn("attempts", 2), {title: "since", minor: 1}}
+	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, string) {
+		return []any{
+			reasonCell(r.Label), r.Queue, countIfKnown(r.Retrying, hasJournal), countIfKnown(r.Failed, hasFailed && !r.Ungrouped),
+			countIfKnown(r.Attempts, hasJournal), timeIfKnown(r.Since),
+		}, describeValues(r.Values)
+	})
+}
+
+// printNotedRows prints an empty line and a table. Each row can have a note in the line below it.
+func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, note string)) error {
+	if len(list) == 0 {
+		return nil
+	}
+	var text strings.Builder
+	t, notes := newTable(redirect(out, &text), "", columns...), []string{""} // the heading has no note
+	for _, value := range list {
+		cells, note := row(value)
+		t.row(cells...)
+		notes = append(notes, escapeControls(note, ""))
+	}
+	err := t.Flush()
+	fmt.Fprintln(out)
+	for i, line := range slices.Collect(strings.Lines(text.String())) {
+		fmt.Fprint(unescaped(out), line)
+		if notes[i] != "" {
+			printWrapped(out, "  ", "  ", cell{text: notes[i], short: truncate(notes[i], t.screen.width-2)})
+		}
+	}
+	return err
+}
+
+func describeValues(values []overview.Value) string {
+	var texts []string
+	for _, v := range values {
+		texts = append(texts, v.Text+" ("+humanize.Number(v.Messages)+")")
+	}
+	return strings.Join(texts, ", ")
+}
+
+func timeIfKnown(t time.Time) cell {
+	if t.IsZero() {
+		return cell{text: "?"}
+	}
+	return timeCell(t)
+}
+
+func countIfKnown(n int, isKnown bool) string {
+	if !isKnown {
+		return "?"
+	}
+	return humanize.Number(n)
+}

@@ -1,0 +1,219 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type statusCommand struct {
+	optionalQueueArgument
+	All   bool          `help:"Show everything, even if it doesn't fit on the screen."`
+	Watch bool          `help:"Repeat until interrupted."`
+	Every time.Duration `help:"The interval of --watch." default:"5s"`
+}
+
+func (statusCommand) Help() string {
+	return `Shows what is wrong, each queue with its backlog, and the main reasons why messages fail. It needs --management-url. Retries, holds
+and probes also need the journal. Exits with 1 if it shows a problem.
+
+"in/out" are the messages a second that have entered and left a queue in the last half minute. "attempts" are the failed attempts
+of the last hour. --watch reads the failed messages only once, so that it doesn't disturb a replay.
+
+Examples:
+  ladder status
+  ladder status webhooks --watch
+  ladder status -o json | jq '.problems[].code'`
+}
+
+func (c *statusCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	only := valueOrZero(c.Queue)
+	if c.Queue != nil && strings.TrimSpace(only) == "" {
+		return fmt.Errorf("%w: the queue %q: must not be empty or only white space", errUsage, only)
+	}
+	o, l, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	i := inspector{flags: flags, operator: o, journal: o.JournalReader(time.Time{})}
+	var groups *messageGroups
+	show := func(out io.Writer) error {
+		found, err := i.inspect(ctx)
+		if err != nil {
+			return err
+		}
+		if groups == nil {
+			if err := checkQueueIsBound(only, found.Report); err != nil {
+				return err
+			}
+			queues := nonEmptyFailedQueues(found.Report, only)
+			if only == "" {
+				queues = append(parkingQueueOf(found.Report), queues...)
+			}
+			groups = readGroups(ctx, o, found.Report, queues)
+		}
+		s := newStatus(l, found, groups, only)
+		if flags.wantsJSON() {
+			err = writeJSON(out, newStatusJSON(s))
+		} else {
+			err = s.print(out, c.All)
+		}
+		if err == nil && len(s.problems) > 0 {
+			return errors.Join(errFindings, errReported)
+		}
+		return err
+	}
+	if c.Watch {
+		return watch(ctx, flags, stdio, c.Every, show)
+	}
+	return show(stdio.out)
+}
+
+func checkQueueIsBound(name string, r *ops.Report) error {
+	var known []string
+	for _, q := range r.Queues {
+		known = append(known, q.Queue)
+	}
+	if name == "" || r.Queues == nil || slices.Contains(known, name) || hasFinding(r.Findings, ops.LadderMissing) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", errUsage, describeUnknownQueue(name, known))
+}
+
+// A status is everything that the command "status" can show.
+type status struct {
+	inspection
+	ladder   *ladder.Ladder
+	totals   *overview.Overview
+	groups   *messageGroups
+	problems []ops.Finding // each Problem is a whole sentence that names its object
+	reasons  []*overview.Reason
+}
+
+func newStatus(l *ladder.Ladder, found inspection, groups *messageGroups, only string) *status {
+	s := &status{inspection: found, ladder: l, groups: groups, totals: overview.New(found.Report, found.journal, found.stats, only)}
+	// Errors of the ladder come first, because they can be the cause of the other problems.
+	s.problems = slices.Concat(s.findingsOf(ops.Error), withLadderFlags(l, queueProblems(s.totals, s.journal != nil, s.Taken)), s.timerProblems(),
+		s.findingsOf(ops.Warning), withLadderFlags(l, s.undecidedProblems()))
+	s.reasons = overview.Reasons(s.journal, time.Now().Add(-time.Hour), groups.ofFailedQueues(s.Report), s.Queues)
+	s.reasons = slices.DeleteFunc(s.reasons, func(r *overview.Reason) bool { return !s.totals.Includes(r.Queue) })
+	return s
+}
+
+// findingsOf returns the findings of one severity, without those that undecidedProblems sums up,
+// and without those about consumers' queues that are not shown.
+func (s *status) findingsOf(severity ops.Severity) (all []ops.Finding) {
+	queues := map[string]ops.ConsumerQueue{}
+	for _, q := range s.Queues {
+		queues["queue "+q.Queue] = q
+	}
+	for _, f := range s.Findings {
+		q, isAboutQueue := queues[f.Object]
+		switch {
+		case f.Severity != severity, f.Code == ops.FailedNotEmpty, f.Code == ops.ParkingNotEmpty && f.Object == "queue "+s.Parking.Queue,
+			isAboutQueue && severity == ops.Warning && !s.totals.Includes(q.Queue):
+			continue
+		case isAboutQueue && f.Code == ops.QueuePaused:
+			f.Problem = describePausedQueue(q, s.Taken)
+		default:
+			f.Problem = f.Object + ": " + f.Problem
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func describePausedQueue(q ops.ConsumerQueue, now time.Time) string {
+	text := q.Queue + " is paused"
+	if !q.PausedUntil.IsZero() {
+		text += fmt.Sprintf(" until %s (%s)", formatShortTime(q.PausedUntil), commandline.FromNow(q.PausedUntil.Sub(now)))
+	}
+	if q.PausedBy != "" {
+		text += " by " + q.PausedBy
+	}
+	if q.PauseNote != "" {
+		return text + ": " + q.PauseNote
+	}
+	return text + "."
+}
+
+// undecidedProblems sums up the failed and the parked messages, which wait for an operator.
+func (s *status) undecidedProblems() (all []ops.Finding) {
+	only := s.totals.OnlyQueue
+	if queues := nonEmptyFailedQueues(s.Report, only); len(queues) > 0 {
+		var failed int64
+		for _, q := range queues {
+			failed += q.Ready + q.Unacknowledged
+		}
+		all = append(all, ops.Finding{
+			Severity: ops.Warning, Code: ops.FailedNotEmpty, Object: "failed queues", Problem: "Consumers have given up on " + humanize.Count(int(failed), "message") + ".",
+			Remedy: "See `ladder failed list`. Repair the cause, then replay or drop them.",
+		})
+	}
+	if parked := valueOrZero(s.totals.Parked); parked > 0 && only == "" {
+		problem := "The parking queue has " + humanize.Count(int(parked), "message") + "."
+		if groups := s.groups.byQueue[s.Parking.Queue]; len(groups) > 0 {
+			problem += fmt.Sprintf(" The most common destination is %q. %s", groups[0].Label, overview.BindingHint(groups[0].Label, s.Report))
+		}
+		all = append(all, ops.Finding{
+			Severity: ops.Warning, Code: ops.ParkingNotEmpty, Object: "queue " + s.Parking.Queue, Problem: problem,
+			Remedy: "See `ladder parking list`. Bind a queue, then replay them.",
+		})
+	}
+	return all
+}
+
+// A statusJSON has null for each count that is unknown.
+type statusJSON struct {
+	Ladder   string             `json:"ladder"`
+	VHost    string             `json:"vhost"`
+	Taken    time.Time          `json:"taken"`
+	Problems []ops.Finding      `json:"problems"`
+	Unseen   []string           `json:"unseen"`
+	Delayed  int64              `json:"delayed"`
+	Parked   *int64             `json:"parked"`
+	Queues   []queueJSON        `json:"queues"`
+	Reasons  []*overview.Reason `json:"reasons"`
+}
+
+type queueJSON struct {
+	ops.ConsumerQueue
+	State     string        `json:"state"`
+	In        *float64      `json:"in"`
+	Out       *float64      `json:"out"`
+	Growth    *float64      `json:"growth"`
+	DrainedAt time.Time     `json:"drained_at,omitzero"`
+	Retrying  *int          `json:"retrying"`
+	Failed    *int64        `json:"failed"`
+	Hold      *ops.Hold     `json:"hold,omitempty"`
+	HeldKeys  []ops.HeldKey `json:"held_keys,omitempty"`
+}
+
+func newStatusJSON(s *status) statusJSON {
+	shown := statusJSON{
+		Ladder: s.Ladder, VHost: s.VHost, Taken: s.Taken, Delayed: s.totals.Delayed, Parked: s.totals.Parked, Queues: []queueJSON{},
+		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: append([]*overview.Reason{}, s.reasons...),
+	}
+	for _, q := range s.totals.Queues {
+		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys}
+		if q.Stats != nil {
+			row.In, row.Out, row.Growth = &q.Stats.In, &q.Stats.Out, &q.Stats.Growth
+		}
+		if s.journal != nil {
+			row.Retrying = &q.Retrying
+		}
+		shown.Queues = append(shown.Queues, row)
+	}
+	return shown
+}

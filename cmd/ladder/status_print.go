@@ -1,0 +1,195 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// statusRows says how many entries each part of the status shows.
+type statusRows struct{ problems, queues, reasons int }
+
+// print prints the status. On a terminal it shows as much as fits, unless all is true.
+func (s *status) print(out io.Writer, all bool) error {
+	rows := statusRows{len(s.problems), len(s.totals.Queues), len(s.reasons)}
+	if !all {
+		rows.reasons = min(rows.reasons, maxReasons)
+		if screenOf(out).height > 0 {
+			rows = s.fit(out, rows)
+		}
+	}
+	return s.printRows(out, rows, !all && screenOf(out).height > 0)
+}
+
+// fit adds entries to the parts in turn, while a line of the screen stays free for the prompt.
+func (s *status) fit(out io.Writer, most statusRows) statusRows {
+	rows := statusRows{min(most.problems, 1), min(most.queues, 5), min(most.reasons, 1)}
+	add := func(n *int, limit int) {
+		if *n == limit {
+			return
+		}
+		*n++
+		var text strings.Builder
+		_ = s.printRows(redirect(out, &text), rows, true)
+		if strings.Count(text.String(), "\n") >= screenOf(out).height {
+			*n--
+		}
+	}
+	for before := (statusRows{}); rows != before; {
+		before = rows
+		add(&rows.problems, most.problems)
+		add(&rows.problems, most.problems)
+		add(&rows.reasons, most.reasons)
+		add(&rows.queues, most.queues)
+	}
+	return rows
+}
+
+// printRows prints the first entries of each part. If isBrief is true, it also cuts long texts.
+func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
+	cut := func(text string) cell {
+		if isBrief {
+			text = truncate(escapeControls(text, ""), 2*screenOf(out).width-10)
+		}
+		return cell{text: text}
+	}
+	printHeadline(out, s.Report)
+	for _, p := range s.problems[:rows.problems] {
+		if name := strings.TrimPrefix(p.Object, "queue "); isBrief { // a long name must leave room for the problem
+			p.Problem = strings.Replace(p.Problem, name, truncateMiddle(name, screenOf(out).width/2), 1)
+		}
+		printWrapped(out, "", "  ", cell{text: "! ", style: styleOf(p.Severity)}, cut(p.Problem))
+	}
+	unseen := strings.Join(s.allUnseen(), "; ")
+	switch {
+	case len(s.problems) > 0:
+	case unseen != "":
+		printWrapped(out, "", "", cell{text: "No problems were found in the parts that could be checked."})
+	default:
+		printWrapped(out, "", "", cell{text: "All is well.", style: good})
+	}
+	if unseen != "" {
+		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
+	}
+	fmt.Fprintln(out)
+	err := s.printQueues(out, s.totals.Queues[:rows.queues])
+	if s.totals.OnlyQueue == "" {
+		printWrapped(out, "", "  ", cell{text: s.describeTotals()})
+	}
+	err = errors.Join(err, printReasons(out, s.reasons[:rows.reasons], s.journal != nil, s.FailedQueues != nil))
+	if hints := s.hints(rows); len(hints) > 0 {
+		printWrapped(out, "", "", cell{text: commandline.Complete(strings.Join(hints, " "), s.ladder), style: dim})
+	}
+	return err
+}
+
+func (s *status) printQueues(out io.Writer, queues []overview.Queue) error {
+	if len(queues) == 0 {
+		return nil
+	}
+	t := newTable(out, "", column{title: "queue", minWidth: 16}, column{title: "state"}, column{title: "backlog", isNumber: true}, column{title: "trend"},
+		column{title: "in/out", minor: 1, isNumber: true}, column{title: "retrying", isNumber: true}, column{title: "failed", isNumber: true},
+		column{title: "consumers", minor: 2, isNumber: true})
+	for _, q := range queues {
+		state, rates := q.State(), "?"
+		if q.HeldKeys > 0 && state.Class == "good" {
+			state.Name, state.Class = "keys held", "warn"
+		}
+		if q.Stats != nil {
+			rates = humanize.Rate(q.Stats.In) + "/" + humanize.Rate(q.Stats.Out)
+		}
+		t.row(q.Queue, cell{text: state.Name, style: map[string]style{"good": good, "warn": warn, "bad": bad}[state.Class]}, humanize.Optional(q.Ready),
+			describeTrend(q), rates, countIfKnown(q.Retrying, s.journal != nil), humanize.Optional(q.Failed), humanize.Optional(q.Consumers))
+	}
+	return t.Flush()
+}
+
+func describeTrend(q overview.Queue) cell {
+	switch {
+	case q.IsGrowing():
+		return cell{text: "growing", style: warn}
+	case !q.DrainedAt().IsZero():
+		return cell{text: "shrinking"}
+	case q.HasBacklog():
+		return cell{text: "steady", style: warn}
+	}
+	return cell{text: "-"}
+}
+
+func (s *status) describeTotals() string {
+	delayed := humanize.Number(s.totals.Delayed) + " delayed"
+	if s.totals.Waiting.IsLowerBound {
+		delayed = "at least " + delayed
+	}
+	switch {
+	case s.journal == nil:
+		delayed += " or retrying"
+	case s.totals.HeldKeys > 0:
+		delayed += " or held by key"
+	}
+	if s.Stuck > 0 {
+		delayed += " (" + humanize.Number(s.Stuck) + " stuck)"
+	}
+	if s.journal != nil {
+		delayed += ", " + humanize.Number(s.journal.Retrying) + " retrying"
+		if s.journal.Overdue > 0 {
+			delayed += " (" + humanize.Number(s.journal.Overdue) + " overdue)"
+		}
+	}
+	return fmt.Sprintf("Total: %s, %s failed, %s parked.", delayed, humanize.Optional(s.totals.Failed), humanize.Optional(s.totals.Parked))
+}
+
+// hints returns sentences that say what was left out, and where to look next.
+func (s *status) hints(rows statusRows) (hints []string) {
+	var omitted []string
+	for i, n := range []int{len(s.problems) - rows.problems, len(s.totals.Queues) - rows.queues, len(s.reasons) - rows.reasons} {
+		if n > 0 {
+			omitted = append(omitted, humanize.Count(n, []string{"problem", "queue", "reason"}[i]))
+		}
+	}
+	if len(omitted) > 0 {
+		hints = append(hints, "--all adds "+strings.Join(omitted, ", ")+".")
+	}
+	failed := nonEmptyFailedQueues(s.Report, s.totals.OnlyQueue)
+	if len(failed) > 0 && s.Taken.After(s.groups.readAt) {
+		hints = append(hints, "Failed messages were read at "+formatShortTime(s.groups.readAt)+".")
+	} else if unread := slices.DeleteFunc(failed, func(q ops.FailedQueue) bool { return s.groups.byQueue[q.Queue] != nil }); len(unread) > 0 {
+		hints = append(hints, "The reasons leave out "+humanize.Count(len(unread), "failed queue")+".")
+	}
+	if s.journal == nil && len(s.unread) == 0 && len(s.totals.Queues) > 0 {
+		hints = append(hints, "Retries and holds need the journal.")
+	}
+	if next := s.nextCommands(); len(next) > 0 {
+		hints = append(hints, "See "+strings.Join(next, " and ")+".")
+	}
+	return hints
+}
+
+// nextCommands returns the commands that say more about the first problems.
+func (s *status) nextCommands() (all []string) {
+	for _, p := range s.problems {
+		command := "`ladder inspect`"
+		switch p.Code {
+		case ops.FailedNotEmpty:
+			command = "`ladder failed list`"
+		case ops.ParkingNotEmpty:
+			command = "`ladder parking list`"
+		case keysHeld, ops.Code(overview.HoldingBack):
+			command = "`ladder retries holds`"
+		case ops.Code(overview.FallingBehind), ops.Code(overview.Backlog), ops.Code(overview.CatchingUp):
+			continue
+		default:
+		}
+		if len(all) < 2 && !slices.Contains(all, command) {
+			all = append(all, command)
+		}
+	}
+	return all
+}

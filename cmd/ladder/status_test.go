@@ -1,0 +1,198 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// try runs a command line, whatever its exit code.
+func (s journalFixture) try(line string) ran {
+	s.Helper()
+	return command(s.T, slices.Concat(s.flags, strings.Fields(line))...)
+}
+
+// awaitOutput repeats a command line until it prints all texts.
+func (s journalFixture) awaitOutput(line string, texts ...string) (r ran) {
+	s.Helper()
+	require.True(s, testwait.Poll(limit, func() bool {
+		r = s.try(line)
+		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(r.out, text) })
+	}), "%v", &r)
+	return r
+}
+
+func TestAQueueThatStandsStillIsNotWell(t *testing.T) {
+	t.Parallel()
+	s, later := newJournalFixture(t, "--queue-type=quorum"), time.Now().Add(time.Hour).UnixMilli()
+	s.do("declare --consumer hooks=a --consumer hooks=b")
+	assert.Zero(t, s.awaitOutput("status", "All is well.").code, "an empty queue needs no consumer")
+	says := func(text string) {
+		t.Helper()
+		r := s.awaitOutput("inspect", text)
+		assert.NotContains(t, r.out, "All is well")
+		assert.Regexp(t, `(?s)^[^\n]*\n\nQUEUE: .*\n  destination [^\n]*\n  a,b +hooks [^\n]*\n\n  waiting`, r.out)
+		assert.Zero(t, r.code, "deployments inspect before their consumers start")
+		assert.Empty(t, s.do("verify").out)
+		assert.Equal(t, exitFindings, s.awaitOutput("status", text).code)
+	}
+	s.write(0, journal.Note{Kind: journal.KeyHolding, Time: later, Since: 1, Ref: "k", Queue: "hooks", Key: "acme", Next: later})
+	says(`hooks holds back 1 key: "acme" (next probe in `)
+	s.do("publish a 0s --body x")
+	says("hooks stands still. It has 1 message and no consumer.")
+	s.write(0, journal.Note{Kind: journal.Holding, Time: later, Since: 1, Ref: "h", Queue: "hooks", Reason: "refused", Next: later, LastError: "429"})
+	says("Last error: 429")
+	assert.Regexp(t, `Next probe: in \w+`, s.awaitOutput("status --management-url=", "hooks has been holding back", "Not seen").out)
+}
+
+func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
+	t.Parallel()
+	s, now := newJournalFixture(t, "--queue-type=quorum"), time.Now()
+	s.do("declare --consumer webhooks=welcome --consumer mailer=mail")
+	s.do("publish welcom 0s --body x")
+	s.do("pause mailer --note maintenance")
+	reason := func(host string, i int) string {
+		return fmt.Sprintf("POST https://%s/%d: 503 Service Unavailable", host, i)
+	}
+	ch := channel(t, s.address)
+	for i := range 3 {
+		s.write(0, journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: "webhooks", ID: fmt.Sprint(i), Attempt: 1, Reason: reason("acme.example", i)})
+	}
+	for i := range 2 {
+		require.NoError(t, ch.Publish("", "webhooks.failed", false, false, amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureReason: reason("globex.example", i), ladder.HeaderFailureQueue: "webhooks"}}))
+	}
+	r := s.awaitOutput("status", "acme.example (3), globex.example (2)", "Did you mean welcome?", "given up on 2 messages")
+	assert.Regexp(t, `mailer is paused.*: maintenance\n`, r.out)
+	assert.Regexp(t, `\nPOST https://…: 503 Service Unavailable +webhooks +3 +2 +3 `, r.out)
+	assert.NotContains(t, s.try("status mailer").out, "webhooks")
+	assert.NotContains(t, s.try("status webhooks").out, "mailer")
+
+	var shown statusJSON
+	require.NoError(t, json.Unmarshal([]byte(s.awaitOutput("status -o json", "globex.example").out), &shown))
+	require.Len(t, shown.Queues, 2)
+	assert.Equal(t, "paused", shown.Queues[0].State)
+	assert.Equal(t, new(3), shown.Queues[1].Retrying)
+	assert.Equal(t, 2, shown.Reasons[0].Failed)
+	assert.True(t, hasFinding(shown.Problems, ops.ParkingNotEmpty))
+
+	r = s.try("status webhoks --watch")
+	assert.Equal(t, exitUsage, r.code)
+	assert.Contains(t, r.err, "webhooks")
+	fixture.WaitForCount(t, s.address, "webhooks.failed", 2)
+}
+
+func TestStatusWatches(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t)
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	looked := &reports{enough: 3, cancel: cancel}
+	assert.Zero(t, run(ctx, append(s.flags, "status", "--watch", "--every=100ms"), streams{strings.NewReader(""), looked, io.Discard}))
+	assert.Equal(t, 3, looked.seen)
+}
+
+// statusOf returns a status of n queues. The last five have a backlog and failed messages.
+func statusOf(t *testing.T, n int, prefix string) *status {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	found := inspection{Report: &ops.Report{Ladder: l.String(), VHost: "/", Taken: time.Now()}, stats: map[string]ops.Backlog{}}
+	groups := &messageGroups{map[string][]overview.Group{}, found.Taken}
+	for i := range n {
+		name := fmt.Sprintf("%s-%03d", prefix, i)
+		q := ops.ConsumerQueue{Queue: name, Ready: new(int64), Consumers: new(int64(i % 2))}
+		if i >= n-5 {
+			*q.Ready, found.stats[name] = 1_234_567, ops.Backlog{In: 1200, Out: float64(i%2) * 1500, Growth: 1200 - float64(i%2)*1500}
+			all := overview.GroupSet{}
+			all.Add(overview.FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{First: found.Taken, Reason: "POST https://" + prefix + ".example/: \x1b[2J\n" + prefix}}))
+			groups.byQueue[ladder.FailedQueue(name)] = all.Sorted()
+			found.FailedQueues = append(found.FailedQueues, ops.FailedQueue{Queue: ladder.FailedQueue(name), Ready: 1})
+		}
+		found.Queues = append(found.Queues, q)
+		found.Destinations = append(found.Destinations, ops.Destination{Destination: name, Target: name, Ready: q.Ready})
+	}
+	return newStatus(l, found, groups, "")
+}
+
+func TestStatusAndInspectFitTheTerminal(t *testing.T) {
+	t.Parallel()
+	for _, prefix := range []string{"hooks", strings.Repeat("very.long.", 20), strings.Repeat("請求書🧾", 15)} {
+		for _, n := range []int{5, 500} {
+			s := statusOf(t, n, prefix)
+			text := printOnTerminal(t, 80, 24, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
+			assertFits(t, text, 80)
+			assert.Less(t, strings.Count(text, "\n"), 24, text)
+			assert.Regexp(t, `stands\s+still`, text)
+			assert.Regexp(t, `\nqueue .*\n(.*no consumer +1,234,567 +growing.*\n){2,3}(.*running +1,234,567 +shrinking.*\n){2,3}`, text)
+			assert.NotContains(t, text, "\x1b")
+
+			text = printOnTerminal(t, 80, 24, func(out io.Writer) { require.NoError(t, s.print(out, true)) })
+			assertFits(t, text, 80)
+			assert.Contains(t, text, "-000 ")
+
+			s.Findings = []ops.Finding{{Object: prefix, Problem: strings.Repeat("It is wrong. ", 30), Remedy: prefix}}
+			s.Levels = []ops.Level{{Exists: true, Ready: new(int64(1e9)), Unacknowledged: 200, Leader: prefix}}
+			s.Entries, s.Holding, s.Exchanges = []ops.Entry{{Target: prefix}}, []ops.HoldingQueue{{Leader: prefix}}, []string{prefix, prefix}
+			assertFits(t, printOnTerminal(t, 80, 24, func(out io.Writer) {
+				printVerdict(out, s.ladder, s.inspection)
+				require.NoError(t, printReport(out, s.Report))
+			}), 80)
+		}
+	}
+}
+
+// BenchmarkStatus compares 500 queues with 50. Each tenth has a backlog and 100 failed messages.
+func BenchmarkStatus(b *testing.B) {
+	broker := brokertest.For(b).Broker
+	var lines [][]string
+	for _, queues := range []int{50, 500} {
+		address := broker.VHost(b)
+		flags := []string{"--url", address, "--management-url", broker.ManagementURL(), patient}
+		declare := []string{"declare", "--journal"}
+		for i := range queues {
+			declare = append(declare, fmt.Sprintf("--consumer=service.queue-%d=event-%[1]d", i))
+		}
+		require.Zero(b, run(b.Context(), slices.Concat(flags, declare), streams{nil, io.Discard, os.Stderr}))
+		ch := channel(b, address)
+		for i := range queues * 10 {
+			name := fmt.Sprint("service.queue-", i/100*10)
+			require.NoError(b, errors.Join(ch.Publish("", name, false, false, amqp.Publishing{}), ch.Publish("", ladder.FailedQueue(name), false, false, amqp.Publishing{})))
+		}
+		line := slices.Concat(flags, []string{"status"})
+		require.True(b, testwait.Poll(limit, func() bool {
+			var out strings.Builder
+			run(b.Context(), line, streams{nil, &out, os.Stderr})
+			return strings.Count(out.String(), "stands still") == queues/10
+		}))
+		lines = append(lines, line)
+	}
+	var seconds [2]float64
+	for b.Loop() {
+		for i, line := range lines {
+			began := time.Now()
+			require.Equal(b, exitFindings, run(b.Context(), line, streams{nil, io.Discard, os.Stderr}))
+			seconds[i] += time.Since(began).Seconds()
+		}
+	}
+	b.ReportMetric(seconds[1]/float64(b.N), "s/large")
+	b.ReportMetric(seconds[1]/seconds[0], "large/small")
+}

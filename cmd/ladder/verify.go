@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type verifyCommand struct {
+	Destinations []string `help:"Destinations that must have a queue." placeholder:"DESTINATION"`
+	Warnings     bool     `help:"Also fail on warnings." default:"true" negatable:""`
+	Exchange     []string `help:"An exchange of yours that must be connected to the ladder. Can be repeated." placeholder:"NAME" sep:"none"`
+}
+
+func (verifyCommand) Help() string {
+	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints the checks that it skipped, for
+example because it has no management API. Skipped checks do not change the exit code.
+
+Examples:
+  ladder verify --destinations billing
+  ladder verify --no-warnings`
+}
+
+func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations, config.Exchanges = c.Destinations, c.Exchange })
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	report, err := o.Survey(ctx)
+	if err != nil {
+		return err
+	}
+	atLeast := ops.Error
+	if c.Warnings {
+		atLeast = ops.Warning
+	}
+	bad := report.Has(atLeast)
+	if flags.wantsJSON() {
+		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen}); err != nil {
+			return err
+		}
+	} else if bad || len(report.Unseen) > 0 {
+		printProblems(stdio.out, report.Findings, report.Unseen)
+	}
+	if bad {
+		return errors.Join(errFindings, errReported)
+	}
+	return nil
+}
