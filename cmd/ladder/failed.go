@@ -54,6 +54,7 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			truncated, err = c.print(out, flags, list)
 			return err
 		},
+		summarize: func(o *ops.Operator) error { return printQueueGroups(ctx, stdio.out, o, consumerQueueOf(*c.Queue)) },
 	}.run(flags, parsed, stdio)
 	if err == nil && truncated {
 		printProse(stdio.err, `Long reasons are cut: "ladder failed show QUEUE ID" shows a message in full.`)

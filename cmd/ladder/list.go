@@ -39,6 +39,7 @@ type queueList[T any] struct {
 	scan       func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
 	matches    func(filter, T) bool
 	print      func(io.Writer, iter.Seq[T]) error
+	summarize  func(*ops.Operator) error // prints the groups below a list on a terminal
 }
 
 func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio streams) error {
@@ -55,13 +56,14 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 		return err
 	}
 	defer o.Close()
+	reader := o
 	if !l.isFiltered && limit < math.MaxInt {
-		o = o.First(limit) // do not fetch more messages than will be listed
+		reader = o.First(limit) // do not fetch more messages than will be listed
 	}
 	var seen ops.Scan
 	listed := 0
 	err = printList(stdio.out, l.print, func(yield func(T) bool) (err error) {
-		seen, err = l.scan(o, func(message T) bool {
+		seen, err = l.scan(reader, func(message T) bool {
 			if !l.matches(filter, message) {
 				return true
 			}
@@ -79,6 +81,9 @@ func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio stream
 	}
 	if flags.wantsCSV() && (seen.Shared || filter.unsearchable.count > 0) { // an incomplete export must not exit with 0
 		return errors.Join(errFindings, errReported)
+	}
+	if isTerminal(stdio.out) && !flags.wantsCSV() && !flags.wantsJSON() && !l.isFiltered && !seen.Shared && listed > 0 {
+		return l.summarize(o)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 const maxReasons = 10
@@ -25,6 +26,25 @@ func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFail
 			countIfKnown(r.Attempts, hasJournal), timeIfKnown(r.Since),
 		}, describeValues(r.Values)
 	})
+}
+
+// printRetryReasons sums up the waiting retries that match a list's filters.
+func printRetryReasons(out io.Writer, r journalView) error {
+	reasons := overview.Reasons(overview.SummarizeJournal(r.Journal, r.query, func(ops.Note) {}), r.At, nil, nil)
+	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool { return r.Retrying == 0 })
+	columns := []column{reasonColumn, nameColumn("queue", 0), countColumn("retrying", 0), {title: "since", minor: 1}}
+	return printLargest(out, columns, reasons, func(r *overview.Reason) ([]any, string) {
+		return []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}, describeValues(r.Values)
+	})
+}
+
+// printLargest is like printNotedRows, but stops after maxReasons rows.
+func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, note string)) error {
+	err := printNotedRows(out, columns, list[:min(len(list), maxReasons)], row)
+	if len(list) > maxReasons {
+		fmt.Fprintf(out, "and %d more\n", len(list)-maxReasons)
+	}
+	return err
 }
 
 // printNotedRows prints an empty line and a table. Each row can have a note in the line below it.

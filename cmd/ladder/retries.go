@@ -95,11 +95,14 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		return err
 	}
 	if !flags.wantsJSON() && !flags.wantsCSV() {
+		if isTerminal(stdio.out) && total > 1 {
+			err = printRetryReasons(stdio.out, r)
+		}
 		printRetriesTotal(stdio.out, r, total, overdue)
 	}
 	reportOmittedRows(stdio.err, total-rows, "more message")
 	r.reportGaps(stdio.err, overdue)
-	return nil
+	return err
 }
 
 // printRetriesTotal prints the total below the list. It also names the queues whose consumers have

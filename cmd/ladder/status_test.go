@@ -94,6 +94,15 @@ func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	assert.Equal(t, 2, shown.Reasons[0].Failed)
 	assert.True(t, hasFinding(shown.Problems, ops.ParkingNotEmpty))
 
+	for line, summary := range map[string]string{
+		"failed list webhooks": "\n  globex.example (2)\n", "retries list": "\n  acme.example (3)\n", "parking list": "Did you mean welcome?",
+	} {
+		eventually(t, func() bool {
+			return strings.Contains(onTerminal(t, 80, 24, slices.Concat(s.flags, strings.Fields(line+" --limit 1"))...).out, summary)
+		})
+		assert.NotContains(t, s.do(line).out, summary, "a script would take it for a row")
+	}
+
 	r = s.try("status webhoks --watch")
 	assert.Equal(t, exitUsage, r.code)
 	assert.Contains(t, r.err, "webhooks")
