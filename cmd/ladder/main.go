@@ -36,7 +36,7 @@ type commandLine struct {
 	generalFlags
 
 	Status  statusCommand   `cmd:"" group:"Everyday" help:"Show what is wrong, the queues, and why messages fail."`
-	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Show levels, destinations and parked messages, and report problems."`
+	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Explain each problem and its repair, and show where messages wait."`
 	Failed  failedCommands  `cmd:"" group:"Everyday" help:"List, show, replay or drop messages that a consumer gave up on."`
 	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`
 	History historyCommand  `cmd:"" group:"Everyday" summary:"Show what happened to messages, attempt by attempt." help:"Show what happened to messages, attempt by attempt, from the journal."`

@@ -24,8 +24,7 @@ type statusCommand struct {
 }
 
 func (statusCommand) Help() string {
-	return `Shows what is wrong, each queue with its backlog, and the main reasons why messages fail. It needs --management-url. Retries, holds
-and probes also need the journal. Exits with 1 if it shows a problem.
+	return `Queues and their backlogs need --management-url. Retries, holds and probes also need the journal. Exits with 1 if it shows a problem.
 
 "in/out" are the messages a second that have entered and left a queue in the last half minute. "attempts" are the failed attempts
 of the last hour. --watch reads the failed messages only once, so that it doesn't disturb a replay.
@@ -88,7 +87,7 @@ func checkQueueIsBound(name string, r *ops.Report) error {
 	if name == "" || r.Queues == nil || slices.Contains(known, name) || hasFinding(r.Findings, ops.LadderMissing) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s", errUsage, describeUnknownQueue(name, known))
+	return fmt.Errorf("%w: no queue %q is bound in %s.%s", errUsage, name, r.Ladder, suggestNames(consumerQueueOf(name), "Bound queues", known))
 }
 
 // A status is everything that the command "status" can show.
