@@ -45,7 +45,7 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 	var timers []finding
 	r.runWithProgress("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {
 		checked := h.startTimerCheck(r.Context())
-		if report, err = h.inspectBroker(r); err == nil {
+		if report, err = askBroker(r.Context(), h.inspectBroker); err == nil {
 			timers = <-checked
 		}
 	})
@@ -61,15 +61,15 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 
 // inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
 // request is reading those queues, inspectBroker falls back to Survey, which reads no messages.
-func (h *handler) inspectBroker(r *request) (*ops.Report, error) {
-	if unlock, err := h.taskLocks.lock(r.Context(), "levels", shortLockTimeout); err == nil {
+func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
+	if unlock, err := h.taskLocks.lock(ctx, "levels", shortLockTimeout); err == nil {
 		defer unlock()
-		if unlock, err := h.queueLocks.lock(r.Context(), h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
+		if unlock, err := h.queueLocks.lock(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
 			defer unlock()
-			return h.Operator.Inspect(r.Context())
+			return h.Operator.Inspect(ctx)
 		}
 	}
-	return h.Operator.Survey(r.Context())
+	return h.Operator.Survey(ctx)
 }
 
 func hasFinding(report *ops.Report, code ops.Code) bool {

@@ -31,7 +31,7 @@ func (l *keyedLock) lock(ctx context.Context, key string, wait time.Duration) (u
 		select {
 		case <-released:
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, context.Cause(ctx)
 		case <-timeout:
 			return nil, errBusy
 		}

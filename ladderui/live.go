@@ -2,7 +2,6 @@ package ladderui
 
 import (
 	"context"
-	"errors"
 	"html/template"
 	"net/http"
 	"net/url"
@@ -90,10 +89,11 @@ func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 // queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
 // the load on the broker does not grow with the number of open pages.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
+	return askBroker(ctx, h.glance)
+}
+
+func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 	unlock, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
-	if errors.Is(err, errBusy) {
-		return nil, errors.New("the broker has not answered for 20 seconds")
-	}
 	if err != nil {
 		return nil, err
 	}

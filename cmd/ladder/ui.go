@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -19,6 +20,7 @@ func (uiCommand) Help() string {
 	return `The page shows what is wrong, the backlogs of queues, and why messages fail. It can pause queues, and search, replay,
 correct, export and drop messages. With a journal it shows waiting retries and their history.
 With --database it also shows what is due, and changes timers.
+A --timeout above 10s counts as 10s.
 
 The page is only reachable from this machine, at the address that the command prints.
 To use it from another machine, forward the port:
@@ -30,6 +32,8 @@ func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 	if c.Port < 0 || c.Port > 65535 {
 		return fmt.Errorf("%w: --port %d: must be from 0 to 65535", errUsage, c.Port)
 	}
+	// A page waits 15 seconds in all, and must have time to try AMQP or another node.
+	flags.Timeout = min(flags.Timeout, 10*time.Second)
 	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err

@@ -42,3 +42,19 @@ func ForCall(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 	return ctx, func() {}
 }
+
+type budgetKey struct{}
+
+// WithBudget is like [Within], for a caller that prefers a partial result to an error. Steps that
+// the operation can do without then give up early; see [Remaining].
+func WithBudget(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	return Within(context.WithValue(ctx, budgetKey{}, time.Now().Add(limit)), limit)
+}
+
+// Remaining returns the rest of the time from [WithBudget], or a year if ctx has no budget.
+func Remaining(ctx context.Context) time.Duration {
+	if end, ok := ctx.Value(budgetKey{}).(time.Time); ok {
+		return max(0, time.Until(end).Round(10*time.Millisecond))
+	}
+	return 365 * 24 * time.Hour
+}

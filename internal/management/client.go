@@ -17,7 +17,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -49,9 +48,9 @@ type Client struct {
 	timeout        time.Duration
 	http           *http.Client
 
-	accept   func(context.Context, *Client) error
-	acceptMu sync.Mutex
-	accepted bool
+	accept     func(context.Context, *Client) error
+	acceptLock chan struct{} // held during accept; a channel, so that a request can stop waiting
+	accepted   atomic.Bool
 
 	lastTimeout *atomic.Pointer[cachedTimeout]
 
@@ -84,7 +83,7 @@ func New(config Config) (*Client, error) {
 	if u.Scheme == "http" && config.TLS != nil {
 		return nil, errors.New("management URL: begins with http, which is plain text, but certificates are configured: use https, or name the certificates only in the amqps URL (?cacertfile=ca.pem)")
 	}
-	c := &Client{timeout: config.Timeout, user: u.User.Username(), accept: config.Accept, lastTimeout: new(atomic.Pointer[cachedTimeout])}
+	c := &Client{timeout: config.Timeout, user: u.User.Username(), accept: config.Accept, acceptLock: make(chan struct{}, 1), lastTimeout: new(atomic.Pointer[cachedTimeout])}
 	c.password, _ = u.User.Password()
 	if c.timeout == 0 {
 		c.timeout = 10 * time.Second
@@ -181,16 +180,20 @@ func (c *Client) do(ctx context.Context, method, path, needs string, payload, re
 }
 
 func (c *Client) ensureAccepted(ctx context.Context) error {
-	if c.accept == nil {
+	if c.accept == nil || c.accepted.Load() {
 		return nil
 	}
-	c.acceptMu.Lock()
-	defer c.acceptMu.Unlock()
-	if c.accepted {
+	select {
+	case c.acceptLock <- struct{}{}:
+		defer func() { <-c.acceptLock }()
+	case <-ctx.Done():
+		return fmt.Errorf("management API: wait for the check of its cluster: %w", context.Cause(ctx))
+	}
+	if c.accepted.Load() {
 		return nil
 	}
 	err := c.accept(ctx, &Client{baseURL: c.baseURL, redactURL: c.redactURL, user: c.user, password: c.password, timeout: c.timeout, http: c.http, lastTimeout: c.lastTimeout})
-	c.accepted = err == nil
+	c.accepted.Store(err == nil)
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -76,7 +77,7 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 			nodes[node] = true
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
 	defer cancel()
 	for node := range nodes {
 		if crashed, _ := client.Management.LacksDeadLetterWorkers(limited, node); crashed {
@@ -123,6 +124,10 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 		if q := s.Queue[name]; s.needsSamples(q, len(refusing) > 0) {
 			seen[name] = []deadLetterSample{sampleOf(q)}
 		}
+	}
+	if len(seen) > 0 && deadline.Remaining(ctx) < (sampleCount-1)*sampleInterval+time.Second/4 {
+		s.Unchecked = append(s.Unchecked, "whether due messages are stuck: there was no time left to watch them, but `ladder inspect` waits longer")
+		return nil
 	}
 	for i := 1; i < sampleCount && len(seen) > 0; i++ {
 		if err := await.Sleep(ctx, sampleInterval); err != nil {

@@ -103,7 +103,7 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Wait
 	// only half a DialTimeout, because the management API may already have cost a full DialTimeout.
-	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
 	defer cancel()
 	for range broker.MaxCountAttempts {
 		state, late, err := broker.DeclarePassively(limited, sess, queue)

@@ -63,7 +63,7 @@ func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session
 	if !client.Ladder.Config().Journal || s.Journal.Known {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
+	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
 	defer cancel()
 	name, j := client.Ladder.JournalStream(), Journal{Known: true}
 	err := sess.Do(limited, func(ch *amqp.Channel) error {

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
@@ -30,16 +32,22 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 		s.Unchecked = append(s.Unchecked, uncheckedWithoutAPI+err.Error())
 	}
 	s.applyLeaders()
-	return s, client.WithSession(ctx, func(sess *session.Session) error {
+	err := client.WithSession(ctx, func(sess *session.Session) error {
 		if s.Broker.Version == "" {
 			s.Broker.Version = sess.Version()
 		}
 		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, sess.Cluster())
 		return readFromAMQP(ctx, client, sess, s)
 	})
+	if err != nil && errors.Is(s.APIError, management.ErrUnreachable) && errors.As(s.APIError, new(deadline.Error)) {
+		err = fmt.Errorf("%w; the management API has not answered either", err)
+	}
+	return s, err
 }
 
 func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	ctx, cancel := withAPIBudget(ctx)
+	defer cancel()
 	err := s.RunSteps(ctx, client,
 		ReadOverview, listLadders, readTopology, readDestinations,
 		Optional("feature flags", readFeatureFlags),
@@ -76,6 +84,8 @@ func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Sess
 // ReadSummary reads only what Operator.Glance needs from the management API. It returns the number
 // of stuck dead letters by queue, without searching for their causes.
 func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
+	ctx, cancel := withAPIBudget(ctx)
+	defer cancel()
 	if err := ReadOverview(ctx, client, s); err != nil {
 		return nil, err
 	}
@@ -127,7 +137,7 @@ func (s *Snapshot) RunSteps(ctx context.Context, client *broker.Client, steps ..
 // step gets half a DialTimeout, because RabbitMQ's health checks hang while a node is frozen.
 func Optional(subject string, step Step) Step {
 	return func(ctx context.Context, client *broker.Client, s *Snapshot) error {
-		limited, cancel := deadline.Within(ctx, client.Session.DialTimeout/2)
+		limited, cancel := deadline.Within(ctx, stepTimeout(ctx, client))
 		defer cancel()
 		err := step(limited, client, s)
 		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
@@ -136,4 +146,16 @@ func Optional(subject string, step Step) Step {
 		}
 		return err
 	}
+}
+
+// stepTimeout limits a step that may hang, so that time is left for the later steps.
+func stepTimeout(ctx context.Context, client *broker.Client) time.Duration {
+	return min(client.Session.DialTimeout, deadline.Remaining(ctx)) / 2
+}
+
+// withAPIBudget returns the context for the management API. It leaves AMQP one second of the
+// caller's budget, or half of a short budget.
+func withAPIBudget(ctx context.Context) (context.Context, context.CancelFunc) {
+	left := deadline.Remaining(ctx)
+	return deadline.WithBudget(ctx, max(left-time.Second, left/2))
 }

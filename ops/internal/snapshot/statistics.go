@@ -12,7 +12,7 @@ import (
 // readTotals reads message counts directly from the queues, for a broker that collects no
 // statistics. The request can fail while a queue hangs.
 func readTotals(ctx context.Context, client *broker.Client, s *Snapshot) {
-	ctx, cancel := context.WithTimeout(ctx, client.Session.DialTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
 	defer cancel()
 	var err error
 	if s.Broker.totals, err = client.Management.Totals(ctx, client.VHost); err != nil {
