@@ -101,6 +101,7 @@ func TestActionsOnLaddersAreNoted(t *testing.T) {
 		"deploy|realign||0|all waiting messages|restarted", "deploy|move||0|all messages of old.1x100ms|",
 	}, actionsOf(t, do("actions -o json")))
 
+	do("--name old declare --consumer inbox=a")
 	assert.Empty(t, do("--name old resume inbox").err, "it has no journal, and none is expected")
 	assert.Regexp(t, `^ladder: warning: the action was not noted in old.1x100ms.journal: there is no journal for .*\n$`, do("--name old --journal resume inbox").err)
 }

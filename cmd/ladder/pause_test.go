@@ -17,7 +17,7 @@ func TestPauseAndResume(t *testing.T) {
 	do("declare --consumer inbox=a")
 	r := try("pause", "inbxo")
 	assert.NotZero(t, r.code)
-	assert.Contains(t, r.err, `queue "inbxo" does not exist`)
+	assert.Contains(t, r.err, `there is no queue "inbxo". Did you mean "inbox"?`)
 
 	_, err := ch.Consume("inbox", "raw", false, false, false, false, nil)
 	require.NoError(t, err)
