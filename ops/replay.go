@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/journal"
@@ -83,7 +84,9 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 // replayQueue replays a queue's messages, except those for which prepare returns nil or an error.
 func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayMessage, error)) error {
 	return p.from.readQueue(ctx, queue, &p.result.Shared, func(r *reader.Reader) error {
-		return r.Batches(ctx, func(batch []amqp.Delivery) error {
+		reading, cancel := withGracePeriod(ctx)
+		defer cancel()
+		return r.Batches(reading, func(batch []amqp.Delivery) error {
 			var outgoing []*replayMessage
 			for _, raw := range batch {
 				m, err := prepare(raw)
@@ -111,12 +114,23 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 	})
 }
 
+// withGracePeriod returns a context that ends two seconds after ctx. An interrupted replay would
+// create duplicates if it abandoned the confirms and acknowledgements that are on their way.
+func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = await.Sleep(longer, 2*time.Second)
+		cancel(context.Cause(ctx))
+	})
+	return longer, func() { stop(); cancel(nil) }
+}
+
 func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
 	loads := make([]backpressure.Load, len(outgoing))
 	for i, m := range outgoing {
 		loads[i] = backpressure.LoadOf(m.Delivery, m.queues)
 	}
-	for len(outgoing) > 0 {
+	for len(outgoing) > 0 && ctx.Err() == nil {
 		n, err := p.limiter.Admit(ctx, loads, r.Remaining())
 		if err == nil {
 			unsent := p.result.Kept - p.nacked
@@ -186,6 +200,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			}
 		}
 	}
+	ctx, cancel := withGracePeriod(ctx)
+	defer cancel()
 	sent := time.Now() // taken first, so that the journal shows the replay before the handler's result
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
 	defer p.recordSent(messages, errs, sent)
