@@ -86,6 +86,9 @@ func New(config Config) (http.Handler, error) {
 // Serve serves the page on 127.0.0.1 until ctx ends. Port 0 selects a free port. Once it listens,
 // Serve calls the function started with the page's URL, which contains a secret. If Authorize is
 // nil, everybody who knows the URL can use the page.
+//
+// When ctx ends, a running replay stops, and its remaining messages stay in their queue. Other
+// changes get 30 seconds to finish.
 func Serve(ctx context.Context, config Config, port int, started func(address string)) error {
 	if config.Authorize == nil {
 		config.Authorize = func(*http.Request) bool { return true }
@@ -102,7 +105,10 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 	path := "/" + rand.Text() + "/"
 	mux := http.NewServeMux()
 	mux.Handle(path, page)
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	serving, stop := context.WithCancelCause(deadline.Detach(ctx))
+	defer stop(errStopped)
+	page.serving = serving
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return serving }}
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(listener) }()
 	started("http://" + listener.Addr().String() + path)
@@ -111,6 +117,7 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 		return err
 	case <-ctx.Done():
 	}
+	stop(errStopped)
 	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
 	if server.Shutdown(shutdownCtx) != nil { // a request is still processing messages
@@ -118,6 +125,8 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 	}
 	return nil
 }
+
+var errStopped = errors.New("the page's server was stopped")
 
 func newHandler(config Config) (*handler, error) {
 	switch {
@@ -128,7 +137,7 @@ func newHandler(config Config) (*handler, error) {
 	case (config.Timers == nil) != (config.Database == nil):
 		return nil, fmt.Errorf("%w: Timers and Database: only one is set, the page with timers needs both", ladder.ErrInvalidConfig)
 	}
-	return &handler{Config: config, journal: config.Operator.JournalReader(time.Time{})}, nil
+	return &handler{Config: config, serving: context.Background(), journal: config.Operator.JournalReader(time.Time{})}, nil
 }
 
 // optionalDataTimeout limits the wait for data that a page can do without. For example, an
@@ -156,6 +165,7 @@ var errDatabaseTimeout = errors.New("the database has not answered within 30 sec
 
 type handler struct {
 	Config
+	serving     context.Context // ends when Serve begins to shut down
 	crossOrigin http.CrossOriginProtection
 	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
 	taskLocks   keyedLock // has two keys: "glance" for fetching queue lengths, "levels" for reading the delay queues

@@ -92,6 +92,12 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageAction) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
+	if action.verb == verbReplay { // a replay can wait for many minutes, so a shutdown interrupts it
+		var interrupt context.CancelCauseFunc
+		ctx, interrupt = context.WithCancelCause(ctx)
+		stop := context.AfterFunc(h.serving, func() { interrupt(fmt.Errorf("%w, so the remaining messages stay in their queue", errStopped)) })
+		defer stop()
+	}
 	defer h.countsCache.invalidate()
 	progress := r.progressCounter("Checked")
 	if action.rate > 0 {
