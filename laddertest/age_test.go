@@ -3,6 +3,7 @@ package laddertest_test
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/cause"
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
@@ -149,4 +151,21 @@ func TestForwardedMessageAgesFromItsDueTime(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestTooOldMessageNamesItsHeldKey(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		newWebhooks(b, ladder.ConsumerConfig{MaxAge: 10 * time.Minute}, time.Hour).send("ann", 20)
+		b.Drain()
+		named := 0
+		for _, d := range b.Failed("work") {
+			general, words := cause.Of(d.Failure.Reason)
+			assert.NotContains(t, general, "ann")
+			if slices.Contains(words, "ann") {
+				named++
+			}
+		}
+		assert.Equal(t, 20, named)
+	})
 }

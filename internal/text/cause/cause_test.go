@@ -24,6 +24,8 @@ func TestCause(t *testing.T) {
 		"see https://kunde-ü1.example":                  "see https://kunde-ü1.example",
 		"to <jürgen+7@ex.com>: response 502":            "to <…@ex.com>: response 502",
 		"smtp: 550 no mailbox 17":                       "smtp: 550 no mailbox …",
+		`old; it waited for key "a \"b@c"; EOF`:         "old; it waited for key …; EOF",
+		`old; it waited for key "cut`:                   `old; it waited for key "cut`,
 		"a://":                                          "a://",
 		"Größe 17 fehlt":                                "Größe … fehlt",
 	} {
