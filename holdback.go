@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/gate"
 	"github.com/rabbitladder/ladder/internal/safe"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // A holdReporter tells the log, the journal and the Observer when a consumer holds back its queue
@@ -18,6 +19,7 @@ import (
 type holdReporter struct {
 	queue    string
 	byKey    bool
+	help     string // the command that shows the hold
 	logger   *slog.Logger
 	observer Observer // or nil
 
@@ -26,21 +28,21 @@ type holdReporter struct {
 	queueArguments atomic.Pointer[amqp.Table]
 }
 
-func newHoldReporter(config ConsumerConfig) *holdReporter {
+func (l *Ladder) newHoldReporter(config ConsumerConfig) *holdReporter {
 	logger, observer := config.Connection.loggerAndObserver()
-	return &holdReporter{queue: config.Queue, byKey: config.Key != nil, logger: logger, observer: observer}
+	return &holdReporter{queue: config.Queue, byKey: config.Key != nil, help: l.consumerHints(config).Command("status", config.Queue), logger: logger, observer: observer}
 }
 
 func (r *holdReporter) began(h gate.Hold) {
 	attributes := []any{"queue", r.queue, "error", fmt.Sprint(h.Cause), "next_probe", h.NextProbe.UTC()}
 	if r.byKey {
-		r.logger.Warn("ladder: a key is unavailable, its messages wait in the ladder", append(attributes, "key", h.Key)...)
+		r.logger.Warn("ladder: a key is unavailable, its messages wait in the ladder", append(attributes, "key", h.Key, suggest.Key, r.help)...)
 	} else {
 		if limits := r.queueLimits(); limits != "" {
 			attributes = append(attributes, "queue_limits", limits,
 				"note", "these limits can drop or refuse the waiting messages; with a constant ConsumerConfig.Key, they wait in the ladder")
 		}
-		r.logger.Warn("ladder: a dependency is unavailable, consumer holds back", attributes...)
+		r.logger.Warn("ladder: a dependency is unavailable, consumer holds back", append(attributes, suggest.Key, r.help)...)
 	}
 	r.extended(h)
 	r.notify(HoldBackObserver.HoldBackBegan, KeyObserver.KeyHoldBegan, HoldBackEvent{Queue: r.queue, Key: h.Key, Err: h.Cause})

@@ -71,7 +71,7 @@ func recordNotes(t *testing.T, byKey bool, f func(w *recordedWorker)) notesByKin
 		r := &recordedWorker{t: t}
 		publisher, err := internals{}.NewPublisher(l, PublisherConfig{}, r)
 		require.NoError(t, err)
-		holds := newHoldReporter(config)
+		holds := l.newHoldReporter(config)
 		w := newWorker(l, l.newBinder("work", new(binder.Group), l.consumerHints(config), holds.logger), l.newGate(config, true, holds),
 			config, func(context.Context, *Delivery) error { return r.result }, publisher)
 		writer := journal.NewWriter(journal.WriterConfig{Transport: notes, CloseTimeout: time.Second})

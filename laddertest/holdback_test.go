@@ -99,6 +99,7 @@ func TestOutageCostsNoMessageItsAttempts(t *testing.T) {
 				assert.LessOrEqual(t, p.last, p.outage+35*time.Second)
 
 				assert.Equal(t, 1, p.logged("consumer holds back\" queue=work error="))
+				assert.Equal(t, 1, p.logged(" status work"))
 				assert.Equal(t, 1, p.logged("no longer holds back"))
 				assert.Zero(t, p.logged("message is late"))
 				assert.LessOrEqual(t, p.logged("\n"), 7, p.log.String())

@@ -230,7 +230,7 @@ func TestDeferralsUseNoAttemptsAndAreNotReported(t *testing.T) {
 		}
 		assert.Equal(t, 5+2, strings.Count(w.log.String(), "\n"))
 		require.Len(t, lines, 2)
-		assert.Regexp(t, "WARN.*a key is unavailable.*the mail server is down.*key=ann", lines[0])
+		assert.Regexp(t, "WARN.*a key is unavailable.*the mail server is down.*key=ann help=.ladder .*status work", lines[0])
 		assert.Regexp(t, "INFO.*a key is no longer held back.*key=ann", lines[1])
 	})
 }
