@@ -2,12 +2,12 @@ package ladderui
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -43,9 +43,9 @@ func (h *handler) showFindings(r *request) (any, error) {
 
 func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
 	var timers []finding
-	r.runWithProgress("Checking the ladder. If something is wrong, this can take 15 seconds.", func() {
+	r.runWithProgress(fmt.Sprintf("Checking the ladder. If something is wrong, this can take %.0f seconds.", h.brokerTimeout().Seconds()), func() {
 		checked := h.startTimerCheck(r.Context())
-		if report, err = askBroker(r.Context(), h.inspectBroker); err == nil {
+		if report, err = h.askBroker(r.Context(), h.inspectBroker); err == nil {
 			timers = <-checked
 		}
 	})
@@ -130,28 +130,22 @@ func (h *handler) startTimerCheck(ctx context.Context) <-chan []finding {
 }
 
 func timerFindings(status timer.Status, err error) (all []finding) {
-	add := func(severity ops.Severity, code ops.Code, problem, remedy string, see ...link) {
-		all = append(all, finding{Finding: ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}, SeeAlso: see})
+	add := func(code ops.Code, problem, remedy string, see ...link) {
+		all = append(all, finding{Finding: ops.Finding{Severity: ops.Warning, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}, SeeAlso: see})
 	}
 	if err != nil {
-		add(ops.Warning, "timers-unseen", "Timers could not be checked: "+errorText(err), "Check the database.", link{"timers", "Show timers"})
+		add("timers-unseen", "Timers could not be checked: "+errorText(err), "Check the database.", link{"timers", "Show timers"})
 		return all
 	}
-	stopped := link{"schedules?stopped=1", "Show paused and overdue schedules"}
-	if status.Overdue > time.Minute {
-		add(ops.Error, "timers-overdue", "A timer or schedule is overdue by "+commandline.InWords(status.Overdue.Round(time.Second))+".",
-			"Check that a relay is running, and read its log.", stopped)
-	}
-	if status.Unsendable > 0 {
-		add(ops.Error, "timers-unsendable", "Relays have given up on "+humanize.Count(int(status.Unsendable), "unsendable timer")+".",
-			"Remove the cause, then resend.", link{"timers?unsendable=1", "Show unsendable timers"})
-	}
-	if status.Paused > 0 {
-		add(ops.Warning, "schedules-paused", humanize.Count(int(status.Paused), "paused schedule")+" missed a run.",
-			"Resume the schedules that should run.", stopped)
+	for _, f := range overview.TimerProblems(status.Overdue, status.Unsendable, status.Paused) {
+		see := link{"schedules?stopped=1", "Show paused and overdue schedules"}
+		if f.Code == overview.TimersUnsendable {
+			see = link{"timers?unsendable=1", "Show unsendable timers"}
+		}
+		all = append(all, finding{Finding: f, SeeAlso: []link{see}})
 	}
 	if status.SchedulesUnseen {
-		add(ops.Warning, "schedules-unseen", "Schedules could not be checked: the database user may not read them.",
+		add("schedules-unseen", "Schedules could not be checked: the database user may not read them.",
 			"Grant it `SELECT` on the table `recurring` in the schema of the timers.")
 	}
 	return all

@@ -46,7 +46,7 @@ func (h *handler) showFailed(r *request) (any, error) {
 
 func (h *handler) showParked(r *request) (_ any, err error) {
 	var report *ops.Report
-	r.runWithProgress("Asking the broker.", func() { report, err = h.Operator.Survey(r.Context()) }) // unlike queueCounts, Survey lists the bindings
+	r.runWithProgress("Asking the broker.", func() { report, err = h.askBroker(r.Context(), h.Operator.Survey) }) // unlike queueCounts, Survey lists the bindings
 	if err != nil {
 		return nil, err
 	}

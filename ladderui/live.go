@@ -89,7 +89,7 @@ func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 // queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
 // the load on the broker does not grow with the number of open pages.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
-	return askBroker(ctx, h.glance)
+	return h.askBroker(ctx, h.glance)
 }
 
 func (h *handler) glance(ctx context.Context) (*ops.Report, error) {

@@ -72,7 +72,7 @@ func newSiteOn(tb testing.TB, broker *brokertest.Broker, change func(*ladderui.C
 	s.failure.Store(new(error))
 	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 3})
 	require.NoError(tb, err)
-	rabbit := brokertest.Steered(&ladder.Connection{URLs: []string{s.url}, Logger: slog.New(slog.NewTextHandler(&s.late, nil))})
+	rabbit := brokertest.Steered(&ladder.Connection{URLs: []string{s.url}, DialTimeout: testwait.Limit / 2, Logger: slog.New(slog.NewTextHandler(&s.late, nil))})
 	s.publisher, err = ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, s.publisher.Close(context.Background())) })

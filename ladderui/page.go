@@ -30,6 +30,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
@@ -144,12 +145,16 @@ func newHandler(config Config) (*handler, error) {
 // unresponsive database must not hold up the findings about the broker.
 const optionalDataTimeout = 3 * time.Second
 
-// brokerTimeout limits the whole wait for a report, including the wait for other requests.
-const brokerTimeout = 15 * time.Second
+// brokerTimeout limits the whole wait for a report, including the wait for other requests. Users
+// with a slow broker get more time by raising the DialTimeout.
+func (h *handler) brokerTimeout() time.Duration {
+	dial := inside.Of(h.Operator).DialTimeout(h.Operator)
+	return max(15*time.Second, dial+dial/2)
+}
 
 // askBroker gives the function ask a budget of brokerTimeout.
-func askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
-	ctx, cancel := deadline.WithBudget(ctx, brokerTimeout)
+func (h *handler) askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
+	ctx, cancel := deadline.WithBudget(ctx, h.brokerTimeout())
 	defer cancel()
 	report, err := ask(ctx)
 	if errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {

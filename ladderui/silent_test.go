@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"net/url"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -14,7 +13,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The DialTimeout is an hour, so only the page's own limit can end these requests.
 func TestFaultOverviewOfASilentBroker(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -23,14 +21,14 @@ func TestFaultOverviewOfASilentBroker(t *testing.T) {
 	}{
 		"AMQP": {true, false, "the broker has not answered in time: not connected: amqp://"},
 		"API":  {false, true, "management-unreachable"},
-		"both": {true, true, "the broker has not answered in time"},
+		"both": {true, true, "the management API has not answered either"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, nil)
 			operator, err := ops.New(ops.Config{
 				Ladder:        s.operator.Ladder(),
-				Connection:    &ladder.Connection{URLs: []string{proxied(t, s.url, c.amqp)}, DialTimeout: time.Hour},
+				Connection:    &ladder.Connection{URLs: []string{proxied(t, s.url, c.amqp)}},
 				ManagementURL: proxied(t, brokertest.For(t).Broker.ManagementURL(), c.api),
 			})
 			require.NoError(t, err)
@@ -38,6 +36,7 @@ func TestFaultOverviewOfASilentBroker(t *testing.T) {
 			s.serve(operator, nil)
 			_, page := s.ask(http.MethodGet, "", nil)
 			assert.Contains(t, page, c.want)
+			assert.Contains(t, page, "this can take 15 seconds")
 		})
 	}
 }

@@ -28,7 +28,7 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 	if q.ParkingLadder != nil {
 		getReport = h.Operator.Survey // unlike queueCounts, Survey lists the bindings
 	}
-	if report, err := getReport(r.Context()); err == nil {
+	if report, err := h.askBroker(r.Context(), getReport); err == nil {
 		t.report = report
 	}
 	return t

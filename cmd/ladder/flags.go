@@ -252,6 +252,12 @@ func managementRequiredError(missing string) error {
 	return fmt.Errorf("%w: %s is missing: AMQP does not show messages that are held, or due but stuck, and they would be deleted", errUsage, missing)
 }
 
+// defaultTimeout is the default of --timeout.
+const defaultTimeout = 30 * time.Second
+
+// shortTimeout limits the wait for extras, such as a hint, that a command can do without.
+func (f *ladderFlags) shortTimeout() time.Duration { return max(f.Timeout/6, 3*time.Second) }
+
 // withTimeout limits ctx to --timeout, for operations that should be quick.
 func (f *ladderFlags) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return deadline.Within(ctx, f.Timeout)

@@ -3,11 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -20,7 +20,7 @@ func (uiCommand) Help() string {
 	return `The page shows what is wrong, the backlogs of queues, and why messages fail. It can pause queues, and search, replay,
 correct, export and drop messages. With a journal it shows waiting retries and their history.
 With --database it also shows what is due, and changes timers.
-A --timeout above 10s counts as 10s.
+The overview waits 15 seconds for the broker. For a slower broker, raise --timeout.
 
 The page is only reachable from this machine, at the address that the command prints.
 To use it from another machine, forward the port:
@@ -32,9 +32,11 @@ func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 	if c.Port < 0 || c.Port > 65535 {
 		return fmt.Errorf("%w: --port %d: must be from 0 to 65535", errUsage, c.Port)
 	}
-	// A page waits 15 seconds in all, and must have time to try AMQP or another node.
-	flags.Timeout = min(flags.Timeout, 10*time.Second)
-	o, _, err := flags.operator(logTo(stdio.err))
+	o, _, err := flags.operator(logTo(stdio.err), func(config *ops.Config) {
+		if flags.Timeout == defaultTimeout {
+			config.Connection.DialTimeout = 0 // the library's shorter default keeps a page within 15 seconds
+		}
+	})
 	if err != nil {
 		return err
 	}

@@ -187,7 +187,7 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 	case c.acceptLock <- struct{}{}:
 		defer func() { <-c.acceptLock }()
 	case <-ctx.Done():
-		return fmt.Errorf("management API: wait for the check of its cluster: %w", context.Cause(ctx))
+		return fmt.Errorf("%w: wait for the check of its cluster: %w", ErrUnreachable, context.Cause(ctx))
 	}
 	if c.accepted.Load() {
 		return nil
