@@ -33,7 +33,9 @@ type failedListCommand struct {
 }
 
 func (failedListCommand) Help() string {
-	return `Examples:
+	return `RabbitMQ can reorder the messages that were read, so a short list need not begin with the oldest message.
+
+Examples:
   ladder failed list
   ladder failed list mailer --search '"customer": 17'
   ladder failed list mailer --since 2026-12-01 --until 2026-12-24 -o csv > failed.csv`
@@ -54,7 +56,9 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			truncated, err = c.print(out, flags, list)
 			return err
 		},
-		summarize: func(o *ops.Operator) error { return printQueueGroups(ctx, stdio.out, o, consumerQueueOf(*c.Queue)) },
+		summarize: func(o *ops.Operator) error {
+			return printQueueGroups(ctx, flags, stdio.out, o, consumerQueueOf(*c.Queue))
+		},
 	}.run(flags, parsed, stdio)
 	if err == nil && truncated {
 		printProse(stdio.err, `Long reasons are cut: "ladder failed show QUEUE ID" shows a message in full.`)

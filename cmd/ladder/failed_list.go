@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
 
-// print prints the failed messages, and reports whether it has truncated a failure reason.
+// print prints the failed messages, and reports whether it may have truncated a failure reason.
 func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.Seq[*ladder.Delivery]) (truncated bool, err error) {
 	emptyText := "There are no failed messages."
 	switch {
@@ -36,6 +36,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		if f := d.Failure; f != nil {
 			queue, last = f.Queue, cell{text: f.Last.Format(time.DateTime), short: formatShortTime(f.Last)}
 			reason = cell{text: fmt.Sprintf("%.80q", f.Reason), short: collapseSpace(f.Reason)}
+			truncated = truncated || screenOf(out).isTerminal()
 			if utf8.RuneCountInString(f.Reason) > 80 {
 				reason.text, truncated = reason.text+"...", true
 			}

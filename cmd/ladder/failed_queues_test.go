@@ -17,7 +17,7 @@ func TestFailedListWithoutAQueueNamesTheQueues(t *testing.T) {
 	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "billing.failed", false, false, amqp.Publishing{}))
 	s.await("billing.failed", 1)
 
-	r := onTerminal(t, 80, 24, append(s.flags, "failed", "list")...)
+	r := onTerminal(t, append(s.flags, "failed", "list")...)
 	assert.Regexp(t, "(?s)^queue +failed\nmailer +3\nbilling +1\n.*`ladder .*failed list '?mailer'?`", r.out)
 	assertFits(t, r.out, 80)
 	assert.JSONEq(t, `[{"queue": "mailer", "failed_queue": "mailer.failed", "failed": 3}]`, s.do("failed", "list", "-o", "json", "--most=1").out)

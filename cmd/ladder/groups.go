@@ -16,7 +16,7 @@ import (
 
 // messageGroups has the failed messages by reason, and the parked messages by destination.
 type messageGroups struct {
-	byQueue map[string][]overview.Group // lacks the queues that were not read in full
+	byQueue map[string][]overview.Group // nil for a queue that was not read in full
 	readAt  time.Time
 }
 
@@ -26,8 +26,6 @@ const maxGroupedQueues, maxGroupedTotal = 8, 2 * overview.MaxGroupedMessages
 // readGroups reads failed queues and the parking queue. It skips a queue if reading could harm its
 // messages, or if a replay seems to be running.
 func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue) *messageGroups {
-	ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
-	defer cancel()
 	groups := &messageGroups{map[string][]overview.Group{}, r.Taken}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -75,12 +73,12 @@ func (g *messageGroups) ofFailedQueues(r *ops.Report) map[string][]overview.Grou
 
 // printQueueGroups prints the groups of a consumer's failed queue, or of the parking queue if the
 // name is empty. They only add to a list, so it prints nothing if the queue can't be read in full.
-func printQueueGroups(ctx context.Context, out io.Writer, o *ops.Operator, queue string) error {
-	ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
+func printQueueGroups(ctx context.Context, flags *ladderFlags, out io.Writer, o *ops.Operator, queue string) error {
+	ctx, cancel := context.WithTimeout(ctx, flags.shortTimeout())
 	defer cancel()
 	report, err := o.Survey(ctx)
 	if err != nil {
-		return nil //nolint:nilerr // the list itself has succeeded
+		return nil // the list itself has succeeded
 	}
 	if queue == "" {
 		groups := readGroups(ctx, o, report, parkingQueueOf(report)).byQueue[report.Parking.Queue]

@@ -76,7 +76,7 @@ func (helpCommand) BeforeReset(parsed *kong.Context) error {
 
 // printHelp prints the help of the selected command, or the list of commands. It changes kong's
 // model, so no command can run afterwards.
-func printHelp(options kong.HelpOptions, parsed *kong.Context) error {
+func printHelp(_ kong.HelpOptions, parsed *kong.Context) error {
 	if parsed.Selected() == nil {
 		printCommands(parsed.Stdout, parsed.Model.Children)
 		return nil
@@ -84,8 +84,8 @@ func printHelp(options kong.HelpOptions, parsed *kong.Context) error {
 	for _, flag := range parsed.Model.Flags {
 		flag.Hidden = true
 	}
-	parsed.Selected().Group = nil // kong would use the group as the heading of the subcommands
-	err := kong.DefaultHelpPrinter(options, parsed)
+	parsed.Selected().Group = nil                       // kong would use the group as the heading of the subcommands
+	err := kong.DefaultHelpPrinter(helpOptions, parsed) // for --help, kong passes options without our formatter
 	fmt.Fprint(parsed.Stdout, "\n"+settingsHint)
 	return err
 }

@@ -14,7 +14,7 @@ import (
 // helpOn returns what "ladder help" prints about a topic on a terminal of 80 columns.
 func helpOn(t *testing.T, topic string) string {
 	t.Helper()
-	r := onTerminal(t, 80, 24, strings.Fields("help "+topic)...)
+	r := onTerminal(t, strings.Fields("help "+topic)...)
 	require.Equal(t, exitOK, r.code, r.out)
 	return r.out
 }
@@ -32,7 +32,7 @@ func TestHelpListsAllCommandsBriefly(t *testing.T) {
 
 func TestHelpOfACommandShowsOnlyItsOwnFlags(t *testing.T) {
 	t.Parallel()
-	examples := regexp.MustCompile(`(?m)^    [^ ].*$`) // they stay whole, so that they can be copied
+	examples := regexp.MustCompile(`(?m)^ {4}[^ ].*$`) // they stay whole, so that they can be copied
 	for _, node := range kong.Must(&commandLine{}).Model.Leaves(true) {
 		help := helpOn(t, node.Path())
 		assertFits(t, examples.ReplaceAllString(help, ""), 80)
@@ -90,7 +90,7 @@ func TestUsageErrorsPointAtHelp(t *testing.T) {
 	for line, want := range map[string]string{
 		"holds":                "unknown command holds, did you mean `ladder retries holds`?\nTry `ladder --help`.",
 		"help holds":           "unknown command holds, did you mean `ladder retries holds`?\nTry `ladder --help`.",
-		"-o json inpsect":      "did you mean `ladder inspect`?\nTry `ladder --help`.",
+		"-o json insspect":     "did you mean `ladder inspect`?\nTry `ladder --help`.",
 		"replay mailer":        "did you mean `ladder failed replay` or `ladder parking replay`?",
 		"insp":                 `unknown command insp, did you mean "inspect"?`,
 		"nonsense":             "unknown command nonsense\nTry `ladder --help`.",

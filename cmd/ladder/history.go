@@ -33,7 +33,8 @@ Examples:
   ladder history --queue webhooks --since 1h --search "503"`
 }
 
-const noHistoryHint = `A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
+const noHistoryHint = `An identifier must be whole. For a part of one or for a customer use --search, and for a queue use --queue.
+A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
 A message that waits for a held key may have none either: "ladder retries holds" lists these keys.
 The journal keeps notes for seven days by default, and for less if it is full. Consumers without Journal: true write none.`
 
@@ -51,7 +52,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	}
 	notes, earlier := lastN(r.History(r.query), r.limit)
 	message, queue := messageColumn, column{title: "queue", minor: 2, minWidth: 14, isPipedOnly: c.Queue != nil}
-	event := column{title: "what happened", shortTitle: "event", minWidth: 10, shorten: truncate}
+	event := column{title: "what happened", shortTitle: "event", minWidth: 14, shorten: truncate}
 	if len(request.filters.MessageID) == 1 {
 		message.isPipedOnly, event.minWidth = true, 24
 	}

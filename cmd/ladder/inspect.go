@@ -45,12 +45,12 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 		return err
 	}
 	defer o.Close()
-	i := inspector{flags: flags, operator: o}
+	i := inspector{flags: flags, operator: o, journalTimeout: flags.shortTimeout()}
+	if !flags.wantsJSON() {
+		i.journal = o.JournalReader(time.Now()) // enough for holds, which repeat their notes
+	}
 	show := func(out io.Writer) error {
-		if !flags.wantsJSON() {
-			i.journal = o.JournalReader(time.Now()) // enough for holds, which repeat their notes
-		}
-		found, err := i.inspect(ctx)
+		found, err := i.inspect(ctx, o.Inspect)
 		switch {
 		case err != nil:
 		case flags.wantsJSON():
@@ -76,7 +76,7 @@ const maxQueueProblems = 10
 // printVerdict prints what is wrong, or that all is well.
 func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	printHeadline(out, r.Report)
-	queues := queueProblems(overview.New(r.Report, r.journal, r.stats, ""), r.journal != nil, r.Taken)
+	queues := r.queueProblems(overview.New(r.Report, r.journal, r.stats, ""))
 	timers, unseen := r.timerProblems(), r.allUnseen()
 	// A queue that stands still is more urgent than the warnings, of which there can be hundreds.
 	firstWarning := sort.Search(len(r.Findings), func(i int) bool { return r.Findings[i].Severity != ops.Error })

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
@@ -47,25 +48,18 @@ func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
 	return &timersCheck{Error: redactPasswords(f.describeError(err), false)}
 }
 
-func timerProblem(severity ops.Severity, code ops.Code, problem, remedy string) ops.Finding {
-	return ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}
-}
-
 func (c *timersCheck) problems() (all []ops.Finding) {
 	if c == nil || c.Status == nil {
 		return nil
 	}
-	if c.Overdue > time.Minute {
-		all = append(all, timerProblem(ops.Error, "timers-overdue", "A timer or schedule is overdue by "+formatDuration(c.Overdue.Round(time.Second))+".",
-			"Check that a relay is running, and read its log. `ladder timers schedules --stopped` shows overdue schedules."))
+	commands := map[ops.Code]string{
+		overview.TimersOverdue:    "`ladder timers schedules --stopped` shows overdue schedules.",
+		overview.TimersUnsendable: "`ladder timers list --unsendable` shows why.",
+		overview.SchedulesPaused:  "See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause.",
 	}
-	if c.Unsendable > 0 {
-		all = append(all, timerProblem(ops.Error, "timers-unsendable", "Relays have given up on "+pluralize(int(c.Unsendable), "unsendable timer")+".",
-			"`ladder timers list --unsendable` shows why."))
-	}
-	if c.Paused > 0 {
-		all = append(all, timerProblem(ops.Warning, "schedules-paused", pluralize(int(c.Paused), "paused schedule")+" missed a run.",
-			"See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause."))
+	for _, f := range overview.TimerProblems(c.Overdue, c.Unsendable, c.Paused) {
+		f.Remedy += " " + commands[f.Code]
+		all = append(all, f)
 	}
 	return all
 }
@@ -92,8 +86,11 @@ type parkedSchedule struct {
 }
 
 func (s parkedSchedule) problem() ops.Finding {
-	return timerProblem(ops.Warning, "schedule-parked", fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination),
-		"Start a consumer for them. If no program needs the schedule any more, run "+commandline.For("timers end", s.Destination, s.Key)+".")
+	return ops.Finding{
+		Severity: ops.Warning, Code: "schedule-parked", Object: "schedule " + s.Key,
+		Problem: fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination),
+		Remedy:  "Start a consumer for them. If no program needs the schedule any more, run " + commandline.For("timers end", s.Destination, s.Key) + ".",
+	}
 }
 
 // leadsToExchange reports whether the destination of a schedule or a parked message stands for a

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -21,23 +22,22 @@ type inspection struct {
 
 	journal *overview.Journal // nil if there is none, or it could not be read
 	stats   map[string]ops.Backlog
-	unread  []string // why the journal or the statistics are missing
+	unread  []string // what could not be checked, in addition to Report.Unseen
 }
 
 // An inspector makes inspections. With --watch, it reads only the journal's new notes each time.
 type inspector struct {
-	flags    *ladderFlags
-	operator *ops.Operator
-	journal  *ops.JournalReader // nil skips the journal and the statistics
+	flags          *ladderFlags
+	operator       *ops.Operator
+	journal        *ops.JournalReader // nil skips the journal and the statistics
+	journalTimeout time.Duration
+	onlyQueue      string // the argument of "status"
 	// hasJournal saves repeating a check that, without the management API, makes the broker log an
 	// error.
 	hasJournal bool
 }
 
-// optionalDataTimeout limits the wait for data without which an inspection is still useful.
-const optionalDataTimeout = 10 * time.Second
-
-func (i *inspector) inspect(ctx context.Context) (found inspection, err error) {
+func (i *inspector) inspect(ctx context.Context, report func(context.Context) (*ops.Report, error)) (found inspection, err error) {
 	// Allow extra time, because detecting stuck dead letters can take twelve seconds.
 	ctx, cancel := deadline.Within(ctx, i.flags.Timeout+30*time.Second)
 	defer cancel()
@@ -47,13 +47,13 @@ func (i *inspector) inspect(ctx context.Context) (found inspection, err error) {
 	if i.journal != nil {
 		wg.Go(func() { found.journal, journalErr = i.readJournal(ctx) })
 	}
-	if found.Report, err = i.operator.Inspect(ctx); err != nil {
+	if found.Report, err = report(ctx); err != nil {
 		cancel()
 		wg.Wait()
 		return inspection{}, err
 	}
 	if i.journal != nil && found.Queues != nil {
-		ctx, cancel := deadline.Within(ctx, optionalDataTimeout)
+		ctx, cancel := deadline.Within(ctx, i.flags.shortTimeout())
 		defer cancel()
 		if found.stats, err = overview.ReadStats(ctx, i.operator, found.Report, 10*time.Minute); err != nil {
 			found.addUnread("whether backlogs grow or shrink", err)
@@ -63,13 +63,16 @@ func (i *inspector) inspect(ctx context.Context) (found inspection, err error) {
 	if journalErr != nil {
 		found.addUnread("retries and holds, because the journal could not be read", journalErr)
 	}
+	found.addUnreadQueues("the consumers of %s, which RabbitMQ has not counted yet", func(q ops.ConsumerQueue) bool {
+		return q.Consumers == nil && !q.Paused && (i.onlyQueue == "" || i.onlyQueue == q.Queue)
+	})
 	found.ParkedSchedules = i.flags.parkedSchedules(ctx, found.Report, found.Timers)
 	return found, nil
 }
 
 // readJournal returns nil if the ladder has no journal.
 func (i *inspector) readJournal(ctx context.Context) (*overview.Journal, error) {
-	ctx, cancel := deadline.Within(ctx, optionalDataTimeout)
+	ctx, cancel := deadline.Within(ctx, i.journalTimeout)
 	defer cancel()
 	if !i.hasJournal {
 		var err error
@@ -86,6 +89,16 @@ func (i *inspector) readJournal(ctx context.Context) (*overview.Journal, error) 
 
 func (r *inspection) addUnread(what string, err error) {
 	r.unread = append(r.unread, what+": "+redactPasswords(commandline.WithoutPrefixes(err.Error()), false))
+}
+
+// addUnreadQueues adds a line about the selected queues, if there are any.
+func (r *inspection) addUnreadQueues(format string, selects func(ops.ConsumerQueue) bool) {
+	queues := slices.DeleteFunc(slices.Clone(r.Queues), func(q ops.ConsumerQueue) bool { return !selects(q) })
+	if len(queues) == 1 {
+		r.unread = append(r.unread, fmt.Sprintf(format, queues[0].Queue))
+	} else if len(queues) > 1 {
+		r.unread = append(r.unread, fmt.Sprintf(format, queues[0].Queue+" and "+pluralize(len(queues)-1, "more queue")))
+	}
 }
 
 // allUnseen lists everything that could not be checked.

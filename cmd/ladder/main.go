@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -131,7 +132,11 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		if code == exitUsage {
 			text = shortenLongLines(text)
 		}
-		fmt.Fprintln(stdio.err, "ladder:", text)
+		if strings.Contains(text, "\n") {
+			fmt.Fprintln(stdio.err, "ladder:", text)
+		} else {
+			printNotice(stdio.err, text)
+		}
 	}
 	return code
 }

@@ -33,7 +33,7 @@ func TestAReplayWarnsOnceOnATerminal(t *testing.T) {
 	replay := []string{"failed", "replay", "mailer", "--dry-run", "--management-url="}
 	warnings := strings.Count(s.do(replay...).out, "not checked")
 	require.Positive(t, warnings)
-	assert.Equal(t, warnings, strings.Count(onTerminal(t, 80, 24, slices.Concat(s.flags, replay)...).out, "not checked"))
+	assert.Equal(t, warnings, strings.Count(onTerminal(t, slices.Concat(s.flags, replay)...).out, "not checked"))
 }
 
 func TestParkedMessagesAreSelectedByDestination(t *testing.T) {

@@ -82,7 +82,7 @@ func writeJSONList[T, Shown any](out io.Writer, list iter.Seq[T], show func(T) S
 	return err
 }
 
-// A listFormat describes how to print a list from the journal as CSV and as a table.
+// A listFormat describes how to print a list as CSV and as a table.
 type listFormat[T any] struct {
 	newCSVWriter func(io.Writer, *time.Location) *sheet.Writer[T]
 	emptyText    string

@@ -80,7 +80,7 @@ func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		listFlags: c.listFlags, isFiltered: c.isSet(), matches: c.matches,
 		scan:      func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print:     func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
-		summarize: func(o *ops.Operator) error { return printQueueGroups(ctx, stdio.out, o, "") },
+		summarize: func(o *ops.Operator) error { return printQueueGroups(ctx, flags, stdio.out, o, "") },
 	}.run(flags, parsed, stdio)
 	return c.reportUnknownDestination(stdio.err, err)
 }

@@ -21,7 +21,11 @@ func hasFinding(findings []ops.Finding, code ops.Code) bool {
 
 // queueProblems describes the queues that stand still, have a backlog or hold back keys. These are
 // not among a report's findings, because "verify" must pass before the consumers have started.
-func queueProblems(o *overview.Overview, hasJournal bool, now time.Time) (all []ops.Finding) {
+func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
+	hasJournal, now := r.journal != nil, r.Taken
+	if text := o.Waiting.StuckWarning; text != "" && r.Stuck == 0 && !r.Has(ops.Error) { // otherwise a finding says more
+		all = append(all, ops.Finding{Severity: ops.Warning, Code: "ladder-slow", Object: "ladder " + r.Ladder, Problem: text, Remedy: "Look again in half a minute."})
+	}
 	var backlogs []ops.Finding
 	for _, q := range o.Queues {
 		if q.StandsStill() {
@@ -37,15 +41,15 @@ func queueProblems(o *overview.Overview, hasJournal bool, now time.Time) (all []
 }
 
 func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Finding {
-	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue, Remedy: "If that is too slow, add consumers, or raise their Concurrency or RateLimit."}
+	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue, Remedy: "To clear the backlog faster, add consumers, or raise their Concurrency or RateLimit."}
 	switch backlog := humanize.Optional(q.Ready); q.Trouble() {
 	case overview.HoldingBack:
 		f.Problem = fmt.Sprintf("has been holding back since %s. Next probe: %s. Last error: %s", formatShortTime(q.Hold.Since), describeProbe(*q.Hold, now).text, cmp.Or(q.Hold.LastError, q.Hold.Reason))
-		f.Remedy = "Repair the service that its handlers call. The consumers continue when a probe succeeds."
+		f.Remedy = "Repair the service that its handlers call. The consumers subscribe again by themselves, so don't restart them."
 	case overview.NoConsumer:
 		f.Severity, f.Problem = ops.Error, "stands still. "+q.WhyItStandsStill()
 		if !hasJournal {
-			f.Problem += " Consumers that hold back look the same."
+			f.Problem += " Its consumers may be holding back, which only the journal shows."
 		}
 		f.Remedy = "Start its consumers. If they are running, read their log: they may be holding back, or waiting for a slow RateLimit."
 	case overview.Stalled:
@@ -66,15 +70,18 @@ func describeHeldKeys(q overview.Queue, now time.Time) ops.Finding {
 	const maxNamed = 3
 	var named []string
 	for _, k := range q.Keys[:min(len(q.Keys), maxNamed)] {
-		named = append(named, fmt.Sprintf("%q (next probe %s)", k.Key, describeProbe(k.Hold, now).text))
+		named = append(named, fmt.Sprintf("%q (next probe %s, held since %s)", k.Key, describeProbe(k.Hold, now).text, formatShortTime(k.Since)))
 	}
 	if more := q.HeldKeys - len(named); more > 0 {
 		named = append(named, "and "+humanize.Number(more)+" more")
 	}
+	problem := fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), strings.Join(named, ", "))
+	if len(q.Keys) == 1 {
+		problem += " Last error: " + cmp.Or(q.Keys[0].LastError, q.Keys[0].Reason)
+	}
 	return ops.Finding{
-		Severity: ops.Warning, Code: keysHeld, Object: "queue " + q.Queue,
-		Problem: fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), strings.Join(named, ", ")),
-		Remedy:  "Their messages wait in the ladder until a probe succeeds. `ladder retries holds` shows the errors.",
+		Severity: ops.Warning, Code: keysHeld, Object: "queue " + q.Queue, Problem: problem,
+		Remedy: "Their messages wait in the ladder until a probe succeeds. `ladder retries holds` shows the errors.",
 	}
 }
 

@@ -43,15 +43,10 @@ func suggestNames(typed, label string, known []string) string {
 
 func consumerQueueOf(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
 
-// withShortTimeout limits the wait for extras, such as a hint, that a command can do without.
-func (f *ladderFlags) withShortTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, max(f.Timeout/10, 3*time.Second))
-}
-
 // describeIfMissing describes a queue that does not exist. It returns "" if the queue exists, or if
 // the broker does not tell. It reads the whole journal, unless the caller passes that as j.
 func (f *ladderFlags) describeIfMissing(ctx context.Context, o *ops.Operator, queue string, j *ops.Journal) string {
-	ctx, cancel := f.withShortTimeout(ctx)
+	ctx, cancel := context.WithTimeout(ctx, f.shortTimeout())
 	defer cancel()
 	// Without a wait, AwaitPause only counts the consumers. That also works without the API.
 	if _, err := o.AwaitPause(ctx, queue, 0); !errors.Is(err, ladder.ErrTopologyMissing) {
@@ -115,6 +110,6 @@ func (f *ladderFlags) explainMissingQueue(ctx context.Context, o *ops.Operator, 
 // printNotice prints a text as errors are printed, unless it is empty.
 func printNotice(out io.Writer, text string) {
 	if text != "" {
-		printProse(out, "ladder: "+text)
+		printProse(out, "ladder: "+redactPasswords(text, false))
 	}
 }

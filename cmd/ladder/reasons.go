@@ -16,15 +16,19 @@ const maxReasons = 10
 
 var reasonColumn = column{title: "reason", minWidth: 48}
 
-// printReasons prints a table of reasons. The hosts or other frequent values of a reason stand in
-// the line below it.
+// printReasons prints a table of reasons. The hosts or other frequent values of a reason stand
+// below it.
 func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFailed bool) error {
 	columns := []column{reasonColumn, {title: "queue", minWidth: 12}, countColumn("retrying", 0), countColumn("failed", 0), countColumn("attempts", 2), {title: "since", minor: 1}}
 	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, string) {
+		note := describeValues(r.Values)
+		if r.Retrying+r.Failed == 0 {
+			note = humanize.Count(r.Attempts, "failed attempt") + " in the last hour"
+		}
 		return []any{
 			reasonCell(r.Label), r.Queue, countIfKnown(r.Retrying, hasJournal), countIfKnown(r.Failed, hasFailed && !r.Ungrouped),
 			countIfKnown(r.Attempts, hasJournal), timeIfKnown(r.Since),
-		}, describeValues(r.Values)
+		}, note
 	})
 }
 
@@ -47,7 +51,7 @@ func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) 
 	return err
 }
 
-// printNotedRows prints an empty line and a table. Each row can have a note in the line below it.
+// printNotedRows prints an empty line and a table. Each row can have a note below it.
 func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, note string)) error {
 	if len(list) == 0 {
 		return nil
@@ -64,7 +68,7 @@ func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T
 	for i, line := range slices.Collect(strings.Lines(text.String())) {
 		fmt.Fprint(unescaped(out), line)
 		if notes[i] != "" {
-			printWrapped(out, "  ", "  ", cell{text: notes[i], short: truncate(notes[i], t.screen.width-2)})
+			printWrapped(out, "  ", "  ", cell{text: notes[i], short: truncate(notes[i], 2*t.screen.width)})
 		}
 	}
 	return err
@@ -73,7 +77,11 @@ func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T
 func describeValues(values []overview.Value) string {
 	var texts []string
 	for _, v := range values {
-		texts = append(texts, v.Text+" ("+humanize.Number(v.Messages)+")")
+		text := v.Text + " (" + humanize.Number(v.Messages) + ")"
+		if !v.Since.IsZero() {
+			text += " since " + formatShortTime(v.Since)
+		}
+		texts = append(texts, text)
 	}
 	return strings.Join(texts, ", ")
 }

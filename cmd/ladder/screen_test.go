@@ -39,12 +39,12 @@ func printOnTerminal(t *testing.T, columns, rows int, write func(out io.Writer))
 	return colorCodes.ReplaceAllString(captureTerminal(t, columns, rows, write), "")
 }
 
-// onTerminal runs a command line on a pseudo-terminal. The result has both outputs in out.
-func onTerminal(t *testing.T, columns, rows int, arguments ...string) (r ran) {
+// onTerminal runs a command line on a pseudo-terminal of 80 by 24. Both outputs are in r.out.
+func onTerminal(t *testing.T, arguments ...string) (r ran) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	r.out = printOnTerminal(t, columns, rows, func(out io.Writer) {
+	r.out = printOnTerminal(t, 80, 24, func(out io.Writer) {
 		r.code = run(ctx, arguments, streams{strings.NewReader(""), unescaped(out), unescaped(out)})
 	})
 	return r

@@ -114,7 +114,7 @@ func (m shownMessage) readHistory(ctx context.Context, flags *ladderFlags, o *op
 	if m.MessageId == "" {
 		return nil
 	}
-	ctx, cancel := flags.withShortTimeout(ctx)
+	ctx, cancel := context.WithTimeout(ctx, flags.shortTimeout())
 	defer cancel()
 	j, err := o.JournalReader(time.Time{}).Read(ctx)
 	switch {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -177,6 +178,8 @@ func flattenValue(path string, value any) (values []labeledValue) {
 		for i, element := range value {
 			values = append(values, flattenValue(fmt.Sprintf("%s[%d]", path, i), element)...)
 		}
+	case amqp.Decimal:
+		return []labeledValue{{path, fmt.Sprintf("%.*f", value.Scale, float64(value.Value)/math.Pow10(int(value.Scale)))}}
 	case []byte:
 		if format = "%s"; !isPrintable(value) {
 			format = "%#x"

@@ -37,7 +37,7 @@ func TestShowPrintsAFailedMessageInFull(t *testing.T) {
 	s.write(0, journal.Note{Kind: journal.Failed, Time: now, Queue: "mailer", ID: "order-17", Attempt: 1, Reason: reason},
 		journal.Note{Kind: journal.Succeeded, Time: now, Queue: "billing", ID: "order-17"})
 
-	r := onTerminal(t, 80, 24, append(s.flags, "failed", "show", "mailer", "order-17")...)
+	r := onTerminal(t, append(s.flags, "failed", "show", "mailer", "order-17")...)
 	require.Zero(t, r.code, r.out)
 	assertFits(t, r.out, 80)
 	for _, want := range []string{
@@ -64,7 +64,7 @@ func TestShowPrintsAParkedMessageInFull(t *testing.T) {
 	s.do("publish email 100ms --message-id order-17 --body hello")
 	var r ran
 	eventually(t, func() bool {
-		r = onTerminal(t, 80, 24, append(s.flags, "parking", "show", "--destination=email")...)
+		r = onTerminal(t, append(s.flags, "parking", "show", "--destination=email")...)
 		return r.code == exitOK
 	})
 	assertFits(t, r.out, 80)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -18,7 +19,7 @@ import (
 
 type statusCommand struct {
 	optionalQueueArgument
-	All   bool          `help:"Show everything, even if it doesn't fit on the screen."`
+	All   bool          `help:"Show all rows, even if they don't fit on the screen."`
 	Watch bool          `help:"Repeat until interrupted."`
 	Every time.Duration `help:"The interval of --watch." default:"5s"`
 }
@@ -27,7 +28,7 @@ func (statusCommand) Help() string {
 	return `Queues and their backlogs need --management-url. Retries, holds and probes also need the journal. Exits with 1 if it shows a problem.
 
 "in/out" are the messages a second that have entered and left a queue in the last half minute. "attempts" are the failed attempts
-of the last hour. --watch reads the failed messages only once, so that it doesn't disturb a replay.
+of the last hour. A probe is a message that a consumer tries during an outage.
 
 Examples:
   ladder status
@@ -40,29 +41,18 @@ func (c *statusCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	if c.Queue != nil && strings.TrimSpace(only) == "" {
 		return fmt.Errorf("%w: the queue %q: must not be empty or only white space", errUsage, only)
 	}
-	o, l, err := flags.operator()
+	o, _, err := flags.operator()
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	i := inspector{flags: flags, operator: o, journal: o.JournalReader(time.Time{})}
-	var groups *messageGroups
+	i := inspector{flags: flags, operator: o, onlyQueue: only, journal: o.JournalReader(time.Time{}), journalTimeout: max(flags.Timeout, flags.shortTimeout())}
+	reader := statusReader{inspector: i}
 	show := func(out io.Writer) error {
-		found, err := i.inspect(ctx)
+		s, err := reader.read(ctx)
 		if err != nil {
 			return err
 		}
-		if groups == nil {
-			if err := checkQueueIsBound(only, found.Report); err != nil {
-				return err
-			}
-			queues := nonEmptyFailedQueues(found.Report, only)
-			if only == "" {
-				queues = append(parkingQueueOf(found.Report), queues...)
-			}
-			groups = readGroups(ctx, o, found.Report, queues)
-		}
-		s := newStatus(l, found, groups, only)
 		if flags.wantsJSON() {
 			err = writeJSON(out, newStatusJSON(s))
 		} else {
@@ -79,17 +69,6 @@ func (c *statusCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	return show(stdio.out)
 }
 
-func checkQueueIsBound(name string, r *ops.Report) error {
-	var known []string
-	for _, q := range r.Queues {
-		known = append(known, q.Queue)
-	}
-	if name == "" || r.Queues == nil || slices.Contains(known, name) || hasFinding(r.Findings, ops.LadderMissing) {
-		return nil
-	}
-	return fmt.Errorf("%w: no queue %q is bound in %s.%s", errUsage, name, r.Ladder, suggestNames(consumerQueueOf(name), "Bound queues", known))
-}
-
 // A status is everything that the command "status" can show.
 type status struct {
 	inspection
@@ -103,11 +82,36 @@ type status struct {
 func newStatus(l *ladder.Ladder, found inspection, groups *messageGroups, only string) *status {
 	s := &status{inspection: found, ladder: l, groups: groups, totals: overview.New(found.Report, found.journal, found.stats, only)}
 	// Errors of the ladder come first, because they can be the cause of the other problems.
-	s.problems = slices.Concat(s.findingsOf(ops.Error), withLadderFlags(l, queueProblems(s.totals, s.journal != nil, s.Taken)), s.timerProblems(),
+	s.problems = slices.Concat(s.findingsOf(ops.Error), withLadderFlags(l, s.queueProblems(s.totals)), s.timerProblems(),
 		s.findingsOf(ops.Warning), withLadderFlags(l, s.undecidedProblems()))
 	s.reasons = overview.Reasons(s.journal, time.Now().Add(-time.Hour), groups.ofFailedQueues(s.Report), s.Queues)
 	s.reasons = slices.DeleteFunc(s.reasons, func(r *overview.Reason) bool { return !s.totals.Includes(r.Queue) })
+	s.addUnreadFailures()
 	return s
+}
+
+// addUnreadFailures notes the failed queues that were not read, or not even found.
+func (s *status) addUnreadFailures() {
+	var unread []string
+	for _, q := range nonEmptyFailedQueues(s.Report, s.totals.OnlyQueue) {
+		if s.groups.byQueue[q.Queue] == nil {
+			unread = append(unread, q.Queue)
+		}
+	}
+	if len(unread) > 0 {
+		s.unread = append(s.unread, "the reasons of the messages in "+strings.Join(unread, ", "))
+	}
+	// A queue that receives retries has a Consumer, which can have a FailedQueue with any name.
+	missing := map[string]bool{}
+	for _, d := range s.Destinations {
+		if entry.IsRetry(d.Destination) && s.totals.Includes(d.Target) {
+			missing[ladder.FailedQueue(d.Target)] = true
+		}
+	}
+	for _, q := range s.FailedQueues {
+		delete(missing, q.Queue)
+	}
+	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
 // findingsOf returns the findings of one severity, without those that undecidedProblems sums up,
@@ -163,7 +167,7 @@ func (s *status) undecidedProblems() (all []ops.Finding) {
 	if parked := valueOrZero(s.totals.Parked); parked > 0 && only == "" {
 		problem := "The parking queue has " + humanize.Count(int(parked), "message") + "."
 		if groups := s.groups.byQueue[s.Parking.Queue]; len(groups) > 0 {
-			problem += fmt.Sprintf(" The most common destination is %q. %s", groups[0].Label, overview.BindingHint(groups[0].Label, s.Report))
+			problem += fmt.Sprintf(" The largest group is for %s. %s", groups[0].Label, overview.BindingHint(groups[0].Label, s.Report))
 		}
 		all = append(all, ops.Finding{
 			Severity: ops.Warning, Code: ops.ParkingNotEmpty, Object: "queue " + s.Parking.Queue, Problem: problem,
@@ -171,48 +175,4 @@ func (s *status) undecidedProblems() (all []ops.Finding) {
 		})
 	}
 	return all
-}
-
-// A statusJSON has null for each count that is unknown.
-type statusJSON struct {
-	Ladder   string             `json:"ladder"`
-	VHost    string             `json:"vhost"`
-	Taken    time.Time          `json:"taken"`
-	Problems []ops.Finding      `json:"problems"`
-	Unseen   []string           `json:"unseen"`
-	Delayed  int64              `json:"delayed"`
-	Parked   *int64             `json:"parked"`
-	Queues   []queueJSON        `json:"queues"`
-	Reasons  []*overview.Reason `json:"reasons"`
-}
-
-type queueJSON struct {
-	ops.ConsumerQueue
-	State     string        `json:"state"`
-	In        *float64      `json:"in"`
-	Out       *float64      `json:"out"`
-	Growth    *float64      `json:"growth"`
-	DrainedAt time.Time     `json:"drained_at,omitzero"`
-	Retrying  *int          `json:"retrying"`
-	Failed    *int64        `json:"failed"`
-	Hold      *ops.Hold     `json:"hold,omitempty"`
-	HeldKeys  []ops.HeldKey `json:"held_keys,omitempty"`
-}
-
-func newStatusJSON(s *status) statusJSON {
-	shown := statusJSON{
-		Ladder: s.Ladder, VHost: s.VHost, Taken: s.Taken, Delayed: s.totals.Delayed, Parked: s.totals.Parked, Queues: []queueJSON{},
-		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: append([]*overview.Reason{}, s.reasons...),
-	}
-	for _, q := range s.totals.Queues {
-		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys}
-		if q.Stats != nil {
-			row.In, row.Out, row.Growth = &q.Stats.In, &q.Stats.Out, &q.Stats.Growth
-		}
-		if s.journal != nil {
-			row.Retrying = &q.Retrying
-		}
-		shown.Queues = append(shown.Queues, row)
-	}
-	return shown
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rivo/uniseg"
+
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -30,7 +32,7 @@ func (s *status) print(out io.Writer, all bool) error {
 
 // fit adds entries to the parts in turn, while a line of the screen stays free for the prompt.
 func (s *status) fit(out io.Writer, most statusRows) statusRows {
-	rows := statusRows{min(most.problems, 1), min(most.queues, 5), min(most.reasons, 1)}
+	rows := statusRows{min(most.problems, 1), min(most.queues, 5, screenOf(out).height/4), min(most.reasons, 1)}
 	add := func(n *int, limit int) {
 		if *n == limit {
 			return
@@ -44,8 +46,9 @@ func (s *status) fit(out io.Writer, most statusRows) statusRows {
 	}
 	for before := (statusRows{}); rows != before; {
 		before = rows
-		add(&rows.problems, most.problems)
-		add(&rows.problems, most.problems)
+		for range 3 {
+			add(&rows.problems, most.problems)
+		}
 		add(&rows.reasons, most.reasons)
 		add(&rows.queues, most.queues)
 	}
@@ -56,7 +59,13 @@ func (s *status) fit(out io.Writer, most statusRows) statusRows {
 func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	cut := func(text string) cell {
 		if isBrief {
-			text = truncate(escapeControls(text, ""), 2*screenOf(out).width-10)
+			const label = " Last error: "
+			room := 2*screenOf(out).width - 10
+			text = escapeControls(text, "")
+			if before, reason, found := strings.Cut(text, label); found {
+				text = before + label + truncateError(reason, max(20, room-uniseg.StringWidth(before+label)))
+			}
+			text = truncate(text, room)
 		}
 		return cell{text: text}
 	}
@@ -72,6 +81,8 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	case len(s.problems) > 0:
 	case unseen != "":
 		printWrapped(out, "", "", cell{text: "No problems were found in the parts that could be checked."})
+	case slices.ContainsFunc(s.totals.Queues, func(q overview.Queue) bool { return q.Retrying > 0 }):
+		printWrapped(out, "", "", cell{text: "Some messages wait for a retry. No other problems were found."})
 	default:
 		printWrapped(out, "", "", cell{text: "All is well.", style: good})
 	}
@@ -94,19 +105,15 @@ func (s *status) printQueues(out io.Writer, queues []overview.Queue) error {
 	if len(queues) == 0 {
 		return nil
 	}
-	t := newTable(out, "", column{title: "queue", minWidth: 16}, column{title: "state"}, column{title: "backlog", isNumber: true}, column{title: "trend"},
-		column{title: "in/out", minor: 1, isNumber: true}, column{title: "retrying", isNumber: true}, column{title: "failed", isNumber: true},
-		column{title: "consumers", minor: 2, isNumber: true})
+	t := newTable(out, "", column{title: "queue", minWidth: 16}, column{title: "state"}, countColumn("backlog", 0), column{title: "trend"},
+		countColumn("in/out", 1), countColumn("retrying", 0), countColumn("failed", 0), countColumn("unacked", 2), countColumn("consumers", 3))
 	for _, q := range queues {
 		state, rates := q.State(), "?"
-		if q.HeldKeys > 0 && state.Class == "good" {
-			state.Name, state.Class = "keys held", "warn"
-		}
 		if q.Stats != nil {
 			rates = humanize.Rate(q.Stats.In) + "/" + humanize.Rate(q.Stats.Out)
 		}
 		t.row(q.Queue, cell{text: state.Name, style: map[string]style{"good": good, "warn": warn, "bad": bad}[state.Class]}, humanize.Optional(q.Ready),
-			describeTrend(q), rates, countIfKnown(q.Retrying, s.journal != nil), humanize.Optional(q.Failed), humanize.Optional(q.Consumers))
+			describeTrend(q), rates, countIfKnown(q.Retrying, s.journal != nil), humanize.Optional(q.Failed), humanize.Optional(q.Unacknowledged), humanize.Optional(q.Consumers))
 	}
 	return t.Flush()
 }
@@ -119,6 +126,8 @@ func describeTrend(q overview.Queue) cell {
 		return cell{text: "shrinking"}
 	case q.HasBacklog():
 		return cell{text: "steady", style: warn}
+	case q.Stats == nil && (q.Ready == nil || *q.Ready > 0):
+		return cell{text: "?"}
 	}
 	return cell{text: "-"}
 }
@@ -160,10 +169,8 @@ func (s *status) hints(rows statusRows) (hints []string) {
 	failed := nonEmptyFailedQueues(s.Report, s.totals.OnlyQueue)
 	if len(failed) > 0 && s.Taken.After(s.groups.readAt) {
 		hints = append(hints, "Failed messages were read at "+formatShortTime(s.groups.readAt)+".")
-	} else if unread := slices.DeleteFunc(failed, func(q ops.FailedQueue) bool { return s.groups.byQueue[q.Queue] != nil }); len(unread) > 0 {
-		hints = append(hints, "The reasons leave out "+humanize.Count(len(unread), "failed queue")+".")
 	}
-	if s.journal == nil && len(s.unread) == 0 && len(s.totals.Queues) > 0 {
+	if s.journal == nil && s.Journal == nil && len(s.totals.Queues) > 0 {
 		hints = append(hints, "Retries and holds need the journal.")
 	}
 	if next := s.nextCommands(); len(next) > 0 {

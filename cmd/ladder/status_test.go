@@ -50,12 +50,12 @@ func TestAQueueThatStandsStillIsNotWell(t *testing.T) {
 		t.Helper()
 		r := s.awaitOutput("inspect", text)
 		assert.NotContains(t, r.out, "All is well")
-		assert.Regexp(t, `(?s)^[^\n]*\n\nQUEUE: .*\n  destination [^\n]*\n  a,b +hooks [^\n]*\n\n  waiting`, r.out)
+		assert.Regexp(t, `(?s)^[^\n]*\n\nQUEUE: .*\n  destination [^\n]*\n  a,b +hooks [^\n]*\n\n`, r.out)
 		assert.Zero(t, r.code, "deployments inspect before their consumers start")
 		assert.Empty(t, s.do("verify").out)
 		assert.Equal(t, exitFindings, s.awaitOutput("status", text).code)
 	}
-	s.write(0, journal.Note{Kind: journal.KeyHolding, Time: later, Since: 1, Ref: "k", Queue: "hooks", Key: "acme", Next: later})
+	s.write(0, journal.Note{Kind: journal.KeyHolding, Time: time.Now().UnixMilli(), Since: 1, Ref: "k", Queue: "hooks", Key: "acme", Next: later})
 	says(`hooks holds back 1 key: "acme" (next probe in `)
 	s.do("publish a 0s --body x")
 	says("hooks stands still. It has 1 message and no consumer.")
@@ -80,7 +80,7 @@ func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	for i := range 2 {
 		require.NoError(t, ch.Publish("", "webhooks.failed", false, false, amqp.Publishing{Headers: amqp.Table{ladder.HeaderFailureReason: reason("globex.example", i), ladder.HeaderFailureQueue: "webhooks"}}))
 	}
-	r := s.awaitOutput("status", "acme.example (3), globex.example (2)", "Did you mean welcome?", "given up on 2 messages")
+	r := s.awaitOutput("status", "acme.example (3) since", "globex.example (2)", "Did you mean welcome?", "given up on 2 messages")
 	assert.Regexp(t, `mailer is paused.*: maintenance\n`, r.out)
 	assert.Regexp(t, `\nPOST https://…: 503 Service Unavailable +webhooks +3 +2 +3 `, r.out)
 	assert.NotContains(t, s.try("status mailer").out, "webhooks")
@@ -91,14 +91,14 @@ func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	require.Len(t, shown.Queues, 2)
 	assert.Equal(t, "paused", shown.Queues[0].State)
 	assert.Equal(t, new(3), shown.Queues[1].Retrying)
-	assert.Equal(t, 2, shown.Reasons[0].Failed)
+	assert.Equal(t, new(2), shown.Reasons[0].Failed)
 	assert.True(t, hasFinding(shown.Problems, ops.ParkingNotEmpty))
 
 	for line, summary := range map[string]string{
-		"failed list webhooks": "\n  globex.example (2)\n", "retries list": "\n  acme.example (3)\n", "parking list": "Did you mean welcome?",
+		"failed list webhooks": "\n  globex.example (2)", "retries list": "\n  acme.example (3) since", "parking list": "Did you mean welcome?",
 	} {
 		eventually(t, func() bool {
-			return strings.Contains(onTerminal(t, 80, 24, slices.Concat(s.flags, strings.Fields(line+" --limit 1"))...).out, summary)
+			return strings.Contains(onTerminal(t, slices.Concat(s.flags, strings.Fields(line+" --limit 1"))...).out, summary)
 		})
 		assert.NotContains(t, s.do(line).out, summary, "a script would take it for a row")
 	}
@@ -106,6 +106,10 @@ func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	r = s.try("status webhoks --watch")
 	assert.Equal(t, exitUsage, r.code)
 	assert.Contains(t, r.err, "webhooks")
+	assert.Contains(t, s.try("status webhoks --management-url=").err, `Did you mean "webhooks"?`)
+	for _, line := range []string{"status", "failed list", "retries list", "failed show webhooks"} {
+		assert.Contains(t, s.try(line+" amqp://ann:secret@127.0.0.1/").err, "amqp://***@", "--url was forgotten")
+	}
 	fixture.WaitForCount(t, s.address, "webhooks.failed", 2)
 }
 
@@ -144,7 +148,7 @@ func statusOf(t *testing.T, n int, prefix string) *status {
 
 func TestStatusAndInspectFitTheTerminal(t *testing.T) {
 	t.Parallel()
-	for _, prefix := range []string{"hooks", strings.Repeat("very.long.", 20), strings.Repeat("請求書🧾", 15)} {
+	for _, prefix := range []string{"hooks", strings.Repeat("very.long.", 20), strings.Repeat("請`求書🧾", 15)} {
 		for _, n := range []int{5, 500} {
 			s := statusOf(t, n, prefix)
 			text := printOnTerminal(t, 80, 24, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
@@ -167,6 +171,22 @@ func TestStatusAndInspectFitTheTerminal(t *testing.T) {
 			}), 80)
 		}
 	}
+}
+
+func TestStatusNamesWhatItHasNotRead(t *testing.T) {
+	t.Parallel()
+	s := statusOf(t, 5, "hooks")
+	s.FailedQueues = []ops.FailedQueue{
+		{Queue: "large", Ready: 10_001}, {Queue: "replayed", Ready: 5, Unacknowledged: 1}, {Queue: "limited", Ready: 2, Limited: true}, {Queue: "silent", Ready: 1},
+	}
+	s.Uncounted = []string{"silent"}
+	groups := readGroups(t.Context(), nil, s.Report, s.FailedQueues) // reading would panic
+	shown := newStatusJSON(newStatus(s.ladder, s.inspection, groups, ""))
+	assert.Equal(t, []string{"the reasons of the messages in large, replayed, limited, silent"}, shown.Unseen)
+	assert.True(t, hasFinding(shown.Problems, "ladder-slow"))
+
+	s.Destinations = []ops.Destination{{Destination: "ladder-retry.hooks-000", Target: "hooks-000"}}
+	assert.Contains(t, newStatus(s.ladder, s.inspection, groups, "hooks-000").allUnseen()[0], "which failed queue belongs to hooks-000.")
 }
 
 // BenchmarkStatus compares 500 queues with 50. Each tenth has a backlog and 100 failed messages.

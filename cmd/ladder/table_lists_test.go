@@ -25,7 +25,7 @@ const (
 // assertListFits runs a command on a terminal of 80 columns, and looks for patterns in its output.
 func assertListFits(t *testing.T, flags []string, line string, patterns ...string) {
 	t.Helper()
-	r := onTerminal(t, 80, 24, slices.Concat(flags, strings.Fields(line))...)
+	r := onTerminal(t, slices.Concat(flags, strings.Fields(line))...)
 	t.Logf("%s\n%s", line, r.out)
 	require.Zero(t, r.code)
 	assertFits(t, r.out, 80)
@@ -68,7 +68,7 @@ func TestJournalListsFit(t *testing.T) {
 	assertListFits(t, s.flags, "retries count", `\nhooks +1 .*acme\.example.* refused\n`)
 	assertListFits(t, s.flags, "retries count --per 1h", `^from `)
 	assertListFits(t, s.flags, "retries holds", `\nhooks .* in \w+ .*acme`, `\n注文.*-17 +hooks .* next message .*429\n`)
-	assertListFits(t, s.flags, "history", sampleUUID+` +retried.*refused\n`)
+	assertListFits(t, s.flags, "history", sampleUUID+` +retried.*used\n`)
 	assertListFits(t, s.flags, "history "+sampleUUID, ` retried, next after 1h .*acme\.example.* refused\n`)
 	assertListFits(t, s.flags, "history unknown", `held\skey`)
 	assertListFits(t, s.flags, "actions", `anna +replay +hooks +7\+ unfinished +note: `)

@@ -44,7 +44,7 @@ func TestUI(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, status, "it needs the whole address")
 	secret := regexp.MustCompile(`http://\S+`).FindString(string(text[:n]))
 	_, page := get(secret)
-	require.Contains(t, page, "no message has failed")
+	require.Contains(t, page, "none waits for your decision")
 	_, page = get(secret + "timers?destination=reminders")
 	require.Contains(t, page, "trial-ending:42")
 	cancel()

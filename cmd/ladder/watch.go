@@ -21,10 +21,10 @@ func watch(ctx context.Context, flags *ladderFlags, stdio streams, every time.Du
 			frame.WriteString("\x1b[H\x1b[2J")
 		}
 		out := redirect(stdio.out, &frame)
-		err := show(out)
+		err := warnIfSlow(stdio.err, flags.shortTimeout(), func() error { return show(out) })
 		switch {
 		case ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // the user ended it
 		case errors.Is(err, errUsage):
 			return err
 		case err != nil && !errors.Is(err, errReported):
@@ -41,5 +41,18 @@ func watch(ctx context.Context, flags *ladderFlags, stdio streams, every time.Du
 		case <-ctx.Done():
 		}
 	}
-	return nil //nolint:nilerr // the user ended it
+	return nil
+}
+
+// warnIfSlow calls f. If that takes long, it warns that the screen is out of date.
+func warnIfSlow(out io.Writer, limit time.Duration, f func() error) error {
+	result := make(chan error, 1)
+	go func() { result <- f() }()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(limit):
+		printWrapped(out, "", "", cell{text: "Waiting for the broker. Any numbers above are out of date.", style: warn})
+		return <-result
+	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/rivo/uniseg"
+
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
 // splitAtWidth splits text after the last character that fits into width columns of a terminal.
@@ -46,7 +48,10 @@ func truncateMiddle(text string, width int) string {
 }
 
 // wordPattern matches a word. A `command` counts as one word.
-var wordPattern = regexp.MustCompile("(?:`[^`]*`|[^ ])+")
+var (
+	commandPattern = regexp.MustCompile(commandline.Pattern)
+	wordPattern    = regexp.MustCompile("(?:" + commandline.Pattern + "|[^ ])+")
+)
 
 // wrap splits text into lines, which keep their trailing spaces. The first line has its own width.
 // A `command` stays whole even if it is too wide, so that the user can copy it.
@@ -57,7 +62,7 @@ func wrap(text string, width, laterWidth int) (lines []string) {
 		if word[0] > start && uniseg.StringWidth(text[start:word[1]]) > width {
 			breakAt(word[0])
 		}
-		if strings.Count(text[word[0]:word[1]], "`") > 1 {
+		if commandPattern.MatchString(text[word[0]:word[1]]) {
 			continue
 		}
 		for head, rest := splitAtWidth(text[start:word[1]], width); head != "" && rest != ""; head, rest = splitAtWidth(rest, width) {
@@ -84,9 +89,10 @@ func printWrapped(out io.Writer, indent, hanging string, parts ...cell) {
 	for _, line := range wrap(strings.Join(texts, ""), s.width-uniseg.StringWidth(indent), s.width-uniseg.StringWidth(hanging)) {
 		var painted strings.Builder
 		from, to := offset, offset+len(strings.TrimRight(line, " "))
-		for i, text := range texts {
+		for i, part := range parts {
+			text := texts[i]
 			if from < len(text) && to > 0 {
-				painted.WriteString(s.paint(text[max(from, 0):min(to, len(text))], parts[i].style))
+				painted.WriteString(s.paint(text[max(from, 0):min(to, len(text))], part.style))
 			}
 			from, to = from-len(text), to-len(text)
 		}

@@ -95,12 +95,14 @@ func (q Queue) State() State {
 		return State{"paused", "warn", ""}
 	case q.Hold != nil:
 		return State{"holding back", "warn", ""}
-	case q.Consumers == nil:
-		return State{"unknown", "note", ""}
 	case q.Trouble() == NoConsumer:
 		return State{"no consumer", "bad", "unless it holds back or waits for its rate"}
 	case q.Trouble() == Stalled:
 		return State{"stalled", "bad", ""}
+	case q.HeldKeys > 0:
+		return State{"keys held", "warn", ""}
+	case q.Consumers == nil:
+		return State{"unknown", "note", ""}
 	case *q.Consumers > 0 || q.isAcknowledging():
 		return State{"running", "good", ""}
 	}
@@ -138,7 +140,7 @@ func (q Queue) Trouble() Trouble {
 		return FallingBehind
 	case !q.DrainedAt().IsZero():
 		return CatchingUp
-	case orZero(q.Ready) >= backlogThreshold:
+	case q.HasBacklog() || q.Stats == nil && orZero(q.Ready) >= backlogThreshold:
 		return Backlog
 	}
 	return ""
@@ -179,20 +181,23 @@ func (q Queue) WhyItStandsStill() string {
 func (q Queue) urgency() []int64 {
 	switch {
 	case q.StandsStill():
-		return []int64{4, orZero(q.Ready)}
+		return []int64{5, orZero(q.Ready)}
+	case q.Trouble() == CatchingUp:
+		return []int64{2, orZero(q.Ready)}
 	case q.Paused || q.Trouble() != "":
-		return []int64{3, orZero(q.Ready)}
+		return []int64{4, orZero(q.Ready)}
 	case q.HeldKeys > 0:
-		return []int64{2}
+		return []int64{3}
 	case q.Retrying > 0 || orZero(q.Failed) > 0:
 		return []int64{1, int64(q.Retrying) + orZero(q.Failed)}
 	}
 	return nil
 }
 
-// HasBacklog reports whether so many messages are ready that their trend matters.
+// HasBacklog reports whether so many messages are ready that their trend matters. Less than five
+// seconds of work is only a burst.
 func (q Queue) HasBacklog() bool {
-	return q.Stats != nil && orZero(q.Ready) >= backlogThreshold
+	return q.Stats != nil && float64(orZero(q.Ready)) >= max(backlogThreshold, 5*q.Stats.Out)
 }
 
 // IsGrowing reports whether the queue has a backlog that grows.

@@ -53,6 +53,7 @@ func TestTrouble(t *testing.T) {
 		"a burst has just come":      {queue(2, 20, 1, 0, 0, 0, 22), "", "running"},
 		"slow handler":               {queue(0, 1, 1, 0, 0, 0, 0, 0, 1, 1, 1), "", "running"},
 		"all prefetched and hanging": {queue(0, 3, 1, 0, 0, 3, 3, 3, 3, 3, 3), Stalled, "stalled"},
+		"busy":                       {queue(261, 20, 1, 400, 0, 0, 281), "", "running"},
 		"growing":                    {queue(90, 1, 1, 2, 1, 30, 91), FallingBehind, "running"},
 		"steady":                     {queue(90, 1, 1, 2, 0, 91, 91), Backlog, "running"},
 		"no statistics":              {queue(90, 1, 1, 0, 0), Backlog, "running"},

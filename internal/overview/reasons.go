@@ -13,18 +13,18 @@ import (
 
 // A Reason describes the messages of one queue that are retried or have failed for the same reason.
 type Reason struct {
-	ID          string `json:"-"`
-	Label       string `json:"reason"`
-	Queue       string `json:"queue"`
-	FailedQueue string `json:"-"`
-	Retrying    int    `json:"retrying"`
-	Failed      int    `json:"failed"`
+	ID          string
+	Label       string
+	Queue       string
+	FailedQueue string
+	Retrying    int
+	Failed      int
 	// Ungrouped is true if Failed is unknown, because the failed queue was not fully scanned.
-	Ungrouped bool `json:"failed_unknown,omitempty"`
+	Ungrouped bool
 	// Attempts counts the failed attempts in the requested period.
-	Attempts int       `json:"attempts"`
-	Since    time.Time `json:"since,omitzero"`
-	Values   []Value   `json:"values,omitempty"`
+	Attempts int
+	Since    time.Time
+	Values   []Value
 
 	key          reasonKey
 	failed       Group

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A statusReader reads the status, with --watch repeatedly. It takes messages from queues at most
+// once a minute, because a replay skips the messages that another reader has.
+type statusReader struct {
+	inspector
+
+	// These are the results of the last call that took messages.
+	groups   *messageGroups
+	findings []ops.Finding
+}
+
+func (r *statusReader) read(ctx context.Context) (*status, error) {
+	if r.groups != nil && time.Since(r.groups.readAt) < time.Minute {
+		found, err := r.inspect(ctx, r.operator.Survey)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range r.findings {
+			if f.Code == ops.BrokerRestarted || f.Code == ops.BacklogAtRisk { // Survey can't find these
+				found.Findings = append(found.Findings, f)
+			}
+		}
+		return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
+	}
+	found, err := r.inspect(ctx, r.operator.Inspect)
+	if err == nil && r.groups == nil {
+		err = r.checkQueue(ctx, found.Report)
+	}
+	if err != nil {
+		return nil, err
+	}
+	queues := nonEmptyFailedQueues(found.Report, r.onlyQueue)
+	if r.onlyQueue == "" {
+		queues = append(parkingQueueOf(found.Report), queues...)
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.flags.shortTimeout())
+	defer cancel()
+	r.groups, r.findings = readGroups(ctx, r.operator, found.Report, queues), found.Findings
+	return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
+}
+
+// checkQueue refuses a mistyped queue, which would seem to have no problems.
+func (r *statusReader) checkQueue(ctx context.Context, report *ops.Report) error {
+	var known []string
+	for _, q := range report.Queues {
+		known = append(known, q.Queue)
+	}
+	if r.onlyQueue == "" || slices.Contains(known, r.onlyQueue) || hasFinding(report.Findings, ops.LadderMissing) {
+		return nil
+	}
+	if report.Queues != nil {
+		return fmt.Errorf("%w: no queue %q is bound in %s.%s", errUsage, r.onlyQueue, report.Ladder, suggestNames(consumerQueueOf(r.onlyQueue), "Bound queues", known))
+	}
+	if text := r.flags.describeIfMissing(ctx, r.operator, r.onlyQueue, nil); text != "" {
+		return fmt.Errorf("%w: %s", errUsage, text)
+	}
+	return nil
+}
