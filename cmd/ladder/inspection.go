@@ -55,7 +55,9 @@ func (i *inspector) inspect(ctx context.Context, report func(context.Context) (*
 	if i.journal != nil && found.Queues != nil {
 		ctx, cancel := deadline.Within(ctx, i.flags.shortTimeout())
 		defer cancel()
-		if found.stats, err = overview.ReadStats(ctx, i.operator, found.Report, 10*time.Minute); err != nil {
+		// Ask only for the queues that are shown, and not for their failed queues, to save time.
+		shown := slices.DeleteFunc(slices.Clone(found.Queues), func(q ops.ConsumerQueue) bool { return !i.includes(q) })
+		if found.stats, err = overview.ReadStats(ctx, i.operator, &ops.Report{Queues: shown}, 10*time.Minute); err != nil {
 			found.addUnread("whether backlogs grow or shrink", err)
 		}
 	}
@@ -64,10 +66,14 @@ func (i *inspector) inspect(ctx context.Context, report func(context.Context) (*
 		found.addUnread("retries and holds, because the journal could not be read", journalErr)
 	}
 	found.addUnreadQueues("the consumers of %s, which RabbitMQ has not counted yet", func(q ops.ConsumerQueue) bool {
-		return q.Consumers == nil && !q.Paused && (i.onlyQueue == "" || i.onlyQueue == q.Queue)
+		return q.Consumers == nil && !q.Paused && i.includes(q)
 	})
 	found.ParkedSchedules = i.flags.parkedSchedules(ctx, found.Report, found.Timers)
 	return found, nil
+}
+
+func (i *inspector) includes(q ops.ConsumerQueue) bool {
+	return i.onlyQueue == "" || i.onlyQueue == q.Queue
 }
 
 // readJournal returns nil if the ladder has no journal.
