@@ -23,12 +23,15 @@ const module = "github.com/rabbitladder/ladder"
 
 var notForImport = regexp.MustCompile(`(^|/)(internal|examples?|bench|testdata)/|_test\.go$`)
 
-// packages returns the public packages and the command, by import path.
+// packages returns the public packages and the command, by import path. It includes the frozen
+// package overview, which has code that was in ladderui.
 func (tr tree) packages(t *testing.T) map[string]*packages.Package {
 	t.Helper()
 	return once(t, "loading "+tr.name, func() map[string]*packages.Package {
 		dirs := facts{}
-		for _, file := range tr.files(t, func(file string) bool { return path.Ext(file) == ".go" && !notForImport.MatchString(file) }) {
+		for _, file := range tr.files(t, func(file string) bool {
+			return path.Ext(file) == ".go" && !notForImport.MatchString(strings.TrimPrefix(file, "internal/overview/"))
+		}) {
 			dirs.addf("./%s", path.Dir(file))
 		}
 		compiling.Lock()
@@ -104,7 +107,7 @@ func defaults(t *testing.T, tr tree) facts {
 			}
 			owner := strings.TrimPrefix(types.TypeString(p.TypesInfo.TypeOf(field.X), (*types.Package).Name), "*")
 			if _, name, _ := strings.Cut(owner, "."); token.IsExported(name) {
-				found.addf("in %s, %s.%s defaults to %s by cmp.Or", p.Name, owner, field.Sel, value)
+				found.addf("in %s, %s.%s defaults to %s by cmp.Or", strings.Replace(p.Name, "overview", "ladderui", 1), owner, field.Sel, value)
 			}
 		}
 	}
