@@ -156,6 +156,7 @@ func TestForwardedMessageAgesFromItsDueTime(t *testing.T) {
 func TestTooOldMessageNamesItsHeldKey(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		newWebhooks(b, ladder.ConsumerConfig{MaxAge: 10 * time.Minute}, time.Hour).send("ann", 20)
 		b.Drain()
 		named := 0

@@ -2,12 +2,18 @@ package ladderui
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"html/template"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -113,5 +119,23 @@ func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 func (h *handler) queueCountsForPage(r *request) (report *ops.Report, err error) {
 	r.runWithProgress("Asking the broker.", func() { report, err = h.queueCounts(r.Context()) })
 	r.brokerReport = report
+	return report, err
+}
+
+// brokerTimeout limits the whole wait for a report, including the wait for other requests. Users
+// with a slow broker get more time by raising the DialTimeout.
+func (h *handler) brokerTimeout() time.Duration {
+	dial := inside.Of(h.Operator).DialTimeout(h.Operator)
+	return max(15*time.Second, dial+dial/2)
+}
+
+// askBroker gives the function ask a budget of brokerTimeout.
+func (h *handler) askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
+	ctx, cancel := deadline.WithBudget(ctx, h.brokerTimeout())
+	defer cancel()
+	report, err := ask(ctx)
+	if errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
+		err = fmt.Errorf("the broker has not answered in time: %w", err)
+	}
 	return report, err
 }

@@ -23,14 +23,12 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
-	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
@@ -144,24 +142,6 @@ func newHandler(config Config) (*handler, error) {
 // optionalDataTimeout limits the wait for data that a page can do without. For example, an
 // unresponsive database must not hold up the findings about the broker.
 const optionalDataTimeout = 3 * time.Second
-
-// brokerTimeout limits the whole wait for a report, including the wait for other requests. Users
-// with a slow broker get more time by raising the DialTimeout.
-func (h *handler) brokerTimeout() time.Duration {
-	dial := inside.Of(h.Operator).DialTimeout(h.Operator)
-	return max(15*time.Second, dial+dial/2)
-}
-
-// askBroker gives the function ask a budget of brokerTimeout.
-func (h *handler) askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
-	ctx, cancel := deadline.WithBudget(ctx, h.brokerTimeout())
-	defer cancel()
-	report, err := ask(ctx)
-	if errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
-		err = fmt.Errorf("the broker has not answered in time: %w", err)
-	}
-	return report, err
-}
 
 // databaseTimeout limits a GET request for a page of timers or schedules.
 const databaseTimeout = 30 * time.Second

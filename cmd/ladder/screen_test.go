@@ -33,10 +33,10 @@ func captureTerminal(t *testing.T, columns, rows int, write func(out io.Writer))
 	return strings.ReplaceAll(string(<-printed), "\r\n", "\n")
 }
 
-// printOnTerminal returns the text that write prints on a pseudo-terminal, without colors.
-func printOnTerminal(t *testing.T, columns, rows int, write func(out io.Writer)) string {
+// printOnTerminal returns the text that write prints on a terminal of 80 by 24, without colors.
+func printOnTerminal(t *testing.T, write func(out io.Writer)) string {
 	t.Helper()
-	return colorCodes.ReplaceAllString(captureTerminal(t, columns, rows, write), "")
+	return colorCodes.ReplaceAllString(captureTerminal(t, 80, 24, write), "")
 }
 
 // onTerminal runs a command line on a pseudo-terminal of 80 by 24. Both outputs are in r.out.
@@ -44,7 +44,7 @@ func onTerminal(t *testing.T, arguments ...string) (r ran) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	r.out = printOnTerminal(t, 80, 24, func(out io.Writer) {
+	r.out = printOnTerminal(t, func(out io.Writer) {
 		r.code = run(ctx, arguments, streams{strings.NewReader(""), unescaped(out), unescaped(out)})
 	})
 	return r

@@ -99,7 +99,7 @@ func TestShowMakesABodyReadable(t *testing.T) {
 		`\n  000001f0 .*\n  and 488 more bytes.*`: {Body: make([]byte, 1000)},
 		`(?s)not decoded.*br.*00000000  ff`:       {Body: []byte{0xff}, ContentEncoding: "br"},
 	} {
-		text := printOnTerminal(t, 80, 24, func(out io.Writer) { printBody(out, m) })
+		text := printOnTerminal(t, func(out io.Writer) { printBody(out, m) })
 		assert.Regexp(t, want, text)
 		assertFits(t, text, 80)
 	}

@@ -151,21 +151,21 @@ func TestStatusAndInspectFitTheTerminal(t *testing.T) {
 	for _, prefix := range []string{"hooks", strings.Repeat("very.long.", 20), strings.Repeat("請`求書🧾", 15)} {
 		for _, n := range []int{5, 500} {
 			s := statusOf(t, n, prefix)
-			text := printOnTerminal(t, 80, 24, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
+			text := printOnTerminal(t, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
 			assertFits(t, text, 80)
 			assert.Less(t, strings.Count(text, "\n"), 24, text)
 			assert.Regexp(t, `stands\s+still`, text)
 			assert.Regexp(t, `\nqueue .*\n(.*no consumer +1,234,567 +growing.*\n){2,3}(.*running +1,234,567 +shrinking.*\n){2,3}`, text)
 			assert.NotContains(t, text, "\x1b")
 
-			text = printOnTerminal(t, 80, 24, func(out io.Writer) { require.NoError(t, s.print(out, true)) })
+			text = printOnTerminal(t, func(out io.Writer) { require.NoError(t, s.print(out, true)) })
 			assertFits(t, text, 80)
 			assert.Contains(t, text, "-000 ")
 
 			s.Findings = []ops.Finding{{Object: prefix, Problem: strings.Repeat("It is wrong. ", 30), Remedy: prefix}}
 			s.Levels = []ops.Level{{Exists: true, Ready: new(int64(1e9)), Unacknowledged: 200, Leader: prefix}}
 			s.Entries, s.Holding, s.Exchanges = []ops.Entry{{Target: prefix}}, []ops.HoldingQueue{{Leader: prefix}}, []string{prefix, prefix}
-			assertFits(t, printOnTerminal(t, 80, 24, func(out io.Writer) {
+			assertFits(t, printOnTerminal(t, func(out io.Writer) {
 				printVerdict(out, s.ladder, s.inspection)
 				require.NoError(t, printReport(out, s.Report))
 			}), 80)

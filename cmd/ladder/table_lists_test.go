@@ -96,7 +96,7 @@ func TestExplanationsAndCanaryFit(t *testing.T) {
 		Holding: []ops.Probe{{Queue: sampleName}},
 		Paths:   []ops.PathReport{{Path: "parking", Result: ops.PathFailed, Detail: sampleName + " " + sampleError}},
 	}
-	text := printOnTerminal(t, 80, 24, func(out io.Writer) {
+	text := printOnTerminal(t, func(out io.Writer) {
 		require.NoError(t, printCanary(out, report))
 		require.NoError(t, printCanaryPaths(out, report))
 	})

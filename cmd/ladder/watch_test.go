@@ -21,7 +21,8 @@ func TestWatchOutlastsASilentBroker(t *testing.T) {
 		var screen strings.Builder
 		calls := 0
 		assert.NoError(t, watch(ctx, &ladderFlags{}, streams{out: &screen, err: &screen}, 20*time.Second, func(out io.Writer) error {
-			if calls++; calls == 1 {
+			calls++
+			if calls == 1 {
 				time.Sleep(time.Minute)
 				return errors.New("no answer")
 			}
