@@ -3,6 +3,7 @@ package ladderui
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -73,7 +74,7 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 			page.Failed = append(page.Failed, g)
 		}
 	}
-	all := overview.Reasons(b.Journal, b.Period.start(report.Taken), groupsByQueue(page.Failed), report.Queues)
+	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), groupsByQueue(page.Failed), report.Queues)
 	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
 	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
