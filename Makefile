@@ -156,7 +156,7 @@ lint: ## vet, lint and check the format
 bench: ## measure beside other ladders, bare amqp091-go and River for an hour; writes docs/performance
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
-	@$(WITHBROKER) $(GO) run ./bench $(BENCHFLAGS)
+	@$(GO) run ./bench $(BENCHFLAGS)
 
 .PHONY: fuzz
 fuzz: ## fuzz each target for FUZZTIME (default 1m)

@@ -76,12 +76,12 @@ func number(f float64) string {
 func whole(f float64) string { return strconv.FormatFloat(f, 'f', 0, 64) }
 
 // write writes the report to a directory: report.md, results.csv and a picture for each figure.
-func write(directory string, about []string, sections map[string]*section, order []string) error {
+func write(directory string, sections map[string]*section, order []string) error {
 	if err := os.MkdirAll(directory, 0o755); err != nil { //nolint:gosec // documentation is public
 		return err
 	}
 	if err := writeFile(filepath.Join(directory, "report.md"), func(w io.Writer) error {
-		return writeMarkdown(w, about, sections, order)
+		return writeMarkdown(w, sections, order)
 	}); err != nil {
 		return err
 	}
@@ -106,12 +106,9 @@ func writeFile(name string, content func(io.Writer) error) error {
 	return errors.Join(content(file), file.Close())
 }
 
-func writeMarkdown(w io.Writer, about []string, sections map[string]*section, order []string) error {
+func writeMarkdown(w io.Writer, sections map[string]*section, order []string) error {
 	var b strings.Builder
-	b.WriteString("# Report of `make bench`\n\nWritten by the program in bench/; [README.md](README.md) explains the results.\n\n")
-	for _, line := range about {
-		b.WriteString("- " + line + "\n")
-	}
+	b.WriteString("# Report of `make bench`\n\nWritten by the program in bench/; [README.md](README.md) explains the results.\n")
 	for _, name := range order {
 		s := sections[name]
 		fmt.Fprintf(&b, "\n## %s\n\n%s\n", s.title, s.text)
@@ -144,6 +141,10 @@ func writeRow(b *strings.Builder, cells []string) {
 	b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 }
 
+// partOf extends the name of a section that applies to only some scenarios, as in "conditions of
+// start". The section with the plain name replaces all of those.
+const partOf = " of "
+
 // updateCSV writes one line for each cell of each table. It keeps the file's lines of scenarios that
 // were not measured.
 func updateCSV(file string, sections map[string]*section, order []string) error {
@@ -170,7 +171,7 @@ func updateCSV(file string, sections map[string]*section, order []string) error 
 		if len(fresh) == 0 {
 			continue
 		}
-		old := func(line []string) bool { return line[0] == name }
+		old := func(line []string) bool { return line[0] == name || strings.HasPrefix(line[0], name+partOf) }
 		at := slices.IndexFunc(lines, old)
 		if at < 0 {
 			at = len(lines)

@@ -22,12 +22,12 @@ func TestReport(t *testing.T) {
 		},
 		targets: []target{{what: "ratio", got: 2, want: 1.5}, {what: "early", got: 1, want: 0, atMost: true}},
 	}}
-	require.NoError(t, write(directory, []string{"a machine"}, sections, []string{"one"}))
+	require.NoError(t, write(directory, sections, []string{"one"}))
 
 	report, err := os.ReadFile(filepath.Join(directory, "report.md"))
 	require.NoError(t, err)
 	for _, part := range []string{
-		"- a machine\n", "## One\n\nWhat was done.\n", "Speeds:\n\n|  | per second |\n|---|---:|\n| ours | 2 |\n",
+		"## One\n\nWhat was done.\n", "Speeds:\n\n|  | per second |\n|---|---:|\n| ours | 2 |\n",
 		"![Bars](bars.png)", "- ratio: 2.00 (at least 1.50): met\n", "- early: 1.00 (at most 0): **missed**\n",
 	} {
 		assert.Contains(t, string(report), part)
@@ -47,10 +47,10 @@ func TestReportKeepsTheValuesOfOtherScenarios(t *testing.T) {
 	const head = "scenario,table,row,column,value\n"
 	directory := t.TempDir()
 	file := filepath.Join(directory, "results.csv")
-	require.NoError(t, os.WriteFile(file, []byte(head+"again,,a,n,1\nagain,,b,n,1\nother,,a,n,1\nfailed,,a,n,1\n"), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte(head+"again,,a,n,1\nagain,,b,n,1\nagain of some,,a,n,1\nother,,a,n,1\nfailed,,a,n,1\n"), 0o600))
 	measured := &section{tables: []table{{columns: []string{"", "n"}, rows: [][]string{{"a", "2"}}}}}
 	sections := map[string]*section{"new": measured, "again": measured, "failed": {}}
-	require.NoError(t, write(directory, nil, sections, []string{"new", "again", "failed"}))
+	require.NoError(t, write(directory, sections, []string{"new", "again", "failed"}))
 	values, err := os.ReadFile(file)
 	require.NoError(t, err)
 	assert.Equal(t, head+"again,,a,n,2\nother,,a,n,1\nfailed,,a,n,1\nnew,,a,n,2\n", string(values))

@@ -91,6 +91,14 @@ func (b *Broker) Version() string { return b.version }
 // Source says where the broker comes from: "environment", "docker IMAGE" or "local PATH".
 func (b *Broker) Source() string { return b.source }
 
+// Settings returns [testserver.Server.Settings], or nil for the broker of LADDER_AMQP_URL.
+func (b *Broker) Settings() map[string]string {
+	if b.server == nil {
+		return nil
+	}
+	return b.server.Settings
+}
+
 // URL returns the AMQP URL of a virtual host.
 func (b *Broker) URL(vhost string) string { return b.userURL(b.amqp.User, vhost) }
 

@@ -7,17 +7,24 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
+
+var durable atomic.Bool
+
+// UseDurable is for benchmarks. All brokers that this process starts from now on keep their data on
+// disk, sync it as RabbitMQ does by default, and have none of the settings that only tests need.
+func UseDurable() { durable.Store(true) }
 
 // startNodes starts n nodes and returns when all are ready and know each other. The first node
 // starts alone, because the others can only join it when it is ready. The others start in parallel.
 func startNodes(ctx context.Context, n int) ([]*Broker, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(n)*startTimeout)
 	defer cancel()
-	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n}, ErrNoBroker)
+	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n, Durable: durable.Load()}, ErrNoBroker)
 	if err != nil {
 		return nil, err
 	}

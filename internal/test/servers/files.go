@@ -10,6 +10,14 @@ import (
 	"time"
 )
 
+// dataParent returns the directory in which a server gets its own one.
+func dataParent(ctx context.Context, durable bool) string {
+	if durable {
+		return "/var/tmp" // on disk, which /tmp often is not
+	}
+	return fastDirectory(ctx)
+}
+
 // fastDirectory returns a parent directory for a server's files. On Linux it is in memory if at
 // least 4 GiB are free there, because servers often wait for the disk. Otherwise it is "", the
 // default of os.MkdirTemp. In both cases, files survive a killed server.

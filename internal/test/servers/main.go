@@ -115,6 +115,7 @@ type node interface {
 type site struct {
 	left      int // servers that have not been removed yet
 	source    string
+	settings  map[string]string
 	servers   []server
 	addresses [][]string // of each server
 	// remove removes what the servers share, after them.
@@ -153,7 +154,7 @@ func (s *servers) Create(order testserver.Order, created *testserver.Created) er
 	for i, one := range made.servers {
 		s.last++
 		s.all[s.last] = &running{server: one, site: made}
-		created.Servers = append(created.Servers, &testserver.Server{ID: s.last, Source: made.source, Addresses: made.addresses[i]})
+		created.Servers = append(created.Servers, &testserver.Server{ID: s.last, Source: made.source, Settings: made.settings, Addresses: made.addresses[i]})
 	}
 	return nil
 }
@@ -162,8 +163,8 @@ func create(ctx context.Context, order testserver.Order) (*site, error) {
 	switch order.Product {
 	case testserver.RabbitMQ:
 		return choose(order.Way,
-			func() (*site, error) { return dockerBrokers(ctx, order.Nodes) },
-			func() (*site, error) { return localBrokers(ctx, order.Nodes) })
+			func() (*site, error) { return dockerBrokers(ctx, profileOf(order.Durable), order.Nodes) },
+			func() (*site, error) { return localBrokers(ctx, profileOf(order.Durable), order.Nodes) })
 	case testserver.PostgreSQL:
 		return choose(order.Way,
 			func() (*site, error) { return dockerPostgres(ctx, order) },

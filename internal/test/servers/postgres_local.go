@@ -77,11 +77,7 @@ func localPostgres(ctx context.Context, order testserver.Order) (*site, error) {
 	if err != nil {
 		return nil, err
 	}
-	parent := fastDirectory(ctx)
-	if order.Durable {
-		parent = "/var/tmp" // on disk, which /tmp often is not
-	}
-	dir, err := os.MkdirTemp(parent, "ladder-postgres-")
+	dir, err := os.MkdirTemp(dataParent(ctx, order.Durable), "ladder-postgres-")
 	if err != nil {
 		return nil, err
 	}

@@ -2,25 +2,52 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"strconv"
 )
 
-// enabledPlugins is the file enabled_plugins of every broker that this program starts.
-const enabledPlugins = "[rabbitmq_management,rabbitmq_prometheus].\n"
+// A profile is the configuration of a broker, apart from its addresses, names and paths.
+type profile struct {
+	config   string // rabbitmq.conf
+	advanced string // advanced.config
+	plugins  string // enabled_plugins
+	flags    string // of Erlang
+	durable  bool   // the data must be on disk
+}
 
-// erlangFlags stop idle schedulers of Erlang from spinning, which would take CPU time from the
+// noTerms is an Erlang configuration file that sets nothing.
+const noTerms = "[].\n"
+
+// profileOf returns the profile for tests, or the durable one for benchmarks. That keeps RabbitMQ's
+// defaults where it can. Benchmarks connect as guest, create virtual hosts through the management
+// API, and fail if a message seems early (see testFlags).
+func profileOf(durable bool) profile {
+	if durable {
+		return profile{config: "loopback_users = none\n", advanced: noTerms, plugins: "[rabbitmq_management].\n", flags: "+c false", durable: true}
+	}
+	return profile{config: testConfig, advanced: testAdvanced, plugins: "[rabbitmq_management,rabbitmq_prometheus].\n", flags: testFlags}
+}
+
+// settings returns what the profile sets, by the place where it is set.
+func (p profile) settings() map[string]string {
+	all := map[string]string{"rabbitmq.conf": p.config, "advanced.config": p.advanced, "enabled_plugins": p.plugins, "Erlang flags": p.flags}
+	maps.DeleteFunc(all, func(_, content string) bool { return content == noTerms })
+	return all
+}
+
+// testFlags stop idle schedulers of Erlang from spinning, which would take CPU time from the
 // tests. They also make Erlang follow changes of the machine's clock at once. By default it lags
 // for a minute or more, and messages seem to be early.
-const erlangFlags = "+sbwt none +sbwtdcpu none +sbwtdio none +c false"
+const testFlags = "+sbwt none +sbwtdcpu none +sbwtdio none +c false"
 
-// commonConfig is the part of rabbitmq.conf that all brokers share:
+// testConfig is the part of rabbitmq.conf that the tests' brokers share:
 //   - guest can connect from outside a container.
 //   - A disk that is almost full does not block publishers.
 //   - A cluster notices a silent node after eight seconds instead of sixty.
 //   - Statistics are two seconds old instead of five.
 //   - A cluster that keeps its metadata in Mnesia heals by itself.
 //   - Connections and queues are not logged. That would cost a tenth of the broker's CPU time.
-const commonConfig = `loopback_users = none
+const testConfig = `loopback_users = none
 disk_free_limit.absolute = 50MB
 net_ticktime = 8
 collect_statistics_interval = 2000
@@ -29,8 +56,8 @@ log.default.level = warning
 log.console.level = warning
 `
 
-// advancedConfig is the file advanced.config of every broker that this program starts. It has
-// settings that rabbitmq.conf does not support.
+// testAdvanced is the file advanced.config of the tests' brokers. It has settings that
+// rabbitmq.conf does not support.
 //
 // quorum_tick_interval keeps its default of five seconds, although that delays the statistics of
 // quorum queues. With one second, RabbitMQ 3.10.8 crashed queues whose declaration took longer on a
@@ -41,7 +68,7 @@ log.console.level = warning
 // take seconds to confirm. Tests that wait for a retry set their own time.
 //
 // Nothing is synced to the disk. Killed processes lose nothing by that.
-const advancedConfig = `[
+const testAdvanced = `[
 	{rabbit, [{dead_letter_worker_publisher_confirm_timeout, 10000}]},
 	{ra, [{wal_sync_method, none}]}
 ].
@@ -67,14 +94,14 @@ prometheus.tcp.port = %d
 
 // loopbackEnvironment is the environment of a node that only this machine can reach. The first port
 // is that of epmd, Erlang's port mapper, and the second one is for other nodes.
-func loopbackEnvironment(name string, epmd, port int) []string {
+func (p profile) loopbackEnvironment(name string, epmd, port int) []string {
 	const loopback = "-kernel inet_dist_use_interface {127,0,0,1}"
 	return []string{
 		"ERL_EPMD_PORT=" + strconv.Itoa(epmd),
 		"ERL_EPMD_ADDRESS=127.0.0.1",
 		"RABBITMQ_NODENAME=" + name,
 		"RABBITMQ_DIST_PORT=" + strconv.Itoa(port),
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + erlangFlags + " " + loopback,
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + p.flags + " " + loopback,
 		"RABBITMQ_CTL_ERL_ARGS=" + loopback,
 	}
 }

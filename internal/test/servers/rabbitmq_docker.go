@@ -25,15 +25,15 @@ type dockerNode struct {
 }
 
 // dockerBrokers creates a cluster of n containers.
-func dockerBrokers(ctx context.Context, n int) (*site, error) {
+func dockerBrokers(ctx context.Context, p profile, n int) (*site, error) {
 	e, err := docker(ctx, cmp.Or(os.Getenv("LADDER_BROKER_IMAGE"), "rabbitmq:4.3.6-management"))
 	if err != nil {
 		return nil, err
 	}
 	if n == 1 && e.near {
-		return e.neighbour(ctx)
+		return e.neighbour(ctx, p)
 	}
-	made := &site{source: "docker " + e.image, remove: func(context.Context) error { return nil }}
+	made := &site{source: "docker " + e.image, settings: dockerSettings(p), remove: func(context.Context) error { return nil }}
 	var private string
 	if n > 1 {
 		created, err := testnetwork.New(ctx)
@@ -46,7 +46,7 @@ func dockerBrokers(ctx context.Context, n int) (*site, error) {
 	for number := 1; number <= n && err == nil; number++ {
 		var node *dockerNode
 		var addresses []string
-		if node, addresses, err = e.broker(ctx, number, cookie, private); err == nil {
+		if node, addresses, err = e.broker(ctx, p, number, cookie, private); err == nil {
 			made.servers = append(made.servers, node)
 			made.addresses = append(made.addresses, addresses)
 		}
@@ -64,28 +64,29 @@ func dockerBrokers(ctx context.Context, n int) (*site, error) {
 
 // neighbour creates a broker that uses this machine's network, because Docker's proxy for published
 // ports would take a tenth of the CPU time of all tests.
-func (e *engine) neighbour(ctx context.Context) (*site, error) {
+func (e *engine) neighbour(ctx context.Context, p profile) (*site, error) {
 	ports, err := freePorts(ctx, 5)
 	if err != nil {
 		return nil, err
 	}
 	made := &site{
 		source:    "docker " + e.image,
+		settings:  dockerSettings(p),
 		addresses: [][]string{{loopback(ports[0]), loopback(ports[1]), loopback(ports[2])}},
 		remove:    func(context.Context) error { return nil },
 	}
 	binds := e.binds
 	if os.Geteuid() == 0 { // nobody else could remove the files of the container's user
-		dir, err := os.MkdirTemp(fastDirectory(ctx), "ladder-broker-")
+		dir, err := os.MkdirTemp(dataParent(ctx, p.durable), "ladder-broker-")
 		if err != nil {
 			return nil, err
 		}
 		made.remove = func(ctx context.Context) error { return removeAll(ctx, dir) }
 		binds = append(binds, dir+":"+dockerData)
 	}
-	request := brokerRequest(listenConfig(ports)+commonConfig, rand.Text())
+	request := brokerRequest(p, listenConfig(ports)+p.config, rand.Text())
 	request.ConfigModifier = func(c *container.Config) {
-		c.Env = append(c.Env, loopbackEnvironment(localName(1), ports[3], ports[4])...)
+		c.Env = append(c.Env, p.loopbackEnvironment(localName(1), ports[3], ports[4])...)
 	}
 	request.HostConfigModifier = func(c *container.HostConfig) { c.NetworkMode, c.Binds = network.NetworkHost, binds }
 	created, err := e.create(ctx, request)
@@ -99,18 +100,18 @@ func (e *engine) neighbour(ctx context.Context) (*site, error) {
 }
 
 // broker creates a broker with published ports.
-func (e *engine) broker(ctx context.Context, number int, cookie, private string) (*dockerNode, []string, error) {
+func (e *engine) broker(ctx context.Context, p profile, number int, cookie, private string) (*dockerNode, []string, error) {
 	ports, err := freePorts(ctx, 3)
 	if err != nil {
 		return nil, nil, err
 	}
-	config := commonConfig
+	config := p.config
 	if number > 1 {
 		config += joinConfig("rabbit@" + dockerName(1))
 	}
-	request := brokerRequest(config, cookie)
+	request := brokerRequest(p, config, cookie)
 	request.ConfigModifier = func(c *container.Config) {
-		c.Hostname, c.Env = dockerName(number), append(c.Env, "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+erlangFlags)
+		c.Hostname, c.Env = dockerName(number), append(c.Env, "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+p.flags)
 	}
 	e.publish(&request, map[int]int{5672: ports[0], 15672: ports[1], 15692: ports[2]})
 	created, err := e.create(ctx, request)
@@ -136,19 +137,28 @@ func (e *engine) broker(ctx context.Context, number int, cookie, private string)
 
 const dockerData = "/var/lib/rabbitmq"
 
-func brokerRequest(config, cookie string) testcontainers.ContainerRequest {
+// dockerZone is TZ in a container. Without it, each log line and timestamp looks at a file.
+const dockerZone = "UTC0"
+
+// dockerSettings returns what brokerRequest sets.
+func dockerSettings(p profile) map[string]string {
+	settings := p.settings()
+	settings["environment"] = "TZ=" + dockerZone
+	return settings
+}
+
+func brokerRequest(p profile, config, cookie string) testcontainers.ContainerRequest {
 	file := func(path string, mode int64, content string) testcontainers.ContainerFile {
 		return testcontainers.ContainerFile{ContainerFilePath: path, FileMode: mode, Reader: strings.NewReader(content)}
 	}
 	return testcontainers.ContainerRequest{
-		// Without TZ, each log line and timestamp looks at a file.
-		Env: map[string]string{"TZ": "UTC0"},
+		Env: map[string]string{"TZ": dockerZone},
 		// The files belong to root until the image's entrypoint changes that. So everyone must be
 		// able to read all but the secret, for which Erlang forbids it.
 		Files: []testcontainers.ContainerFile{
 			file("/etc/rabbitmq/conf.d/99-brokertest.conf", 0o644, config),
-			file("/etc/rabbitmq/advanced.config", 0o644, advancedConfig),
-			file("/etc/rabbitmq/enabled_plugins", 0o644, enabledPlugins),
+			file("/etc/rabbitmq/advanced.config", 0o644, p.advanced),
+			file("/etc/rabbitmq/enabled_plugins", 0o644, p.plugins),
 			file(dockerData+"/.erlang.cookie", 0o400, cookie),
 		},
 	}

@@ -56,7 +56,7 @@ type localNode struct {
 
 // localBrokers creates a cluster of n nodes from an installed rabbitmq-server. They only listen on
 // 127.0.0.1.
-func localBrokers(ctx context.Context, n int) (*site, error) {
+func localBrokers(ctx context.Context, p profile, n int) (*site, error) {
 	server, err := findServer()
 	if err != nil {
 		return nil, err
@@ -69,17 +69,17 @@ func localBrokers(ctx context.Context, n int) (*site, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp(fastDirectory(ctx), "ladder-broker-")
+	dir, err := os.MkdirTemp(dataParent(ctx, p.durable), "ladder-broker-")
 	if err != nil {
 		return nil, err
 	}
 	shared := &localSite{server: server, dir: dir, epmdPort: ports[0]}
-	made := &site{source: "local " + server, remove: shared.remove}
+	made := &site{source: "local " + server, settings: p.settings(), remove: shared.remove}
 	err = shared.start(ctx, epmd)
 	for i := 0; i < n && err == nil; i++ {
 		var node *localNode
 		four := ports[1+4*i:][:4]
-		if node, err = shared.node(i+1, n, four); err == nil {
+		if node, err = shared.node(p, i+1, n, four); err == nil {
 			made.servers = append(made.servers, node)
 			made.addresses = append(made.addresses, []string{loopback(four[0]), loopback(four[1]), loopback(four[2])})
 		}
@@ -126,14 +126,14 @@ func (s *localSite) environment() []string {
 
 // node prepares the node with a number, from 1 to n. All but the first join its cluster. ports are
 // those for AMQP, management, Prometheus and other nodes.
-func (s *localSite) node(number, n int, ports []int) (*localNode, error) {
+func (s *localSite) node(p profile, number, n int, ports []int) (*localNode, error) {
 	name := localName(number)
-	config := listenConfig(ports) + commonConfig
+	config := listenConfig(ports) + p.config
 	if number > 1 {
 		config += joinConfig(localName(1))
 	}
 	dir := filepath.Join(s.dir, strings.TrimSuffix(name, "@localhost"))
-	files := map[string]string{"rabbitmq.conf": config, "enabled_plugins": enabledPlugins, "advanced.config": advancedConfig, "env.conf": ""}
+	files := map[string]string{"rabbitmq.conf": config, "enabled_plugins": p.plugins, "advanced.config": p.advanced, "env.conf": ""}
 	if err := os.MkdirAll(filepath.Join(dir, "conf.d"), 0o700); err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (s *localSite) node(number, n int, ports []int) (*localNode, error) {
 	}
 	// Set every path whose default is outside of dir, so that the configuration of the machine's
 	// own broker has no effect.
-	env := append(append(s.environment(), loopbackEnvironment(name, s.epmdPort, ports[3])...),
+	env := append(append(s.environment(), p.loopbackEnvironment(name, s.epmdPort, ports[3])...),
 		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "data"),
 		"RABBITMQ_SCHEMA_DIR="+filepath.Join(dir, "schema"),
 		"RABBITMQ_GENERATED_CONFIG_DIR="+filepath.Join(dir, "generated"),

@@ -38,7 +38,8 @@ type Order struct {
 	Nodes int
 	// Password is that of PostgreSQL's superuser.
 	Password string
-	// Durable makes PostgreSQL keep its data on disk and wait for it.
+	// Durable makes a server keep its data on disk and wait for it. RabbitMQ also runs without the
+	// settings that only tests need.
 	Durable bool
 }
 
@@ -47,6 +48,9 @@ type Server struct {
 	ID int
 	// Source is "docker IMAGE" or "local PATH".
 	Source string
+	// Settings has the configuration of RabbitMQ, apart from addresses, names and paths. A key is
+	// a place, such as rabbitmq.conf.
+	Settings map[string]string
 	// Addresses has the host and port for AMQP, for the management API and for Prometheus, or that of
 	// PostgreSQL. They never change.
 	Addresses []string
