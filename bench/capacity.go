@@ -30,7 +30,6 @@ const (
 	slackNone     = "ladder"
 	slackPercent  = "ladder, slack 1 %"
 	slackEighth   = "ladder, slack 12.5 %"
-	slackQuarter  = "ladder, slack 25 %"
 	nserviceBusIs = "NServiceBus copy"
 	kombuIs       = "Kombu copy"
 )
@@ -44,7 +43,6 @@ func capacitySystems(queueType ladder.QueueType) ([]*system, error) {
 		{slackNone, ladder.Config{}},
 		{slackPercent, ladder.Config{Slack: 0.01}},
 		{slackEighth, ladder.Config{Slack: 0.125}},
-		{slackQuarter, ladder.Config{Slack: 0.25}},
 	} {
 		of.config.Name, of.config.Unit, of.config.QueueType = "capacity", capacityUnit, queueType
 		s, err := ladderSystem(of.name, of.config)
@@ -84,6 +82,9 @@ func contenders(l *lab, queueType ladder.QueueType) ([]contender, error) {
 	}
 	if l.quick { // one of ours and one other
 		systems = slices.DeleteFunc(systems, func(of *system) bool { return !slices.Contains([]string{slackEighth, kombuIs}, of.name) })
+	}
+	if queueType == ladder.Classic { // quorum queues show the effect of slack
+		systems = slices.DeleteFunc(systems, func(of *system) bool { return of.ours && of.name != slackNone })
 	}
 	all := []contender{{system: undelayed(queueType), load: usualLoad(l), limit: math.NaN()}}
 	for _, of := range systems {
@@ -312,17 +313,13 @@ func settings(ctx context.Context, l *lab) (_ *section, err error) {
 	if err != nil {
 		return nil, err
 	}
-	const (
-		workers = "dead_letter_worker_consumer_prefetch"
-		soft    = "quorum_commands_soft_limit"
-	)
+	const workers = "dead_letter_worker_consumer_prefetch"
 	variants := []struct {
-		name          string
-		workers, soft int
+		name    string
+		workers int
 	}{
-		{"as they are by default", 32, 32},
-		{workers + " = 256", 256, 32},
-		{soft + " = 256", 32, 256},
+		{"as they are by default", 32},
+		{workers + " = 256", 256},
 	}
 	if l.quick {
 		variants = variants[:1]
@@ -333,12 +330,12 @@ func settings(ctx context.Context, l *lab) (_ *section, err error) {
 		}
 	}
 	var measured runs
-	if err := interleaved(pick(l, 1, 2), variants, func(v struct {
-		name          string
-		workers, soft int
+	if err := interleaved(pick(l, 1, 3), variants, func(v struct {
+		name    string
+		workers int
 	},
 	) error {
-		set := fmt.Sprintf("application:set_env(rabbit, %s, %d), application:set_env(rabbit, %s, %d).", workers, v.workers, soft, v.soft)
+		set := fmt.Sprintf("application:set_env(rabbit, %s, %d).", workers, v.workers)
 		if _, err := broker.Ctl(ctx, "eval", set); err != nil {
 			return err
 		}

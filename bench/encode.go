@@ -52,7 +52,7 @@ func encode(_ context.Context, l *lab) (*section, error) {
 	}
 	var measured runs
 	allocations := make(map[string]int64)
-	err = interleaved(pick(l, 1, 9), functions, func(f struct {
+	err = interleaved(pick(l, 1, 3), functions, func(f struct {
 		name string
 		call func() error
 	},

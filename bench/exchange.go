@@ -41,7 +41,7 @@ func toExchange(ctx context.Context, l *lab) (*section, error) {
 	if err != nil {
 		return nil, err
 	}
-	systems, rounds := pick(l, []*system{routed}, []*system{plain, routed}), pick(l, 1, 5)
+	systems, rounds := pick(l, []*system{routed}, []*system{plain, routed}), pick(l, 1, 3)
 	var measured runs
 	if err := interleaved(rounds, systems, func(of *system) error {
 		rate, err := sustained(ctx, usualLoad(l), l.url, of)

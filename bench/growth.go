@@ -21,7 +21,7 @@ func growth(ctx context.Context, l *lab) (_ *section, err error) {
 	}
 	defer func() { err = errors.Join(err, broker.Close()) }() //nolint:contextcheck // it ends when ctx has ended, too
 	const senders = 4
-	delays := pick(l, 300, 10_000)
+	delays := pick(l, 300, 3_000)
 	t := table{columns: []string{"", "queues, exchanges and bindings that were added", "broker memory, MiB", "seconds"}}
 	s := &section{
 		title: "Growth of the topology",

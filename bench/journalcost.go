@@ -16,7 +16,7 @@ const (
 	costQueue, idleQueue        = "bench.noted", "bench.idle"
 
 	// The comparison ends when its margin is costMargin after leastBlocks or more, or after costTime.
-	costMargin, leastBlocks, costTime = 0.01, 20, 10 * time.Minute
+	costMargin, leastBlocks, costTime = 0.01, 20, 2 * time.Minute
 )
 
 // addJournalCost compares retries with and without the journal, and adds the result to a section.

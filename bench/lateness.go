@@ -38,17 +38,13 @@ func lateness(ctx context.Context, l *lab) (*section, error) {
 		system string
 		rate   int
 	}
-	rates := pick(l, []int{500}, []int{100, 500, 1000})
+	rates := pick(l, []int{500}, []int{500, 1000})
 	all, p99 := make(map[sample][]time.Duration), make(map[int]*runs)
 	byHops := make([][]time.Duration, latenessLevels+1)
 	early := 0
 	for _, rate := range rates {
 		p99[rate] = new(runs)
-		rounds := pick(l, 1, 2)
-		if rate == 500 {
-			rounds = pick(l, 1, 5) // so that one pause of the machine does not decide
-		}
-		if err := interleaved(rounds, systems, func(of *system) error {
+		if err := interleaved(pick(l, 1, 3), systems, func(of *system) error {
 			late, hops, err := steady(ctx, l, of, delays, rate)
 			if err != nil {
 				return fmt.Errorf("%s at %d per second: %w", of.name, rate, err)

@@ -145,7 +145,7 @@ func pending(ctx context.Context, l *lab) (_ *section, err error) {
 // step.
 const (
 	rounds     = 9
-	lastRounds = 31
+	lastRounds = 15
 )
 
 // A basin is a private broker with one ladder and a publisher.

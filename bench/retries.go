@@ -58,7 +58,7 @@ func retries(ctx context.Context, l *lab) (*section, error) {
 		{"one hop", ladder.ExponentialBackoff{Initial: unit, Max: unit, Jitter: -1}},
 	} {
 		var measured runs
-		if err := interleaved(pick(l, 1, 5), []string{direct, entered}, func(queue string) error {
+		if err := interleaved(pick(l, 1, 3), []string{direct, entered}, func(queue string) error {
 			config := ladder.ConsumerConfig{Connection: connection, Queue: queue, Passive: true, Retry: policy.retry}
 			if queue == direct {
 				config.Retry = asDrawn{policy.retry}

@@ -25,7 +25,7 @@ func schedules(ctx context.Context, l *lab) (*section, error) {
 	const title, waiting = "Timers beside schedules", 1_000
 	return withStation(ctx, l, title, func(s *station) (*section, error) {
 		c := pick(l, calendar{all: 1_000, atStart: 100}, calendar{all: 100_000, hourly: 60_000})
-		span := pick(l, time.Second, 2*time.Minute)
+		span := pick(l, time.Second, time.Minute)
 		timers := table{caption: fmt.Sprintf("Lateness of timers at %d a second for %s", timersRate, span), columns: lateColumns}
 		runs := table{caption: "Lateness of the runs in that time, from the full minute", columns: lateColumns}
 		var p50, p99 []float64

@@ -89,6 +89,7 @@ func timers(ctx context.Context, l *lab) (*section, error) {
 	const title = "Timers in PostgreSQL"
 	return withStation(ctx, l, title, func(s *station) (*section, error) {
 		steps := pick(l, []int{10_000}, []int{1_000, 1_000_000})
+		most := steps[len(steps)-1]
 		var keepers []*keeper
 		var ours []string // names
 		for _, waiting := range steps {
@@ -97,21 +98,20 @@ func timers(ctx context.Context, l *lab) (*section, error) {
 				return nil, err
 			}
 			keepers, ours = append(keepers, k), append(ours, k.name)
-			for _, river := range pick(l, rivers[1:], rivers) {
-				k, err := s.riverKeeper(ctx, river.name, river.poll, waiting)
-				if err != nil {
-					return nil, err
-				}
-				keepers = append(keepers, k)
+		}
+		for _, river := range pick(l, rivers[1:], rivers) {
+			k, err := s.riverKeeper(ctx, river.name, river.poll, most)
+			if err != nil {
+				return nil, err
 			}
+			keepers = append(keepers, k)
 		}
 
-		span, early := pick(l, time.Second, 20*time.Second), 0
+		span, early := pick(l, time.Second, 10*time.Second), 0
 		lateness := table{
 			caption: fmt.Sprintf("Lateness at %d a second for %s, each scheduled %s ahead", timersRate, span, s.ahead),
 			columns: lateColumns,
 		}
-		most := steps[len(steps)-1]
 		f := figure{name: "timers", title: "Lateness of timers", x: "milliseconds, 99th percentile"}
 		for _, k := range keepers {
 			late, err := k.steady(ctx, span)
@@ -188,7 +188,7 @@ func timersOpen(ctx context.Context, l *lab) (*section, error) {
 		if err != nil {
 			return nil, err
 		}
-		step, steps := pick(l, time.Second, time.Minute), pick(l, 2, 10)
+		step, steps := pick(l, time.Second, time.Minute), pick(l, 2, 3)
 		tx, err := s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
 		if err != nil {
 			return nil, err
