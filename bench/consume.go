@@ -13,137 +13,156 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// consume empties a queue with a Consumer whose handler does nothing, and with a bare loop that
-// acknowledges each message. It measures the time from the first message to the last.
-func consume(ctx context.Context, l *lab) (_ *section, err error) {
-	const (
-		queue, most      = "bench.consume", 100
-		bare, consumer   = "bare loop", "Consumer, 16 handlers"
-		consumerOfOne    = "Consumer, 1 handler"
-		several, withOne = 16, 1
-	)
-	messages := pick(l, 2_000, 10_000)
+const (
+	bareLoop    = "bare loop"
+	ourConsumer = "Consumer"
+)
+
+// A backlog is a full queue, and the limits within which it is emptied.
+type backlog struct {
+	ladder                       *ladder.Ladder
+	url, queue                   string
+	messages, prefetch, handlers int
+}
+
+// A drainer is a way to consume. Its run calls handled for each message, until ctx ends.
+type drainer struct {
+	name string
+	run  func(ctx context.Context, b backlog, handled func()) error
+}
+
+// consume empties a queue with a bare loop, a Consumer and other libraries.
+func consume(ctx context.Context, l *lab) (*section, error) {
 	ours, err := ladder.New(ladder.Config{Name: "consume", Levels: 4})
 	if err != nil {
 		return nil, err
 	}
-	publisher, err := ladder.NewPublisher(ours, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{l.url}})})
+	all := []drainer{
+		{bareLoop, drainBare},
+		{ourConsumer, drainConsumer},
+		{"wagslane/go-rabbitmq", drainWagslane},
+		{"watermill-amqp, a subscription per handler", drainWatermill},
+		{"watermill-amqp, one subscription", func(ctx context.Context, b backlog, handled func()) error {
+			b.handlers = 1
+			return drainWatermill(ctx, b, handled)
+		}},
+	}
+	s := &section{
+		title: "Consuming",
+		text: fmt.Sprintf("Handlers that do nothing empty a new quorum queue. The time runs from the first message to the last. "+
+			"The bare loop is one goroutine with amqp091-go that acknowledges each message, as wagslane/go-rabbitmq %s and "+
+			"watermill-amqp %s do. A subscription of watermill-amqp handles one message at a time, so it is measured in two ways, "+
+			"both without a Router: with a subscription per handler, each with its share of the prefetch, rounded up, "+
+			"and with one subscription that has the whole prefetch.",
+			moduleVersion("github.com/wagslane/go-rabbitmq"), moduleVersion("github.com/ThreeDotsLabs/watermill-amqp/v3")),
+	}
+	messages := pick(l, 1_000, 20_000)
+	return s, l.inVHost(ctx, "consume", func(url string) error {
+		for _, c := range []struct {
+			messages, prefetch, handlers int
+			drainers                     []drainer
+			want                         float64 // 0 if there is no target
+		}{
+			{messages, 20, 10, all, 1.25},
+			{messages, 256, 10, all, 1.6},
+			{messages / 5, 2, 1, all[:2], 0},
+		} {
+			b := backlog{ladder: ours, url: url, messages: c.messages, prefetch: c.prefetch, handlers: c.handlers}
+			measured, err := b.compare(ctx, l, c.drainers)
+			if err != nil {
+				return err
+			}
+			t := table{
+				caption: fmt.Sprintf("Prefetch %d, concurrency %d, %d messages", c.prefetch, c.handlers, c.messages),
+				columns: []string{"", "messages per second, median", "lowest", "highest", "to the bare loop"},
+			}
+			for _, name := range measured.names {
+				low, high := measured.spread(name)
+				t.rows = append(t.rows, []string{name, number(measured.median(name)), number(low), number(high), number(measured.ratio(name, bareLoop))})
+			}
+			s.tables = append(s.tables, t)
+			if c.want > 0 {
+				what := fmt.Sprintf("Consumer to the bare loop, prefetch %d", c.prefetch)
+				s.targets = append(s.targets, target{what: what, got: measured.ratio(ourConsumer, bareLoop), want: c.want})
+			}
+		}
+		return nil
+	})
+}
+
+// compare lets drainers take turns. Each turn has a new queue, because the broker delivers messages
+// again if a channel closes before it has processed their acknowledgements.
+func (b backlog) compare(ctx context.Context, l *lab, drainers []drainer) (*runs, error) {
+	measured, turn := new(runs), 0
+	return measured, interleaved(pick(l, 1, 5), drainers, func(d drainer) error {
+		turn++
+		b.queue = fmt.Sprintf("bench.consume-%d-%d", b.prefetch, turn)
+		if err := b.fill(ctx); err != nil {
+			return err
+		}
+		rate, err := b.drain(ctx, d)
+		if err != nil {
+			return fmt.Errorf("%s: %w", d.name, err)
+		}
+		measured.add(d.name, rate)
+		l.say("prefetch %3d, %-42s %6.0f/s", b.prefetch, d.name, rate)
+		return with(b.url, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete(b.queue, false, false, false)
+			return err
+		})
+	})
+}
+
+// backlogArguments returns the arguments with which a Consumer declares its queue.
+func backlogArguments() amqp.Table {
+	return amqp.Table{argQueueType: "quorum", "x-delivery-limit": int64(math.MaxInt32)}
+}
+
+// fill declares the queue, and returns when all messages are in it.
+func (b backlog) fill(ctx context.Context) (err error) {
+	publisher, err := ladder.NewPublisher(b.ladder, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{b.url}})})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, publisher.Close(context.WithoutCancel(ctx))) }()
 	if err := publisher.Ping(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	if err := with(l.url, func(ch *amqp.Channel) error {
-		arguments := amqp.Table{argQueueType: "quorum", "x-delivery-limit": int64(math.MaxInt32)} // as a Consumer declares it
-		if _, err := ch.QueueDeclare(queue, true, false, false, false, arguments); err != nil {
+	if err := with(b.url, func(ch *amqp.Channel) error {
+		if _, err := ch.QueueDeclare(b.queue, true, false, false, false, backlogArguments()); err != nil {
 			return err
 		}
-		return ours.Bind(ctx, ch, queue, queue)
+		return b.ladder.Bind(ctx, ch, b.queue, b.queue)
 	}); err != nil {
-		return nil, err
+		return err
 	}
-	batch := make([]ladder.Message, messages)
+	batch := make([]ladder.Message, b.messages)
 	for i := range batch {
-		batch[i] = ladder.Message{Destination: queue, Publishing: stamped(time.Time{}, 0)}
+		batch[i] = ladder.Message{Destination: b.queue, Publishing: stamped(time.Time{}, 0)}
 	}
-	withConsumer := func(concurrency int) func() (time.Duration, error) {
-		return func() (time.Duration, error) {
-			return drain(ctx, ours, ladder.ConsumerConfig{
-				Connection: onLevels(&ladder.Connection{URLs: []string{l.url}}), Queue: queue, Prefetch: most, Concurrency: concurrency,
-			}, int64(messages))
-		}
+	if err := publisher.PublishBatch(ctx, batch); err != nil {
+		return err
 	}
-	type variant struct {
-		name string
-		run  func() (time.Duration, error)
-	}
-	variants := []variant{
-		{bare, func() (time.Duration, error) { return drainBare(ctx, l.url, queue, most, messages) }},
-		{consumer, withConsumer(several)},
-		{consumerOfOne, withConsumer(withOne)},
-	}
-	var measured runs
-	if err := interleaved(pick(l, 1, 5), variants, func(v variant) error {
-		if err := publisher.PublishBatch(ctx, batch); err != nil {
-			return err
-		}
-		took, err := v.run()
-		if err != nil {
-			return fmt.Errorf("%s: %w", v.name, err)
-		}
-		measured.add(v.name, float64(messages)/took.Seconds())
-		l.say("%-34s %6.0f/s", v.name, float64(messages)/took.Seconds())
-		return nil
-	}); err != nil {
-		return nil, err
-	}
-	t := table{columns: []string{"", "messages per second, median", "lowest", "highest", "to the bare loop"}}
-	for _, v := range variants {
-		low, high := measured.spread(v.name)
-		t.rows = append(t.rows, []string{v.name, number(measured.median(v.name)), number(low), number(high), number(measured.ratio(v.name, bare))})
-	}
-	return &section{
-		title:  "Consuming",
-		text:   fmt.Sprintf("A quorum queue with %d messages is emptied with a prefetch of %d; each message is acknowledged on its own.", messages, most),
-		tables: []table{t},
-	}, nil
+	return waitForReady(ctx, b.url, []string{b.queue}, b.messages)
 }
 
-// drainBare receives and acknowledges messages in a loop.
-func drainBare(ctx context.Context, url, queue string, most, messages int) (took time.Duration, err error) {
-	err = with(url, func(ch *amqp.Channel) error {
-		if err := ch.Qos(most, 0, false); err != nil {
-			return err
-		}
-		deliveries, err := ch.ConsumeWithContext(ctx, queue, "", false, false, false, false, nil)
-		if err != nil {
-			return err
-		}
-		var start time.Time
-		for n := range messages {
-			d, ok := <-deliveries
-			if !ok {
-				return errors.New("the consumer's channel was closed")
-			}
-			if n == 0 {
-				start = time.Now()
-			}
-			if err := d.Ack(false); err != nil {
-				return err
-			}
-		}
-		took = time.Since(start)
-		// The broker drops acknowledgements that it has not processed when the channel closes.
-		// Their messages would be delivered again in the next round.
-		time.Sleep(time.Second)
-		return nil
-	})
-	return took, err
-}
-
-// drain runs a consumer until it has handled all messages.
-func drain(ctx context.Context, l *ladder.Ladder, config ladder.ConsumerConfig, messages int64) (time.Duration, error) {
-	c, err := ladder.NewConsumer(l, config)
-	if err != nil {
-		return 0, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
+// drain empties the queue, and returns the messages per second from the first one to the last.
+func (b backlog) drain(ctx context.Context, d drainer) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	var n, start, end atomic.Int64
-	err = c.Run(ctx, func(context.Context, *ladder.Delivery) error {
+	var n, first, last atomic.Int64
+	began := time.Now()
+	err := d.run(ctx, b, func() {
 		switch n.Add(1) {
 		case 1:
-			start.Store(time.Now().UnixNano())
-		case messages:
-			end.Store(time.Now().UnixNano())
-			cancel()
+			first.Store(int64(time.Since(began)))
+		case int64(b.messages):
+			last.Store(int64(time.Since(began)))
+			time.AfterFunc(50*time.Millisecond, cancel) // not all libraries wait for their last acknowledgements
 		}
-		return nil
 	})
-	if n := n.Load(); err == nil && n < messages {
-		err = fmt.Errorf("%d of %d messages", n, messages)
+	if err == nil && last.Load() == 0 {
+		err = fmt.Errorf("%d of %d messages", n.Load(), b.messages)
 	}
-	return time.Duration(end.Load() - start.Load()), err
+	return float64(b.messages) / time.Duration(last.Load()-first.Load()).Seconds(), err
 }

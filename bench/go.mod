@@ -13,6 +13,7 @@ require (
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
 	github.com/stretchr/testify v1.12.1
+	github.com/wagslane/go-rabbitmq v0.15.0
 	gonum.org/v1/plot v0.17.0
 )
 
