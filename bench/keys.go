@@ -47,6 +47,7 @@ func keys(ctx context.Context, l *lab) (*section, error) {
 	troubles := pick(l, []trouble{{name: "a small burst", healthy: 5, burst: 20}}, []trouble{
 		{name: "three fail for a minute", healthy: 700, outage: time.Minute},
 		{name: "one sends 2,000 at once", healthy: 700, burst: 2000},
+		{name: "one sends 2,000, alone", burst: 2000},
 	})
 	s := &section{
 		title: "Many customers in one queue",
@@ -65,6 +66,9 @@ func keys(ctx context.Context, l *lab) (*section, error) {
 			l.say("%q", r.row())
 		}
 		goal := target{what: of.name + ": p99 without a key to p99 with one", got: plain.wait(0.99) / keyed.wait(0.99), want: 50}
+		if of.healthy == 0 {
+			goal = target{what: of.name + ": speed with a key to speed without", got: plain.lastHandled.Seconds() / keyed.lastHandled.Seconds(), want: 0.8}
+		}
 		s.targets = append(s.targets, goal)
 	}
 	s.tables = []table{t}

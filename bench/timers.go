@@ -188,7 +188,7 @@ func timersOpen(ctx context.Context, l *lab) (*section, error) {
 		if err != nil {
 			return nil, err
 		}
-		step, steps := pick(l, time.Second, time.Minute), pick(l, 2, 3)
+		step, steps := pick(l, time.Second, time.Minute), pick(l, 2, 10)
 		tx, err := s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
 		if err != nil {
 			return nil, err
