@@ -36,6 +36,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"confirmed persistent messages survive a restart", "TestFaultBrokerKilled"},
 
 	{"a consumer gets messages in their order, up to its prefetch", "TestBrokerDeliversInOrderWithinThePrefetch"},
+	{"tags count from 1, and the flag multiple covers all earlier ones", "TestBrokerAcknowledgesAllEarlierTags"},
 	{"consumers with room get messages round robin", "TestBrokerDeliversRoundRobinAndCountsConsumers"},
 	{"a passive declaration returns the number of consumers", "TestBrokerDeliversRoundRobinAndCountsConsumers"},
 	{"a cancelled consumer keeps its messages, and can settle them", "TestBrokerLeavesMessagesWithACancelledConsumer"},

@@ -36,7 +36,7 @@ type broker struct {
 	queues       map[string]*queue
 	unstored     []publish // the oldest first
 	lastPosition int
-	lastTag      uint64
+	delivered    uint64 // the number of deliveries so far, on all channels
 
 	down, nacking, failedQueueFull period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
@@ -95,11 +95,12 @@ type queued struct {
 
 type delivery struct {
 	*queued
-	tag  uint64
-	sent time.Time
+	number uint64 // unique among all channels
+	tag    uint64
+	sent   time.Time
 }
 
-func (d *delivery) String() string { return fmt.Sprintf("%s (delivery %d)", d.body, d.tag) }
+func (d *delivery) String() string { return fmt.Sprintf("%s (delivery %d)", d.body, d.number) }
 
 // update calls change with the lock held, and then delivers the messages that consumers have room
 // for.

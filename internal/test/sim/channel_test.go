@@ -23,6 +23,7 @@ type channel struct {
 	consumerTag string
 	noAck       bool
 	prefetch    int // 0 means no limit
+	lastTag     uint64
 	unacked     []*delivery
 
 	confirming bool
@@ -224,17 +225,24 @@ func (ch *channel) cancel() {
 
 func (ch *channel) hasRoom() bool { return ch.prefetch == 0 || len(ch.unacked) < ch.prefetch }
 
-// deliver differs from RabbitMQ in two ways, which let the checker tell duplicates apart. Delivery
-// tags are unique among all channels. And the tag becomes the message's CorrelationId, so a copy
-// that the consumer publishes names the delivery that it was made of.
+// deliveryNumber returns the number that deliver has given to a message, or 0.
+func deliveryNumber(correlationID string) uint64 {
+	number, _ := strconv.ParseUint(correlationID, 10, 64)
+	return number
+}
+
+// deliver differs from RabbitMQ in one way, which lets the checker tell duplicates apart. The
+// delivery's number becomes the message's CorrelationId, so a copy that the consumer publishes names
+// the delivery that it was made of.
 func (ch *channel) deliver(m *queued) {
 	b := ch.broker
-	b.lastTag++
-	d := &delivery{queued: m, tag: b.lastTag, sent: time.Now()}
+	b.delivered++
+	ch.lastTag++
+	d := &delivery{queued: m, number: b.delivered, tag: ch.lastTag, sent: time.Now()}
 	b.history.addf("%v goes to %v", d, ch)
 	b.checker.delivered(d)
 	content := m.message
-	content.header.correlationID = strconv.FormatUint(d.tag, 10)
+	content.header.correlationID = strconv.FormatUint(d.number, 10)
 	if m.deliveryCount > 0 && m.queue.arguments["x-delivery-limit"] == int64(lowDeliveryLimit) {
 		content.header.addHeader("x-delivery-count", m.deliveryCount)
 	}
@@ -251,7 +259,7 @@ func (ch *channel) settle(d *decoder) {
 	tag, options := d.longLong(), d.flags()
 	last := slices.IndexFunc(ch.unacked, func(d *delivery) bool { return d.tag == tag })
 	if last < 0 {
-		ch.broker.history.failf("%v settled delivery %d, which it does not have", ch, tag)
+		ch.broker.history.failf("%v settled the tag %d, which it does not have", ch, tag)
 		return
 	}
 	first := last

@@ -60,7 +60,7 @@ func (c *checker) key(consumer *client, key string) *keyState {
 // keyShare returns how many handlers of a consumer one key may use.
 func (s *scenario) keyShare() int { return max(s.concurrency*9/10, 1) }
 
-func (c *checker) keyPanicked(tag uint64) { c.deliveries[tag].keyPanic = time.Now() }
+func (c *checker) keyPanicked(number uint64) { c.deliveries[number].keyPanic = time.Now() }
 
 func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 	k := c.key(consumer, d.key)

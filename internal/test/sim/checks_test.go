@@ -2,7 +2,6 @@ package sim_test
 
 import (
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -31,14 +30,14 @@ type checker struct {
 	history  *history
 
 	messages   map[string]*messageState
-	deliveries map[uint64]*deliveryState // by tag
+	deliveries map[uint64]*deliveryState // by number
 
 	unstarted      []*queued // messages of the work queue that no handler has got, in their order
 	running        map[*client]int
 	starts         []time.Time
 	pausedSince    time.Time           // zero without a pause
 	lastEnd        time.Time           // of a handler
-	outageAttempts map[string][]uint64 // by key, the tags of deliveries whose Unavailable used an attempt
+	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
 }
 
@@ -66,7 +65,7 @@ type expectation struct {
 	due      time.Time
 	attempt  int
 	mustFail bool // it belongs in the failed queue
-	// unavailable is the tag of the delivery whose handler has just returned Unavailable, or 0. That
+	// unavailable is the number of the delivery whose handler has just returned Unavailable, or 0. That
 	// has used the attempt unless the consumer was holding back, which the checker cannot see.
 	unavailable uint64
 	// keyPanic is when the key function panicked, or zero. The panic uses the attempt, unless the
@@ -91,8 +90,7 @@ func (c *checker) lostOrEarlyf(format string, args ...any) {
 
 // original returns the delivery of which a message is a copy, or nil if the publisher has sent it.
 func (c *checker) original(m message) *deliveryState {
-	tag, _ := strconv.ParseUint(m.header.correlationID, 10, 64)
-	return c.deliveries[tag]
+	return c.deliveries[deliveryNumber(m.header.correlationID)]
 }
 
 func (c *checker) expect(m message) expectation {
@@ -160,18 +158,18 @@ func (c *checker) enqueued(m *queued) {
 }
 
 func (c *checker) delivered(d *delivery) {
-	c.deliveries[d.tag] = &deliveryState{delivery: d, expectation: c.expect(d.message), key: c.scenario.planned(d.body).key}
+	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: c.expect(d.message), key: c.scenario.planned(d.body).key}
 }
 
 func (c *checker) acknowledged(d *delivery) {
-	if state := c.deliveries[d.tag]; !state.succeeded && !state.copyConfirmed {
+	if state := c.deliveries[d.number]; !state.succeeded && !state.copyConfirmed {
 		c.lostOrEarlyf("%v was acknowledged before its handler succeeded or its copy was confirmed", d)
 	}
 	c.checkConsumerTimeout(d)
 }
 
 func (c *checker) requeued(d *delivery) {
-	c.deliveries[d.tag].requeuedAt = time.Now()
+	c.deliveries[d.number].requeuedAt = time.Now()
 	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
 	// it once per consumer.
 	s := c.scenario
@@ -202,7 +200,7 @@ func (c *checker) cancelled(ch *channel, q *queue) {
 // The handlers' steps.
 
 func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
-	d := c.deliveries[got.DeliveryTag]
+	d := c.deliveries[deliveryNumber(got.CorrelationId)]
 	if c.scenario.hasKeys() {
 		c.keyCallStarted(consumer, d)
 	}
@@ -216,8 +214,8 @@ func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 }
 
 // handlerEnded sets the expectation for the copy. wait is that of RetryAfter or UnavailableFor.
-func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time.Duration) {
-	d := c.deliveries[tag]
+func (c *checker) handlerEnded(consumer *client, number uint64, r result, wait time.Duration) {
+	d := c.deliveries[number]
 	c.running[consumer]--
 	c.lastEnd = time.Now()
 	switch r {
@@ -234,7 +232,7 @@ func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time
 	case resultRetryAfter:
 		d.due = time.Now().Add(wait)
 	case resultUnavailable:
-		d.due, d.unavailable = time.Now().Add(wait), tag
+		d.due, d.unavailable = time.Now().Add(wait), number
 	case resultInterrupted:
 	}
 	if c.scenario.hasKeys() {
@@ -244,8 +242,8 @@ func (c *checker) handlerEnded(consumer *client, tag uint64, r result, wait time
 
 func (c *checker) checkAttempt(d *deliveryState, got int) {
 	if d.unavailable != 0 && got == d.attempt+1 {
-		if tags := c.outageAttempts[d.key]; !slices.Contains(tags, d.unavailable) {
-			c.outageAttempts[d.key] = append(tags, d.unavailable)
+		if numbers := c.outageAttempts[d.key]; !slices.Contains(numbers, d.unavailable) {
+			c.outageAttempts[d.key] = append(numbers, d.unavailable)
 		}
 		d.attempt++
 	}

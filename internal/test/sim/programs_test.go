@@ -107,15 +107,15 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 }
 
 func (s *simulation) key(d *ladder.Delivery) string {
-	m := s.planned(string(d.Body))
+	m, number := s.planned(string(d.Body)), deliveryNumber(d.CorrelationId)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if d.Attempt <= m.keyPanics {
-		s.history.addf("%s (delivery %d) makes the key function panic", m.name, d.DeliveryTag)
-		s.checker.keyPanicked(d.DeliveryTag)
+		s.history.addf("%s (delivery %d) makes the key function panic", m.name, number)
+		s.checker.keyPanicked(number)
 		panic(errHandler)
 	}
-	s.history.addf("%s (delivery %d) has the key %q", m.name, d.DeliveryTag, m.key)
+	s.history.addf("%s (delivery %d) has the key %q", m.name, number, m.key)
 	return m.key
 }
 
@@ -177,9 +177,9 @@ func (s *simulation) checkStop(name string, err error) {
 
 func (s *simulation) handler(consumer *client) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
-		m := s.planned(string(d.Body))
+		m, number := s.planned(string(d.Body)), deliveryNumber(d.CorrelationId)
 		s.broker.update(func() {
-			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, d.DeliveryTag, d.Attempt, consumer.name)
+			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, number, d.Attempt, consumer.name)
 			s.checker.handlerStarted(consumer, d)
 		})
 		_ = await.Sleep(ctx, m.handlerTime) // nextResult looks at ctx
@@ -192,11 +192,11 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		r, wait := s.nextResult(ctx, m)
-		s.history.addf("%s (delivery %d) ends with %s", m.name, d.DeliveryTag, r)
+		s.history.addf("%s (delivery %d) ends with %s", m.name, number, r)
 		if wait > 0 {
 			s.history.addf("%s must wait for %v", m.name, wait)
 		}
-		s.checker.handlerEnded(consumer, d.DeliveryTag, r, wait)
+		s.checker.handlerEnded(consumer, number, r, wait)
 		return handlerError(ctx, r, wait)
 	}
 }

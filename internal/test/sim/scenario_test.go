@@ -164,6 +164,11 @@ func newScenario(seed int) *scenario {
 	if oneIn(r, 3) {
 		s.addKeys(r)
 	}
+	if oneIn(r, 2) { // handlers end at the same instant, so their acknowledgements are sent together
+		for i := range s.messages {
+			s.messages[i].handlerTime = s.messages[i].handlerTime.Round(s.handlerTime / 2)
+		}
+	}
 	return s
 }
 

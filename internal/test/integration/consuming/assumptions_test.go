@@ -105,6 +105,30 @@ func TestBrokerDeliversInOrderWithinThePrefetch(t *testing.T) {
 	})
 }
 
+func TestBrokerAcknowledgesAllEarlierTags(t *testing.T) {
+	t.Parallel()
+	forEachQueueType(t, false, func(t *testing.T, q plainQueue) {
+		t.Helper()
+		q.publish("a", "b", "c", "d", "e", "f", "g")
+		c := q.consume(4)
+		for i, body := range []string{"a", "b", "c", "d"} {
+			require.EqualValues(t, i+1, c.expect(body).DeliveryTag)
+		}
+		require.NoError(t, c.Nack(2, false, true))
+		require.EqualValues(t, 5, c.expect("b").DeliveryTag)
+		require.NoError(t, c.Ack(3, true))
+		c.expect("e")
+		c.expect("f")
+		require.NoError(t, c.Close())
+		q.waitFor(5, 0)
+		var left []string
+		for next := q.consume(5); len(left) < 5; {
+			left = append(left, string(fixture.Receive(t, next.deliveries).Body))
+		}
+		assert.ElementsMatch(t, []string{"b", "d", "e", "f", "g"}, left)
+	})
+}
+
 func TestBrokerDeliversRoundRobinAndCountsConsumers(t *testing.T) {
 	t.Parallel()
 	forEachQueueType(t, false, func(t *testing.T, q plainQueue) {
