@@ -110,6 +110,7 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	s.mayAutoDelete = c.mayAutoDelete(ep)
 	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
 	c.choosePrefetch(s)
+	s.acks.size = ackBatchSize(s.prefetch, c.config.Concurrency)
 	// The other half of the spare prefetch is for new deliveries, and for messages being deferred.
 	s.scheduler = gate.NewScheduler[job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
 	if c.config.RespectsIsolation() {

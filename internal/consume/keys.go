@@ -86,7 +86,7 @@ func (c *Subscriber) startDeferral(s *subscription, j job, permit gate.Permit) {
 		defer j.settled()
 		j.handle(s.contexts, j.raw, permit, func() {})
 		if wantsAnother && s.contexts.Running.Err() == nil {
-			s.flushAcks()
+			s.acks.flush()
 		}
 	})
 }

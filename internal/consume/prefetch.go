@@ -62,7 +62,7 @@ func (c *Subscriber) choosePrefetch(s *subscription) {
 		s.prefetch = max(s.prefetch, config.Concurrency)
 	case state.Tripped || state.PermitInterval > maxPrefetchWindow:
 		s.prefetch, s.oneShot = 1, true
-		s.delayedAcks.enable() // an ack would make the broker send a second message
+		s.acks.delay() // an ack would make the broker send a second message
 	}
 }
 
@@ -212,7 +212,7 @@ func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >
 // ends s in the background, and returns a nil subscription. After an error, or if dispatchCtx ends
 // first, s is not ended and is returned to the caller.
 func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subscription) (*subscription, error) {
-	s.delayedAcks.enable()
+	s.acks.delay()
 	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
 		limited, cancel := context.WithTimeout(dispatchCtx, s.maxPermitWait)
 		defer cancel()
@@ -221,7 +221,7 @@ func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subs
 			err = nil
 		}
 		if err != nil || dispatchCtx.Err() != nil {
-			s.resumeAcks()
+			s.acks.resume()
 			return s, err
 		}
 	}
@@ -229,7 +229,7 @@ func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subs
 	return nil, nil //nolint:nilnil // see above
 }
 
-// endInBackground stops and closes s. The caller must already have enabled s.delayedAcks. If
+// endInBackground stops and closes s. The caller must already have delayed the acks. If
 // inOrder is true, unstarted messages are always requeued, which keeps their order but can count
 // towards the queue's delivery limit. If inOrder is false, putBack may republish them instead.
 func (c *Subscriber) endInBackground(ctx context.Context, s *subscription, inOrder bool) {
@@ -269,7 +269,7 @@ func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, startedB
 		time.Sleep(handlerPollInterval)
 		if time.Since(flushed) > c.pause.maxAckDelay || ctx.Err() != nil {
 			flushed = time.Now()
-			s.flushAcks()
+			s.acks.flush()
 		}
 	}
 }
@@ -278,7 +278,7 @@ func (c *Subscriber) cancelAndPutBack(ctx context.Context, s *subscription) erro
 	if err := await.Call(ctx, s.cancelOnce); err != nil {
 		return err
 	}
-	s.resumeAcks()
+	s.acks.resume()
 	c.putBack(s)
 	return await.Call(ctx, s.stopOnce) // requeues the messages that putBack skipped in a shutdown
 }

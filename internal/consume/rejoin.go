@@ -53,7 +53,7 @@ func (c *Subscriber) runAndRejoin(ctx context.Context, conn *connpool.Consumer, 
 // drainForRejoin starts handlers for the prefetched messages of the old subscription, and then ends
 // the subscription in the background.
 func (c *Subscriber) drainForRejoin(ctx context.Context, s *subscription) {
-	s.delayedAcks.enable()
+	s.acks.delay()
 	limited, cancel := context.WithTimeout(ctx, s.maxPermitWait)
 	defer cancel()
 	err := c.drain(limited, s)
