@@ -83,7 +83,7 @@ func conditionsSection(rows [][]string, began time.Time) *section {
 	rows = append(rows, []string{"date", began.UTC().Format(time.DateOnly)}, []string{"minutes in all", number(time.Since(began).Minutes())})
 	return &section{
 		title:  "Conditions",
-		text:   "If bench has started the broker, the table names all that it has set, apart from addresses, names and paths.",
+		text:   "If bench has started the broker, the table names every setting that bench changed, apart from addresses, names and paths.",
 		tables: []table{{columns: []string{"", "value"}, rows: rows}},
 	}
 }

@@ -23,6 +23,7 @@ type backlog struct {
 	ladder                       *ladder.Ladder
 	url, queue                   string
 	messages, prefetch, handlers int
+	handlerTime                  time.Duration
 }
 
 // A drainer is a way to consume. Its run calls handled for each message, until ctx ends.
@@ -49,36 +50,39 @@ func consume(ctx context.Context, l *lab) (*section, error) {
 	}
 	s := &section{
 		title: "Consuming",
-		text: fmt.Sprintf("Handlers that do nothing empty a new quorum queue. The time runs from the first message to the last. "+
+		text: fmt.Sprintf("Each client empties a new quorum queue. The time runs from the first message to the last. "+
 			"The bare loop is one goroutine with amqp091-go that acknowledges each message, as wagslane/go-rabbitmq %s and "+
 			"watermill-amqp %s do. A subscription of watermill-amqp handles one message at a time, so it is measured in two ways, "+
 			"both without a Router: with a subscription per handler, each with its share of the prefetch, rounded up, "+
-			"and with one subscription that has the whole prefetch.",
+			"and with one subscription and one handler that have the whole prefetch. It rejects headers that are not strings, "+
+			"so its marshaler drops them.",
 			moduleVersion("github.com/wagslane/go-rabbitmq"), moduleVersion("github.com/ThreeDotsLabs/watermill-amqp/v3")),
 	}
 	messages := pick(l, 1_000, 20_000)
 	return s, l.inVHost(ctx, "consume", func(url string) error {
 		for _, c := range []struct {
 			messages, prefetch, handlers int
-			drainers                     []drainer
-			want                         float64 // 0 if there is no target
+			handlerTime                  time.Duration
+			drainers                     []drainer // the others are compared with the first
+			want                         float64   // 0 if there is no target
 		}{
-			{messages, 20, 10, all, 1.25},
-			{messages, 256, 10, all, 1.6},
-			{messages / 5, 2, 1, all[:2], 0},
+			{messages, 20, 10, 0, all, 1.25},
+			{messages, 256, 10, 0, all, 1.6},
+			{messages / 5, 2, 1, 0, all[:2], 0},
+			{messages / 4, 20, 10, time.Millisecond, all[1:4], 0},
 		} {
-			b := backlog{ladder: ours, url: url, messages: c.messages, prefetch: c.prefetch, handlers: c.handlers}
+			b := backlog{ladder: ours, url: url, messages: c.messages, prefetch: c.prefetch, handlers: c.handlers, handlerTime: c.handlerTime}
 			measured, err := b.compare(ctx, l, c.drainers)
 			if err != nil {
 				return err
 			}
 			t := table{
-				caption: fmt.Sprintf("Prefetch %d, concurrency %d, %d messages", c.prefetch, c.handlers, c.messages),
-				columns: []string{"", "messages per second, median", "lowest", "highest", "to the bare loop"},
+				caption: fmt.Sprintf("Prefetch %d, concurrency %d, handlers that sleep %v, %d messages", c.prefetch, c.handlers, c.handlerTime, c.messages),
+				columns: []string{"", "messages per second, median", "lowest", "highest", "to the " + c.drainers[0].name},
 			}
 			for _, name := range measured.names {
 				low, high := measured.spread(name)
-				t.rows = append(t.rows, []string{name, number(measured.median(name)), number(low), number(high), number(measured.ratio(name, bareLoop))})
+				t.rows = append(t.rows, []string{name, number(measured.median(name)), number(low), number(high), number(measured.ratio(name, c.drainers[0].name))})
 			}
 			s.tables = append(s.tables, t)
 			if c.want > 0 {
@@ -153,6 +157,7 @@ func (b backlog) drain(ctx context.Context, d drainer) (float64, error) {
 	var n, first, last atomic.Int64
 	began := time.Now()
 	err := d.run(ctx, b, func() {
+		time.Sleep(b.handlerTime)
 		switch n.Add(1) {
 		case 1:
 			first.Store(int64(time.Since(began)))

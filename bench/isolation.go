@@ -84,7 +84,7 @@ func isolation(ctx context.Context, l *lab) (_ *section, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, broker.Close()) }() //nolint:contextcheck // it ends when ctx has ended, too
-	period := pick(l, time.Second, 5*time.Second)
+	period := pick(l, time.Second, 10*time.Second)
 	t := table{columns: []string{"", "others without it, messages per second", "with it", "with it to without", "slowest publish, s", "failed publishes"}}
 	var targets []target
 	for i, h := range harms {

@@ -107,7 +107,7 @@ func timers(ctx context.Context, l *lab) (*section, error) {
 			keepers = append(keepers, k)
 		}
 
-		span, early := pick(l, time.Second, 10*time.Second), 0
+		span, early := pick(l, time.Second, 20*time.Second), 0
 		lateness := table{
 			caption: fmt.Sprintf("Lateness at %d a second for %s, each scheduled %s ahead", timersRate, span, s.ahead),
 			columns: lateColumns,
