@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,7 +18,7 @@ const (
 // An ackBatcher collects the acks of one channel, and sends them in batches. A quorum queue writes
 // each ack frame to its log, so one frame for many messages saves the broker much work.
 //
-// A batch is sent when it is full, after an urgent ack, or after maxBatchWait. While acks are
+// A batch is sent when it is full, with an urgent ack, or after maxBatchWait. While acks are
 // delayed, it is sent only by flush or resume. That stops deliveries without a cancel, because the
 // broker sends no more messages than the prefetch count.
 type ackBatcher struct {
@@ -39,11 +38,10 @@ type ackBatcher struct {
 }
 
 type ackBatch struct {
-	tags   []uint64
-	urgent bool
-	timer  *time.Timer   // nil unless a caller waits for sent
-	sent   chan struct{} // closed when err is set
-	err    error
+	tags  []uint64
+	timer *time.Timer   // nil if no ack has waited for others
+	sent  chan struct{} // closed when err is set
+	err   error
 }
 
 // ackBatchSize returns the size of a full batch. A waiting ack keeps the broker from sending
@@ -56,24 +54,19 @@ func ackBatchSize(prefetch, concurrency int) int {
 // ack adds an ack to the batch, and returns when the batch has been sent. While acks are delayed,
 // it returns nil at once.
 func (a *ackBatcher) ack(tag uint64) error {
-	b, full, urgent := a.add(tag)
-	switch {
-	case b == nil:
+	b, mustSend := a.add(tag)
+	if b == nil {
 		return nil
-	case full:
+	}
+	if mustSend {
 		a.send(b)
-	case urgent:
-		// Yield, so that handlers that ended at the same time can add their acks. The last of them
-		// sends the batch.
-		runtime.Gosched()
-		a.send(a.takeIf(func() bool { return a.batch == b && b.tags[len(b.tags)-1] == tag }))
 	}
 	<-b.sent
 	return b.err
 }
 
-// add returns the batch to wait for, or nil if acks are delayed. The caller must send a full batch.
-func (a *ackBatcher) add(tag uint64) (_ *ackBatch, full, urgent bool) {
+// add returns the batch to wait for, or nil if acks are delayed.
+func (a *ackBatcher) add(tag uint64) (_ *ackBatch, mustSend bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.batch == nil {
@@ -81,16 +74,16 @@ func (a *ackBatcher) add(tag uint64) (_ *ackBatch, full, urgent bool) {
 	}
 	b := a.batch
 	b.tags = append(b.tags, tag)
-	b.urgent = b.urgent || tag <= a.urgentUpTo || a.behindSlowMessage.Load()
 	switch {
 	case a.delayed:
-		return nil, false, false
-	case len(b.tags) >= a.size:
-		a.batch, full = nil, true
+		return nil, false
+	case len(b.tags) >= a.size || tag <= a.urgentUpTo || a.behindSlowMessage.Load():
+		a.batch = nil
+		return b, true
 	case b.timer == nil:
-		b.timer = time.AfterFunc(maxBatchWait, func() { a.send(a.takeIf(func() bool { return a.batch == b })) })
+		b.timer = time.AfterFunc(maxBatchWait, func() { a.sendIfWaiting(b) })
 	}
-	return b, full, b.urgent
+	return b, false
 }
 
 // markUrgent keeps the acks of a message, and of all earlier ones, from waiting for a full batch.
@@ -100,14 +93,15 @@ func (a *ackBatcher) markUrgent(tag uint64) {
 	a.urgentUpTo = max(a.urgentUpTo, tag)
 }
 
-// takeIf removes and returns the waiting batch if a condition is true while a.mu is held.
-func (a *ackBatcher) takeIf(condition func() bool) (b *ackBatch) {
+func (a *ackBatcher) sendIfWaiting(b *ackBatch) {
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	if condition() {
-		b, a.batch = a.batch, nil
+	if a.batch != b {
+		a.mu.Unlock()
+		return
 	}
-	return b
+	a.batch = nil
+	a.mu.Unlock()
+	a.send(b)
 }
 
 // send sends a batch, unless b is nil.
@@ -160,7 +154,13 @@ func (a *ackBatcher) delay() {
 
 // flush sends the waiting acks. They fail only if the channel has closed, which the consumer logs
 // elsewhere.
-func (a *ackBatcher) flush() { a.send(a.takeIf(func() bool { return true })) }
+func (a *ackBatcher) flush() {
+	a.mu.Lock()
+	b := a.batch
+	a.batch = nil
+	a.mu.Unlock()
+	a.send(b)
+}
 
 // resume is like flush, and also ends the delay.
 func (a *ackBatcher) resume() {
