@@ -141,12 +141,12 @@ func writeRow(b *strings.Builder, cells []string) {
 	b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 }
 
-// partOf extends the name of a section that applies to only some scenarios, as in "conditions of
-// start". The section with the plain name replaces all of those.
-const partOf = " of "
+// fullConditions names the section with the conditions of a full run. Other runs append their
+// scenarios, as in "conditions of start".
+const fullConditions = "conditions"
 
-// updateCSV writes one line for each cell of each table. It keeps the file's lines of scenarios that
-// were not measured.
+// updateCSV writes one line for each cell of each table. A partial run keeps the file's lines of
+// scenarios that it has not measured. A full run drops them, because its conditions are not theirs.
 func updateCSV(file string, sections map[string]*section, order []string) error {
 	content, err := os.ReadFile(file) //nolint:gosec // the directory is the user's choice
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -156,7 +156,7 @@ func updateCSV(file string, sections map[string]*section, order []string) error 
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	if len(lines) == 0 {
+	if len(lines) == 0 || sections[fullConditions] != nil {
 		lines = [][]string{{"scenario", "table", "row", "column", "value"}}
 	}
 	for _, name := range order {
@@ -171,7 +171,7 @@ func updateCSV(file string, sections map[string]*section, order []string) error 
 		if len(fresh) == 0 {
 			continue
 		}
-		old := func(line []string) bool { return line[0] == name || strings.HasPrefix(line[0], name+partOf) }
+		old := func(line []string) bool { return line[0] == name }
 		at := slices.IndexFunc(lines, old)
 		if at < 0 {
 			at = len(lines)

@@ -42,18 +42,24 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestReportKeepsTheValuesOfOtherScenarios(t *testing.T) {
+func TestOnlyAPartialRunKeepsTheValuesOfOtherScenarios(t *testing.T) {
 	t.Parallel()
 	const head = "scenario,table,row,column,value\n"
 	directory := t.TempDir()
 	file := filepath.Join(directory, "results.csv")
-	require.NoError(t, os.WriteFile(file, []byte(head+"again,,a,n,1\nagain,,b,n,1\nagain of some,,a,n,1\nother,,a,n,1\nfailed,,a,n,1\n"), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte(head+"again,,a,n,1\nagain,,b,n,1\nother,,a,n,1\nfailed,,a,n,1\n"), 0o600))
 	measured := &section{tables: []table{{columns: []string{"", "n"}, rows: [][]string{{"a", "2"}}}}}
 	sections := map[string]*section{"new": measured, "again": measured, "failed": {}}
 	require.NoError(t, write(directory, sections, []string{"new", "again", "failed"}))
 	values, err := os.ReadFile(file)
 	require.NoError(t, err)
 	assert.Equal(t, head+"again,,a,n,2\nother,,a,n,1\nfailed,,a,n,1\nnew,,a,n,2\n", string(values))
+
+	sections[fullConditions] = measured
+	require.NoError(t, write(directory, sections, []string{fullConditions, "failed"}))
+	values, err = os.ReadFile(file)
+	require.NoError(t, err)
+	assert.Equal(t, head+"conditions,,a,n,2\n", string(values))
 }
 
 func TestNumber(t *testing.T) {
