@@ -27,7 +27,8 @@ type Observer interface {
 	Published(ctx context.Context, e PublishEvent)
 	// Handled is called once for each message, after the consumer has tried to acknowledge or
 	// requeue it. ctx is the handler's context, and may have ended. Handled is not called for a
-	// message that goes into the ladder unhandled, because its key is held or busy.
+	// message that goes into the ladder unhandled, because its key is held or busy. Calls for
+	// messages that finish together come in any order, even with a Concurrency of 1.
 	Handled(ctx context.Context, e HandleEvent)
 	// ConnectionUp is called when a connection is ready for use.
 	ConnectionUp(ConnectionEvent)
