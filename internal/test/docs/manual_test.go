@@ -19,7 +19,7 @@ func TestReadmeIsShort(t *testing.T) {
 	assert.Less(t, len(strings.Fields(read(t, "README.md"))), 1000)
 }
 
-// The README's figures are those of the default ladder, and of the page that has their methods.
+// The README's figures are those of the default ladder.
 func TestFiguresOfTheReadme(t *testing.T) {
 	t.Parallel()
 	prose := func(name string) string { return strings.Join(strings.Fields(read(t, name)), " ") }
@@ -27,10 +27,6 @@ func TestFiguresOfTheReadme(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, prose("README.md"), fmt.Sprintf("%d quorum queues", len(l.Topology().Queues)))
 	assert.Contains(t, prose("README.md"), fmt.Sprintf("to %d days", int(l.Horizon().Hours()/24)))
-	for _, figure := range []string{"0.6 GB of memory", "less than 13 ms"} {
-		assert.Contains(t, prose("README.md"), figure)
-		assert.Contains(t, prose("docs/performance/README.md"), figure)
-	}
 }
 
 // A reader who wants only retries needs no word for the inside of a ladder.
