@@ -386,19 +386,19 @@ func ExamplePermanent() {
 	// order: unexpected end of JSON input
 }
 
-// A service says when to come back. That is not an attempt that failed.
+// One account is locked. Its message waits without using an attempt, and the others go on.
 func ExampleRetryAfter() {
 	call := func() (wait time.Duration, err error) { return 30 * time.Second, nil }
 	var handler ladder.Handler = func(context.Context, *ladder.Delivery) error {
 		wait, err := call()
 		if wait > 0 {
-			return fmt.Errorf("quota used up: %w", ladder.RetryAfter(wait))
+			return fmt.Errorf("account is locked: %w", ladder.RetryAfter(wait))
 		}
 		return err
 	}
 	fmt.Println(handler(context.Background(), &ladder.Delivery{}))
 	// Output:
-	// quota used up: ladder: retry after 30s
+	// account is locked: ladder: retry after 30s
 }
 
 // The ladder that NServiceBus endpoints share. Billing is the address of one of them.

@@ -26,12 +26,12 @@ import (
 
 type order struct{ Number int }
 
-var errBusy = errors.New("busy")
+var errLocked = errors.New("busy")
 
 func bill(_ context.Context, o order) error {
 	switch o.Number {
 	case 1:
-		return errBusy
+		return errLocked
 	case 2:
 		return errors.New("no money")
 	}
@@ -45,8 +45,8 @@ func handle(ctx context.Context, d *ladder.Delivery) error {
 		return ladder.Permanent(err) // another attempt would fail too
 	}
 	err := bill(ctx, o)
-	if errors.Is(err, errBusy) {
-		return ladder.RetryAfter(time.Minute) // this is not a failure
+	if errors.Is(err, errLocked) {
+		return ladder.RetryAfter(time.Minute) // only this message waits
 	}
 	return err // nil acknowledges the message, and an error retries it
 }
@@ -94,7 +94,6 @@ func TestConsumeOrders(t *testing.T) {
 }
 
 func replay(ctx context.Context, l *ladder.Ladder, url string) error {
-	// docs: begin
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
 	if err != nil {
 		return err
@@ -106,7 +105,6 @@ func replay(ctx context.Context, l *ladder.Ladder, url string) error {
 	result, err := operator.ReplayFailed(ctx, "mailer", recent)
 	log.Printf("replayed: %d, could not go back: %v", result.Done, result.Errors)
 	return err
-	// docs: end
 }
 
 func ready(mux *http.ServeMux, consumer *ladder.Consumer) {
