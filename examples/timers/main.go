@@ -39,7 +39,6 @@ func (s *service) setEnd(ctx context.Context, customer string, end time.Time) er
 }
 
 // docs: end
-// docs: begin
 
 // buy ends a trial and cancels its reminder.
 func (s *service) buy(ctx context.Context, customer string) error {
@@ -52,7 +51,6 @@ func (s *service) buy(ctx context.Context, customer string) error {
 	})
 }
 
-// docs: end
 // docs: begin
 
 // remind adds one to the mails of a trial that is about to end. It ignores a duplicate message.

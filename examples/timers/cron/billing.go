@@ -12,8 +12,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // bill charges in advance for each day that begins in a run's span. The days are those of UTC, so
 // that they stay the same if Zone changes. charge must ignore a day that it has charged before.
 func bill(charge func(ctx context.Context, day time.Time) error) ladder.Handler {
@@ -32,8 +30,6 @@ func bill(charge func(ctx context.Context, day time.Time) error) ladder.Handler 
 		return nil
 	}
 }
-
-// docs: end
 
 // A ledger has a unique row for each day that was charged.
 type ledger struct{ pool *pgxpool.Pool }

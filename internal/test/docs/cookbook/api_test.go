@@ -57,14 +57,12 @@ func postTo(url string) ladder.Handler {
 // docs: end
 
 func invoices(rabbit *ladder.Connection) ladder.ConsumerConfig {
-	// docs: begin
 	config := ladder.ConsumerConfig{
 		Connection:     rabbit,
 		Queue:          "invoices",
 		RateLimit:      ladder.Rate{Messages: 5, Per: time.Second}, // for all replicas together
 		HandlerTimeout: 10 * time.Second,                           // cancels a request that hangs
 	}
-	// docs: end
 	return config
 }
 

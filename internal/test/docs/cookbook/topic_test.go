@@ -17,7 +17,6 @@ import (
 
 var errBusy = errors.New("busy")
 
-// docs: begin
 func declareBilling(url string) error {
 	conn, err := amqp.Dial(url)
 	if err != nil {
@@ -37,8 +36,6 @@ func declareBilling(url string) error {
 	}
 	return ch.QueueBind("billing", "order.#", "shop", false, nil)
 }
-
-// docs: end
 
 func billing(rabbit *ladder.Connection, charge, refund ladder.Handler) (ladder.ConsumerConfig, ladder.Handler) {
 	// docs: begin

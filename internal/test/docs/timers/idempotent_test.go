@@ -15,8 +15,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // ship stores one shipment for each order. The column order_id is the table's primary key.
 func ship(pool *pgxpool.Pool) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
@@ -25,10 +23,6 @@ func ship(pool *pgxpool.Pool) ladder.Handler {
 	}
 }
 
-// docs: end
-
-// docs: begin
-
 // refund pays an order back. pay sends the key to the payment API, which ignores a repeated key.
 func refund(pay func(ctx context.Context, order, idempotencyKey string) error) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
@@ -36,10 +30,6 @@ func refund(pay func(ctx context.Context, order, idempotencyKey string) error) l
 		return pay(ctx, order, "refund:"+order)
 	}
 }
-
-// docs: end
-
-// docs: begin
 
 // reward gives a customer ten points for each message.
 func reward(pool *pgxpool.Pool, timers *timer.Timers) ladder.Handler {
@@ -53,8 +43,6 @@ func reward(pool *pgxpool.Pool, timers *timer.Timers) ladder.Handler {
 		})
 	}
 }
-
-// docs: end
 
 func delivery(id, body string) *ladder.Delivery {
 	d := &ladder.Delivery{Queue: "orders"}

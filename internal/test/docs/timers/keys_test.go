@@ -14,8 +14,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // orderPlaced schedules a reminder to pay the order.
 func orderPlaced(ctx context.Context, timers *timer.Timers, db timer.DB, order string) error {
 	_, err := timers.Schedule(ctx, db, timer.Timer{
@@ -30,8 +28,6 @@ func orderPaid(ctx context.Context, timers *timer.Timers, db timer.DB, order str
 	return err
 }
 
-// docs: end
-
 // docs: begin
 
 // edited asks to index a document 30 seconds after its last edit.
@@ -44,8 +40,6 @@ func edited(ctx context.Context, timers *timer.Timers, db timer.DB, document str
 
 // docs: end
 
-// docs: begin
-
 // commented notifies a user in ten minutes, unless a notification is already waiting.
 func commented(ctx context.Context, timers *timer.Timers, db timer.DB, user string) error {
 	_, err := timers.Schedule(ctx, db, timer.Timer{
@@ -54,8 +48,6 @@ func commented(ctx context.Context, timers *timer.Timers, db timer.DB, user stri
 	})
 	return err
 }
-
-// docs: end
 
 // record consumes a destination, and lists each body with the time since the call of record.
 func record(b *laddertest.Broker, destination string) *[]string {

@@ -12,8 +12,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // place stores an order and its message, so that the database has both or neither.
 func place(ctx context.Context, pool *pgxpool.Pool, timers *timer.Timers, order string, items int) error {
 	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -24,8 +22,6 @@ func place(ctx context.Context, pool *pgxpool.Pool, timers *timer.Timers, order 
 		return err
 	})
 }
-
-// docs: end
 
 // The test of examples/timers/outbox follows such a message through a relay to its handler.
 func TestOnlyACommittedOrderHasAMessage(t *testing.T) {

@@ -110,8 +110,6 @@ func TestWhatIsDue(t *testing.T) {
 	})
 }
 
-// docs: begin
-
 // nextWeek lists the first timers of the next seven days. It also returns two counts: the timers
 // of the next 24 hours, and those of the six days after that.
 func nextWeek(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.DueEntry, []int, error) {
@@ -124,8 +122,6 @@ func nextWeek(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.D
 	counts, err := timers.CountDue(ctx, db, week, now.Add(24*time.Hour))
 	return page, counts, err
 }
-
-// docs: end
 
 //nolint:thelper // the document shows a test, and laddertest.Run is given one
 func TestDigestWithoutServers(t *testing.T) {
