@@ -254,7 +254,7 @@ func CloseShared() error { return shared.close() }
 func find(ctx context.Context) (*Broker, error) {
 	given := os.Getenv("LADDER_AMQP_URL")
 	if given == "" {
-		return StartPrivate(ctx)
+		return startShared(ctx)
 	}
 	b, err := givenBroker(given, os.Getenv("LADDER_MANAGEMENT_URL"))
 	if err != nil {
