@@ -38,6 +38,17 @@ func TestFirstPagesHideTheInside(t *testing.T) {
 	}
 }
 
+// The manual describes today's product. Only the steps of an upgrade speak of earlier ones.
+func TestOnlyUpgradeSpeaksOfEarlierVersions(t *testing.T) {
+	t.Parallel()
+	earlier := regexp.MustCompile(`(?i)\b(old|older|early|earlier)\s+(command|relay|versions?\s+of\s+(ladder|this))`)
+	for name, document := range files(t, ".md") {
+		if name != "docs/upgrade.md" {
+			assert.Empty(t, earlier.FindAllString(document, -1), name)
+		}
+	}
+}
+
 // Each exported Go name in the text of a document occurs in the code. The page on upgrades is left
 // out, because it lists names that are gone.
 func TestDocumentsUseNamesOfTheCode(t *testing.T) {
