@@ -43,7 +43,7 @@ func postTo(url string) ladder.Handler {
 		switch response.StatusCode {
 		case http.StatusTooManyRequests:
 			seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 if the header is missing
-			return ladder.UnavailableFor(err, time.Duration(seconds)*time.Second)
+			return ladder.UnavailableFor(err, time.Duration(min(seconds, 3600))*time.Second)
 		case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			return ladder.Unavailable(err)
 		}
@@ -69,8 +69,9 @@ func invoices(rabbit *ladder.Connection) ladder.ConsumerConfig {
 func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	// docs: begin
 	config := ladder.ConsumerConfig{
-		Connection: rabbit,
-		Queue:      "webhooks",
+		Connection:   rabbit,
+		Queue:        "webhooks",
+		Destinations: []string{"webhook"},
 		Key: func(d *ladder.Delivery) string {
 			customer, _ := d.Headers["customer"].(string)
 			return customer
@@ -81,6 +82,34 @@ func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	}
 	// docs: end
 	return config
+}
+
+// docs: begin
+func notify(ctx context.Context, publisher *ladder.Publisher, customer string, event []byte) error {
+	return publisher.Publish(ctx, "webhook", amqp.Publishing{Headers: amqp.Table{"customer": customer}, Body: event})
+}
+
+// deliver names the customer in each error. urlOf looks up the customer's endpoint in your data.
+func deliver(urlOf func(customer string) string) ladder.Handler {
+	return func(ctx context.Context, d *ladder.Delivery) error {
+		customer, _ := d.Headers["customer"].(string)
+		if err := postTo(urlOf(customer))(ctx, d); err != nil {
+			return fmt.Errorf("customer %s: %w", customer, err)
+		}
+		return nil
+	}
+}
+
+// docs: end
+
+func TestWebhookErrorsNameTheCustomer(t *testing.T) {
+	t.Parallel()
+	d := &ladder.Delivery{}
+	d.Headers = amqp.Table{"customer": "c4"}
+	err := deliver(func(string) string { return "unknown://" })(t.Context(), d)
+	require.ErrorContains(t, err, "customer c4:")
+	_, unavailable := ladder.AsUnavailable(err)
+	assert.True(t, unavailable)
 }
 
 func TestOneCustomerDelaysNoOther(t *testing.T) {
@@ -95,8 +124,11 @@ func TestOneCustomerDelaysNoOther(t *testing.T) {
 		accepted <- config.Key(d)
 		return nil
 	})
+	publisher, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.rabbit})
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, publisher.Close(t.Context())) }()
 	for _, customer := range []string{"troubled", "troubled", "steady"} {
-		require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "webhooks", false, false, amqp.Publishing{Headers: amqp.Table{"customer": customer}}))
+		require.NoError(t, notify(t.Context(), publisher, customer, nil))
 	}
 	assert.Equal(t, "steady", next(t, accepted))
 }
@@ -117,6 +149,7 @@ func TestResultOfEachStatus(t *testing.T) {
 		{status: http.StatusServiceUnavailable, unavailable: true},
 		{status: http.StatusTooManyRequests, unavailable: true},
 		{status: http.StatusTooManyRequests, retryAfter: "7", unavailable: true, wait: 7 * time.Second},
+		{status: http.StatusTooManyRequests, retryAfter: "86400", unavailable: true, wait: time.Hour},
 	} {
 		t.Run(fmt.Sprint(c.status, " ", c.retryAfter), func(t *testing.T) {
 			t.Parallel()
