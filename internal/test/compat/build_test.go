@@ -62,13 +62,13 @@ func (tr tree) command(t *testing.T) string {
 }
 
 // program builds testdata/name against the tree and returns its path. A subdirectory, such as
-// stored/later, adds its files to those of its parent.
+// stored/later, adds its files to those of the directories above it.
 func (tr tree) program(t *testing.T, name string) string {
 	t.Helper()
-	if parent := path.Dir(name); parent != "." {
-		tr = tr.withTestdata(t, "compat/"+name, parent)
+	for dir := name; dir != "."; dir = path.Dir(dir) {
+		tr = tr.withTestdata(t, "compat/"+name, dir)
 	}
-	return tr.withTestdata(t, "compat/"+name, name).build(t, "compat/"+name)
+	return tr.build(t, "compat/"+name)
 }
 
 // build returns the path of the program in dir. It starts from the binary of the last run, which

@@ -63,12 +63,14 @@ func checkData(parts ...string) check {
 }
 
 // handOver runs testdata/stored of each tree on one site. Each opens the data of the one before.
-// Either all parts are in storedLater, or none.
+// All parts must be from the same directory.
 func handOver(t *testing.T, parts []string, trees ...tree) error {
 	t.Helper()
 	name, later := "stored", storedLater[parts[0]] != nil
 	if later {
 		name = "stored/later"
+	} else if storedWithKeys[parts[0]] != nil {
+		name = "stored/later/keys"
 	}
 	var programs []string // built first, so that delays do not pass during a build
 	for _, tr := range trees {
@@ -160,6 +162,8 @@ func expected(parts []string) (all []string) {
 			want = storedTimers
 		}
 		if later, ok := storedLater[part]; ok {
+			want = later
+		} else if later, ok := storedWithKeys[part]; ok {
 			want = later
 		}
 		for _, line := range want {

@@ -94,6 +94,11 @@ var mutations = []mutation{
 		check: checkLaterData("schedules"), cause: `(?s)^step 2.*missing: schedules: received "sent"`,
 	},
 	{
+		name:  "a renamed header of deferred messages",
+		files: `^message\.go$`, pattern: `"ladder-deferred"`, replacement: `"ladder-waiting"`,
+		check: fromRelease(withKeys, checkData("keys")), cause: `(?s)^step 2.*unexpected: keys: [^\n]*waited for its key: false`,
+	},
+	{
 		name:  "a rewritten golden file",
 		files: `^testdata/routes`, pattern: `level-00`, replacement: `level-0`,
 		check: programChecks["golden files"], cause: `testdata/routes\.golden\.tsv`,
