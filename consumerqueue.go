@@ -65,6 +65,8 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 // The entry queue buffers messages in front of the consumer's queue. If the consumer's queue is
 // temporary, the other two are usually declared only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info declare.QueueInfo) error {
+	// Classic levels wait for no confirms, so a deleted queue cannot stop them.
+	c.binder.SetShortLived(c.ladder.config.QueueType == Quorum && binder.IsShortLived(info))
 	err := c.binder.DeferEntry(ctx, on, info.Temporary)
 	if err == nil && (!info.Temporary || c.mayDeadLetterToFailed(info)) {
 		err = on.SetUp(ctx, c.worker.failedQueue)

@@ -54,6 +54,11 @@ func TestGoldenEntry(t *testing.T) {
 	}
 }
 
+func TestGoldenSharedEntry(t *testing.T) {
+	t.Parallel()
+	goldenFile(t, "shared-entry-4x1s.golden.json", topologyJSON(t, internals.SharedEntryObjects(mustLadder(t, ladder.Config{Levels: 4}))))
+}
+
 func TestGoldenExchange(t *testing.T) {
 	t.Parallel()
 	goldenFile(t, "exchange-4x1s.golden.json", topologyJSON(t, internals.ExchangeObjects(mustLadder(t, ladder.Config{Levels: 4}), "shop.events")))

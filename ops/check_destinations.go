@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -85,7 +86,11 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	d.checkedQueues[name] = true
 	object := "queue " + name
 	if _, exposed := slices.BinarySearch(d.unisolatedQueues, name); !exposed {
-		d.checkRunning(object, q, " While it is down, its messages wait in its entry queue.")
+		effect := " While it is down, its messages wait in its entry queue."
+		if d.snapshot.BoundTarget(entry.Of(d.ladder.String(), name)) == "" {
+			effect = " While it is down, messages that fall due for it are lost."
+		}
+		d.checkRunning(object, q, effect)
 		return
 	}
 	isolate := ""

@@ -30,6 +30,7 @@ func (d *diagnosis) checkPolicies() {
 	for _, q := range s.Entries.Queues {
 		found.addQueue(s, q, roleEntry)
 	}
+	found.addQueue(s, s.Queue[entry.SharedQueue(d.ladder.String())], roleEntry)
 	for _, exchange := range s.Entries.Exchanges {
 		found.addQueue(s, s.Queue[entry.OfExchange(d.ladder.String(), exchange).Sink()], roleSink)
 	}
@@ -127,7 +128,7 @@ var rulesByPolicyKey = map[string][]policyRule{
 	"overflow": {
 		{roleLevel, disablesAtLeastOnce, Error, PolicyOverflow, "This overrides reject-publish and turns at-least-once dead-lettering off, so messages can be lost when a node stops."},
 		{roleHolding, disablesAtLeastOnce, Error, PolicyOverflow, "This turns at-least-once dead-lettering off, so messages can be lost. With a length limit, a full holding queue hangs."},
-		{roleEntry, disablesAtLeastOnce, Error, PolicyOverflow, "This turns at-least-once dead-lettering off, so messages for a full or stopped queue are lost."},
+		{roleEntry, overridesAtLeastOnce, Error, PolicyOverflow, "This turns at-least-once dead-lettering off, so messages for a full or stopped queue are lost."},
 	},
 	"dead-letter-routing-key": {
 		{roleLevel, nil, Error, PolicyDeadLetter, "It replaces the routing key of each message that leaves a level. The messages are lost, or the level stands still."},
@@ -225,6 +226,10 @@ func hasDeadLetterExchange(s *snapshot.Snapshot, q management.Queue, _ any) bool
 
 func disablesAtLeastOnce(_ *snapshot.Snapshot, q management.Queue, overflow any) bool {
 	return q.Type == string(ladder.Quorum) && overflow != "reject-publish"
+}
+
+func overridesAtLeastOnce(s *snapshot.Snapshot, q management.Queue, overflow any) bool {
+	return q.Arguments["x-dead-letter-strategy"] != "at-most-once" && disablesAtLeastOnce(s, q, overflow)
 }
 
 // dropsOldest reports whether q drops its oldest messages when it is full. Quorum queues do not

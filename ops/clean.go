@@ -18,7 +18,7 @@ type Cleaned struct {
 // named in Config.FailedQueues. Pending retries of a deleted queue are parked when they fall due.
 //
 // If one of Report.Exchanges was deleted or is no longer bound to the ladder, Clean deletes the
-// ladder's objects in front of it.
+// ladder's objects in front of it. It deletes the routes of short-lived queues that are gone, too.
 //
 // Clean also deletes the exchanges that interrupted replays have left behind. A replay that is
 // still running loses its exchange too: the replay reports errors, and its remaining messages stay

@@ -106,7 +106,8 @@ const (
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
 	DestinationDoubled Code = "destination-doubled"
 	// Leftovers are the entry queues, marker exchanges and empty failed queues that deleted queues
-	// have left behind; see [Operator.Clean].
+	// have left behind; see [Operator.Clean]. The code also names the routes of short-lived queues
+	// that have outlasted a crash of the broker, if they keep messages from being parked.
 	Leftovers Code = "leftovers"
 	// HoldingBlocked is a holding queue whose first ready message has not expired, and blocks the
 	// messages behind it. Either the publisher's clock was behind, or the message took a long time

@@ -261,13 +261,23 @@ func (r *alertRules) holdingMissingRule() alertRule {
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d holding queues. The others have no majority, or were deleted with their messages. Run `ladder inspect`.", want))
 }
 
-// atMostOnceRule fires if messages expire without at-least-once dead-lettering. It covers all
-// quorum queues of the broker, because RabbitMQ does not count dead letters by queue. It ignores
-// the strategy "disabled", under which RabbitMQ counts the copies that an exchange's sink discards.
+// atMostOnceRule fires if the levels seem to have lost at-least-once dead-lettering. RabbitMQ counts
+// dead letters only for the whole broker, and some queues dead-letter at most once on purpose: the
+// shared entry queue, a canary's entry queue, and those in front of users' exchanges. Their
+// messages have passed an at-least-once queue before, so the rule compares the two counters.
+//
+// Only the shared entry queue also gets messages without a delay. While it exists, the rule
+// therefore needs more evidence: a level got shorter, but nothing expired at least once.
 func (r *alertRules) atMostOnceRule() alertRule {
-	expired := r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total", `queue_type="rabbit_quorum_queue"`, `dead_letter_strategy="at_most_once"`)
-	expr := fmt.Sprintf("sum(increase(%s[10m])) > 0", expired)
-	return r.newRule("LadderAtMostOnce", "warning", "1m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
+	expired := func(strategy string) string {
+		return fmt.Sprintf("(sum(increase(%s[10m])) or vector(0))", r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total",
+			`queue_type="rabbit_quorum_queue"`, fmt.Sprintf("dead_letter_strategy=%q", strategy)))
+	}
+	atLeastOnce := expired("at_least_once")
+	levelsFell := fmt.Sprintf("resets(%s[%s]) > 0", r.totalMessages(r.levelsPattern(0)), promDuration(lookbackWindow))
+	expr := fmt.Sprintf("%s > 2 * %s\nunless on () (%s\n  unless on () (%s and on () %s == 0))",
+		expired("at_most_once"), atLeastOnce, lastInWindow(r.totalMessages(".+"+regexp.QuoteMeta(entry.SharedInfix))), levelsFell, atLeastOnce)
+	return r.newRule("LadderAtMostOnce", "warning", "5m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 

@@ -295,6 +295,9 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 	busy := both(counts(confirmed, many), func(s scraped) {
 		s.queue("b", "level-01", strings.Repeat("70 50 90 60 80 ", 40), strings.Repeat("30 10 50 22 41 ", 40))
 	})
+	lossy, atMostOnce := letters("expired", "quorum", "at_most_once"), []firing{{"LadderAtMostOnce", "", "40"}}
+	unreliable := both(counts(lossy, "0+1x1000"), counts(letters("expired", "quorum", reliably), "7x1000"))
+	sharedEntry := func(s scraped) { s.queue("a", "level-entry-shared", "0x1000", "0x1000") }
 	missing := func(s scraped) { s.queue("c", "level-02", "_x1000", "_x1000") }
 	classic, hare, rabbit := []string{"--queue-type", "classic"}, []string{"--selector", `job="hare"`}, []string{"--selector", `job="rabbit"`}
 
@@ -388,8 +391,14 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 			s.queue("b", "level-01", "100+20x1000", "95+20x1000")
 		}), scenario{}},
 
-		"a policy took at-least-once":              {counts(letters("expired", "quorum", "at_most_once"), "0+1x1000"), scenario{alerts: []firing{{"LadderAtMostOnce", "", "40"}}}},
-		"a policy took at-least-once, each minute": {counts(letters("expired", "quorum", "at_most_once"), "0+4x1000"), scenario{interval: "1m", alerts: []firing{{"LadderAtMostOnce", "", "40"}}}},
+		"a policy took at-least-once":                    {unreliable, scenario{alerts: atMostOnce}},
+		"a policy took at-least-once, each minute":       {both(unreliable, counts(lossy, "0+4x1000")), scenario{interval: "1m", alerts: atMostOnce}},
+		"a policy took at-least-once from most queues":   {both(counts(lossy, "0+1x1000"), counts(letters("expired", "quorum", reliably), "0x40 1x1000")), scenario{alerts: atMostOnce}},
+		"a policy took at-least-once, with shared entry": {both(unreliable, sharedEntry, busy), scenario{alerts: atMostOnce}},
+		"each message passes one at-most-once queue":     {counts(lossy, "0+20x1000"), scenario{}},
+		"the shared entry gets messages without a delay": {both(unreliable, sharedEntry), scenario{}},
+		"the shared entry gets few messages from levels": {both(counts(lossy, "0+900x1000"), sharedEntry, busy), scenario{}},
+
 		"no program is scraped": {func(s scraped) {
 			maps.DeleteFunc(s, func(series, _ string) bool { return strings.Contains(series, `job="shop"`) })
 		}, scenario{}},

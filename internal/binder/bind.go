@@ -34,6 +34,9 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
 	}
+	if err == nil && !b.ladderHasEntries() && len(destinations) > 0 {
+		b.warnBoundDirectly(errNoEntries)
+	}
 	if err == nil && b.ladderHasEntries() && !b.entryDeferred.Load() {
 		if err := bindEntry(ctx, on); err != nil {
 			return err
@@ -61,7 +64,7 @@ func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 	if b.entryRefused.Load() {
 		return nil
 	}
-	err := b.declareEntry(ctx, on)
+	err := b.entries.Declare(ctx, on)
 	if errors.Is(err, session.ErrMissing) {
 		return err
 	}
@@ -72,8 +75,8 @@ func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
 // consumer's queue is isolated. If `ladder isolate` changes the isolation meanwhile, the new
 // bindings are moved to the other queue.
 //
-// Otherwise nothing is unbound. An unbind could reach the broker late, after the isolation has
-// changed, and would then remove the only binding.
+// Otherwise a binding is removed only right after the one that replaces it. An unbind could reach
+// the broker late, after the isolation has changed, and would then remove the only binding.
 func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
 	if len(destinations) == 0 {
 		return nil
@@ -83,6 +86,7 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 	if errors.Is(err, session.ErrAccessRefused) {
 		// Record the refusal, so that operators can see that the consumer bypasses the entry queue.
 		_ = b.recordEntryResult(err)
+		b.warnBoundDirectly(err)
 		return b.bindEach(ctx, on, b.queue, destinations)
 	}
 	for switched := false; err == nil; switched = true {
@@ -91,14 +95,20 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 			to, other = other, to
 		}
 		var failed error
-		if switched {
+		switch {
+		case switched:
 			failed = declare.ForEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
 				if err := l.Bind(ctx, ch, to, destination); err != nil {
 					return err
 				}
 				return l.Unbind(ctx, ch, other, destination)
 			})
-		} else if failed = b.bindEach(ctx, on, to, destinations); failed == nil && since(asked) < entry.BindingTime/4 {
+		case isolated:
+			failed = b.bindEach(ctx, on, to, destinations)
+		default:
+			failed = b.BindUnisolated(ctx, on, destinations)
+		}
+		if !switched && failed == nil && since(asked) < entry.BindingTime/4 {
 			// Binding was quick, so the isolation needs no second check. A `ladder isolate` that
 			// has just started waits for entry.BindingTime, and will then find these bindings.
 			return nil
@@ -244,6 +254,10 @@ func (b *Binder) renewalCalls(destinations []string) int {
 	}
 	if len(movable) > 0 {
 		calls += marks
+	}
+	if b.shortLived.Load() && len(movable) > 0 {
+		requests, _ := b.entries.Shared(movable)
+		calls += len(requests) - len(movable)
 	}
 	return calls
 }

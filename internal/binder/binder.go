@@ -4,6 +4,8 @@
 // messages wait in the entry queue instead of blocking the ladder. Retries pass through the entry
 // queue. Other messages do so only if the consumer's queue is "isolated". The broker stores this
 // setting as a marker: an exchange whose existence means yes.
+//
+// A short-lived queue that is not isolated gets its messages through the shared entry queue.
 package binder
 
 import (
@@ -34,6 +36,15 @@ type Ladder interface {
 	Unbind(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error
 }
 
+// Entries declares the entry queues of one consumer's queue.
+type Entries struct {
+	// Declare declares the queue's own entry queue.
+	Declare func(context.Context, *session.Session) error
+	// Shared returns the requests that bind destinations through the shared entry queue, and the
+	// destinations that cannot take that way.
+	Shared func(destinations []string) (requests []session.Request, others []string)
+}
+
 // A Binder manages the bindings of one queue. Queues are not isolated by default, because earlier
 // versions of this library always bind a queue directly. If the entry queue were bound too, each
 // message would arrive twice.
@@ -45,8 +56,7 @@ type Binder struct {
 	entryDestination string // routes retries through the entry queue
 	logger           *slog.Logger
 	hints            suggest.Program
-
-	declareEntry func(context.Context, *session.Session) error
+	entries          *Entries // nil if the ladder has no entry queues
 
 	entryExists         atomic.Bool
 	entryRefused        atomic.Bool // the broker has refused the entry queue; ForgetRefusal clears this
@@ -54,6 +64,9 @@ type Binder struct {
 	entryAvoided        atomic.Bool // retries must bypass the entry queue
 	isolated            atomic.Bool // the last known state; only a guess while isolatedKnown is false
 	isolatedKnown       atomic.Bool
+	shortLived          atomic.Bool
+	sharedRefused       atomic.Bool // like entryRefused, for the shared entry queue
+	warnDirectOnce      sync.Once
 	warnNoEntryOnce     sync.Once
 	warnNotIsolatedOnce sync.Once
 
@@ -63,11 +76,11 @@ type Binder struct {
 	bindErr error
 }
 
-// New returns the Binder of a queue. declareEntry is nil if the ladder has no entry queues.
-func New(l Ladder, queue string, group *Group, declareEntry func(context.Context, *session.Session) error, hints suggest.Program, logger *slog.Logger) *Binder {
+// New returns the Binder of a queue. entries is nil if the ladder has no entry queues.
+func New(l Ladder, queue string, group *Group, entries *Entries, hints suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
 	return &Binder{
-		ladder: l, queue: queue, group: group, names: names, entryDestination: names.Address(), declareEntry: declareEntry,
+		ladder: l, queue: queue, group: group, names: names, entryDestination: names.Address(), entries: entries,
 		logger: logger, hints: hints, renewInterval: defaultRenewInterval,
 	}
 }
@@ -81,13 +94,16 @@ func (b *Binder) HasEntry() bool { return b.entryExists.Load() }
 // DeclareEntry declares the entry queue, but binds none of the consumer's destinations. It must be
 // called only if the ladder has entry queues.
 func (b *Binder) DeclareEntry(ctx context.Context, on *session.Session) error {
-	return b.declareEntry(ctx, on)
+	return b.entries.Declare(ctx, on)
 }
 
-func (b *Binder) ladderHasEntries() bool { return b.declareEntry != nil }
+func (b *Binder) ladderHasEntries() bool { return b.entries != nil }
 
 // ForgetRefusal makes Bind try again to declare an entry queue that the broker has refused.
-func (b *Binder) ForgetRefusal() { b.entryRefused.Store(false) }
+func (b *Binder) ForgetRefusal() {
+	b.entryRefused.Store(false)
+	b.sharedRefused.Store(false)
+}
 
 // IsolateIfNew isolates a queue that does not exist yet, in two cases: the queue will reject
 // messages when full, or `ladder isolate --all` has been run. Other queues are left alone, so that

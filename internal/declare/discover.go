@@ -20,6 +20,8 @@ type QueueInfo struct {
 	Arguments amqp.Table // nil if unknown
 	// Temporary is true if the queue is known to be auto-delete, expiring or non-durable.
 	Temporary bool
+	// Ephemeral is true if the queue is known to be auto-delete or non-durable.
+	Ephemeral bool
 	// Classic is true if the queue is known to be a classic one.
 	Classic bool
 }
@@ -34,11 +36,11 @@ const SingleActive = "x-single-active-consumer"
 // AMQP cannot query a queue's arguments. But RabbitMQ refuses a declaration with other arguments,
 // and its error names the first argument that differs, along with the queue's actual value.
 func DiscoverQueue(ctx context.Context, on *session.Session, queue string, arguments map[string]any) (info QueueInfo, undisclosed bool) {
-	if !isASCII(queue) {
-		return info, false
-	}
 	g := guess{arguments: arguments}
-	return g.discover(ctx, on, queue, on.Pipeline(ctx, g.compareRequest(queue)))
+	first := Result{refusal: on.PipelineForQueue(ctx, queue, g.compareRequest(queue))}
+	info, undisclosed = g.discover(ctx, on, queue, first.refusal)
+	info.Ephemeral = info.Ephemeral || first.showsEphemeral()
+	return info, undisclosed
 }
 
 // A guess is a set of arguments and flags that a queue may have been declared with.
@@ -66,7 +68,7 @@ func (g *guess) discover(ctx context.Context, on *session.Session, queue string,
 		}
 		reply = on.Pipeline(ctx, g.compareRequest(queue))
 	}
-	return QueueInfo{Temporary: g.transient || g.autoDelete}, undisclosed
+	return QueueInfo{Temporary: g.ephemeral(), Ephemeral: g.ephemeral()}, undisclosed
 }
 
 // correct sets an argument or flag of the guess to the value that the broker has reported. It
@@ -94,12 +96,12 @@ func (g *guess) correct(argument, got string, reported map[string]any) bool {
 }
 
 func (g *guess) queueInfo() QueueInfo {
-	return QueueInfo{Arguments: g.arguments, Temporary: g.temporary(), Classic: g.arguments["x-queue-type"] != "quorum"}
+	return QueueInfo{Arguments: g.arguments, Temporary: g.temporary(), Ephemeral: g.ephemeral(), Classic: g.arguments["x-queue-type"] != "quorum"}
 }
 
-func (g *guess) temporary() bool {
-	return g.transient || g.autoDelete || g.arguments["x-expires"] != nil
-}
+func (g *guess) ephemeral() bool { return g.transient || g.autoDelete }
+
+func (g *guess) temporary() bool { return g.ephemeral() || g.arguments["x-expires"] != nil }
 
 func (g *guess) declareRequest(queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
@@ -200,6 +202,7 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo,
 		e.lastAccepted = &g
 	} else {
 		info.Temporary = info.Temporary || found.Temporary
+		info.Ephemeral = info.Ephemeral || found.showsEphemeral()
 	}
 	return info, nil
 }

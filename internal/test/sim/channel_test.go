@@ -82,6 +82,8 @@ func (ch *channel) answer(d *decoder) {
 		ch.declareQueue(d)
 	case queueBind:
 		ch.bind(d, queueBindOK)
+	case queueUnbind:
+		ch.unbindQueue(d)
 	case basicQos:
 		d.long() // the limit in bytes
 		ch.prefetch = int(d.short())
@@ -182,6 +184,14 @@ func (ch *channel) bind(d *decoder, reply method) {
 	if !options.has(bindNoWait) {
 		ch.send(reply)
 	}
+}
+
+func (ch *channel) unbindQueue(d *decoder) {
+	destination, source, key := d.name(), d.shortString(), d.shortString()
+	if e := ch.broker.exchanges[source]; e != nil {
+		e.bindings = slices.DeleteFunc(e.bindings, func(b binding) bool { return b == binding{destination, key, true} })
+	}
+	ch.send(queueUnbindOK)
 }
 
 func (ch *channel) beginPublish(d *decoder) {

@@ -67,6 +67,8 @@ const (
 	queueDeclareOK = classQueue | 11
 	queueBind      = classQueue | 20
 	queueBindOK    = classQueue | 21
+	queueUnbind    = classQueue | 50
+	queueUnbindOK  = classQueue | 51
 
 	basicQos       = classBasic | 10
 	basicQosOK     = classBasic | 11

@@ -45,6 +45,9 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err == nil {
 		err = c.deleteReplayExchanges(ctx)
 	}
+	if err == nil {
+		err = c.deletePresenceExchanges(ctx, before)
+	}
 	if err != nil || len(before.Leftovers.Entries) == 0 {
 		return err
 	}
@@ -71,6 +74,28 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 		return err
 	}
 	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
+}
+
+// deletePresenceExchanges deletes the routes of short-lived queues that are gone. The broker
+// refuses to delete a presence exchange whose queue exists, even on a stopped node.
+func (c *Cleanup) deletePresenceExchanges(ctx context.Context, before *snapshot.Snapshot) error {
+	if len(before.Leftovers.DeadEnds) == 0 {
+		return nil
+	}
+	return c.WithSession(ctx, func(s *session.Session) error {
+		for _, b := range before.Leftovers.DeadEnds {
+			if slices.Contains(c.Exchanges, b.Destination) {
+				continue
+			}
+			err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(b.Destination, true, false) })
+			if refused, ok := broker.AsRefusal(err); err == nil {
+				c.Exchanges = append(c.Exchanges, b.Destination)
+			} else if !ok || refused.Code != amqp.PreconditionFailed {
+				return broker.WrapError(ctx, "delete exchange "+b.Destination, session.Explain(err))
+			}
+		}
+		return nil
+	})
 }
 
 func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) {

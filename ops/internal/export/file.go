@@ -83,7 +83,7 @@ func (f *File) bindingVisitor() func(binding, span) {
 	return func(b binding, at span) {
 		ends := []Reference{{ladder.ToExchange, b.VHost, b.Source}, {ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination}}
 		for _, r := range ends {
-			if f.lacks(r) && isTransient(r, b) {
+			if f.lacks(r) && (isTransient(r, b) || f.isOrphanedPresence(r)) {
 				if f.cuts = append(f.cuts, at); !dropped[r] {
 					dropped[r], f.Dropped = true, append(f.Dropped, r)
 				}

@@ -12,9 +12,10 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// An Exchange is an internal fanout exchange of a ladder. RabbitMQ does not export these.
+// An Exchange is an internal exchange of a ladder. RabbitMQ does not export these.
 type Exchange struct {
 	Reference
+	Kind       string
 	Arguments  map[string]any // can be nil
 	AutoDelete bool
 }
@@ -28,10 +29,12 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 			continue
 		}
 		seen[r] = true
-		if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
+		if shared, ok := sharedEntryExchange(r); ok {
+			internal = append(internal, shared)
+		} else if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
 			timer, isMark := entry.TimerOfMark(r.Name)
-			internal = append(internal, Exchange{r, arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
+			internal = append(internal, Exchange{r, "fanout", arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
 		} else if i < len(f.missingInBindings) {
 			others = append(others, r)
 		}
@@ -71,6 +74,38 @@ func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bo
 	return nil, foreignUnroutable.MatchString(name) || foreignPause.MatchString(name)
 }
 
+// sharedEntryPattern matches an exchange on the way to short-lived queues, and captures its ladder.
+var sharedEntryPattern = regexp.MustCompile(`^(.+?` + strings.TrimSuffix(broker.SizePattern, `\.`) + `)` + regexp.QuoteMeta(entry.SharedInfix))
+
+// sharedEntryExchange returns the definition of an exchange on the way to short-lived queues.
+func sharedEntryExchange(r Reference) (Exchange, bool) {
+	found := sharedEntryPattern.FindStringSubmatch(r.Name)
+	if found == nil || r.kind != ladder.ToExchange {
+		return Exchange{}, false
+	}
+	switch l := found[1]; r.Name {
+	case entry.SharedQueue(l):
+		return Exchange{r, "topic", nil, false}, true
+	case entry.SharedInput(l):
+		return Exchange{r, "fanout", map[string]any{topic.AlternateExchange: l + ".unroutable"}, false}, true
+	default:
+		_, ok := entry.ParsePresence(l, r.Name)
+		return Exchange{r, "direct", map[string]any{topic.AlternateExchange: entry.SharedInput(l)}, true}, ok
+	}
+}
+
+// isOrphanedPresence reports whether r is the presence exchange of a queue that the file lacks, such
+// as an exclusive one. Restored without its queue, the exchange would keep messages from being
+// parked.
+func (f *File) isOrphanedPresence(r Reference) bool {
+	found := sharedEntryPattern.FindStringSubmatch(r.Name)
+	if found == nil || r.kind != ladder.ToExchange {
+		return false
+	}
+	names, ok := entry.ParsePresence(found[1], r.Name)
+	return ok && names.Target() != "" && f.lacks(Reference{ladder.ToQueue, r.VHost, names.Target()})
+}
+
 // anyLadder matches the end of a ladder's name in any format, and a dot.
 const anyLadder = `(` + broker.SizePattern + `|^nsb\.v2\.|(^|_)celery_delayed\.)`
 
@@ -90,5 +125,6 @@ func isTransient(end Reference, b binding) bool {
 	if end.kind == ladder.ToExchange {
 		return transientExchange.MatchString(end.Name)
 	}
-	return transientQueue.MatchString(end.Name) || strings.HasPrefix(end.Name, "amq.gen-") && anyDelivery.MatchString(b.Source)
+	return transientQueue.MatchString(end.Name) || entry.IsServerNamed(end.Name) && anyDelivery.MatchString(b.Source) ||
+		sharedEntryPattern.MatchString(b.Source)
 }

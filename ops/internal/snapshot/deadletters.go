@@ -260,7 +260,7 @@ func (s *Snapshot) RefusingQueues(l *ladder.Ladder) (all, full []string) {
 			full = append(full, name)
 		}
 	}
-	own := slices.Collect(maps.Values(s.Entries.Queues))
+	own := append(slices.Collect(maps.Values(s.Entries.Queues)), s.Queue[entry.SharedQueue(l.String())])
 	for _, name := range broker.QueueNames(broker.TopologyWithParking(l)) {
 		own = append(own, s.Queue[name])
 	}

@@ -100,6 +100,7 @@ func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 		switch {
 		case w.DestinationType != "queue":
 			exchanges[w.Destination] = true
+		case IsShared(l.String(), w.Binding):
 		case !w.Isolated && (!IsRetryKey(l, w.Key) || s.BoundTarget(entry.Of(l.String(), w.Destination)) == ""):
 			queues = append(queues, w.Destination)
 		}

@@ -55,6 +55,9 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 		}
 		s.Ladders.Others = append(s.Ladders.Others, other)
 		theirs, err := client.Management.BindingsFrom(ctx, client.VHost, other+".delivery")
+		if err == nil {
+			theirs, _, err = FollowPresence(ctx, client, other, theirs)
+		}
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}

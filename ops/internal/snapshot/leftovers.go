@@ -22,6 +22,8 @@ type Leftovers struct {
 	// Failed has the unused "*.failed" queue of each leftover entry that has one. Such a queue can
 	// still be in use: "payments-v2" may have replaced "payments" but kept "payments.failed".
 	Failed map[entry.Names]management.Queue
+	// DeadEnds has the delivery exchange's bindings for short-lived queues that are gone.
+	DeadEnds []management.Binding
 }
 
 // A LeftoverEntry has the remaining objects of an entry queue. An entry queue ("entry") buffers due

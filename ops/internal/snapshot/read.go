@@ -49,7 +49,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	ctx, cancel := withAPIBudget(ctx)
 	defer cancel()
 	err := s.RunSteps(ctx, client,
-		ReadOverview, listLadders, readTopology, readDestinations,
+		ReadOverview, listLadders, readTopology, readSharedEntry, readDestinations,
 		Optional("feature flags", readFeatureFlags),
 		Optional("memory and disk alarms", readAlarms),
 		Optional("which nodes run, and since when", ReadNodes),
@@ -91,6 +91,9 @@ func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck
 	}
 	delivery, parking := client.Ladder.DeliveryExchange(), client.Ladder.ParkingQueue()
 	if s.Bindings[delivery], err = client.Management.BindingsFrom(ctx, client.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
+		return nil, err
+	}
+	if err := followDelivery(ctx, client, s); err != nil {
 		return nil, err
 	}
 	if s.Queue[parking], err = client.Management.Queue(ctx, client.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {

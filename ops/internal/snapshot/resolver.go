@@ -61,6 +61,9 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 	}
 	bindings, err := client.Management.BindingsFrom(ctx, client.VHost, client.Ladder.DeliveryExchange())
 	if err == nil {
+		bindings, _, err = FollowPresence(ctx, client, client.Ladder.String(), bindings)
+	}
+	if err == nil {
 		err = r.readExchanges(ctx, client, bindings)
 	}
 	if err != nil {

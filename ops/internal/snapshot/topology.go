@@ -25,6 +25,9 @@ func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error
 	if err := readExchanges(ctx, client, s, exchanges); err != nil {
 		return err
 	}
+	if err := followDelivery(ctx, client, s); err != nil {
+		return err
+	}
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), broker.QueueNames(t)))
 }
 

@@ -49,6 +49,8 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, ch.QueueBind(exclusive.Name, "key", exchange, false, nil))
 	}
+	s.durableQueue("pod", shortLived())
+	require.NoError(t, s.operator.Bind(fixture.Unhurried(t), "pod", "news"))
 	call := func(method, kind, vhost, query string, body []byte) []byte {
 		address := strings.TrimSuffix(s.broker.ManagementURL(), "/") + "/api/" + kind + "/" + url.PathEscape(vhost) + query
 		request, err := http.NewRequestWithContext(fixture.Unhurried(t), method, address, bytes.NewReader(body))
@@ -76,12 +78,19 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
 	assert.ElementsMatch(t, exchanges(s.vhost), exchanges(restored.Vhost))
 
+	// The presence exchanges of exclusive queues are not added, because the export lacks those queues.
+	for _, name := range []string{"", "browser"} {
+		exclusive, err := ch.QueueDeclare(name, false, true, true, false, nil)
+		require.NoError(t, err)
+		require.NoError(t, s.ladder.BindTemporary(fixture.Unhurried(t), ch, exclusive.Name, "news"))
+	}
 	// A restored pause for a time still ends with its timer.
 	require.NoError(t, s.operator.PauseFor(fixture.Unhurried(t), boundQueue, time.Hour))
 	completed, err = ops.CompleteDefinitions(call(http.MethodGet, "definitions", s.vhost, "", nil))
 	require.NoError(t, err)
 	assert.Empty(t, completed.Missing)
 	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
+	assert.NotRegexp(t, "browser|amq.gen", fmt.Sprint(completed.Added))
 	timed := entry.Of(s.ladder.String(), boundQueue)
 	require.Contains(t, fmt.Sprint(exchanges(restored.Vhost)), timed.Paused())
 	call(http.MethodDelete, "queues", restored.Vhost, "/"+timed.PauseTimer(), nil)

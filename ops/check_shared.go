@@ -1,0 +1,111 @@
+package ops
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+	"github.com/rabbitladder/ladder/ops/internal/topic"
+)
+
+// This file checks the way to short-lived queues; see ladder.Ladder.BindTemporary.
+
+// checkSharedEntry checks the shared entry queue and its exchanges, while they are in use.
+func (d *diagnosis) checkSharedEntry() {
+	s := d.snapshot
+	if !s.UsesSharedEntry(d.ladder) {
+		return
+	}
+	const (
+		missing = "It does not exist. Messages for short-lived queues can be lost, stuck or parked."
+		remedy  = "A running consumer of a short-lived queue declares it again within a minute. Otherwise run `ladder bind` for such a queue."
+	)
+	t := broker.Internals.SharedEntryObjects(d.ladder)
+	for _, e := range t.Exchanges {
+		if _, exists := s.Exchange[e.Name]; !exists {
+			d.add(Error, ExchangeMissing, "exchange "+e.Name, missing, remedy)
+		}
+	}
+	input := t.Bindings[0]
+	q, exists := s.Queue[input.Destination]
+	if !exists {
+		d.add(Error, QueueMissing, "queue "+input.Destination, missing, remedy)
+		return
+	}
+	d.checkRunning("queue "+q.Name, q, blocksLevelText)
+	if _, exists := s.Exchange[input.Source]; exists && len(s.Bindings[input.Source]) == 0 && d.isTargetAvailable(input) {
+		d.add(Error, BindingMissing, describeBinding(input), missing, remedy)
+	}
+}
+
+// checkDeadEnds reports the destinations whose only routes belong to queues that are gone.
+func (d *diagnosis) checkDeadEnds() {
+	if dropped, _ := splitDeadEnds(d.ladder, d.snapshot); len(dropped) > 0 {
+		d.add(Warning, Leftovers, "exchange "+d.ladder.DeliveryExchange(),
+			"Short-lived queues are gone or down, but their routes have stayed. Messages for "+broker.Abbreviate(dropped)+" are dropped instead of parked.",
+			"If those queues are gone for good, run `ladder clean`. Otherwise start their nodes or their consumers.")
+	}
+}
+
+// splitDeadEnds returns the destinations of routes that lead to no queue. The second result has
+// those that another queue is bound to.
+func splitDeadEnds(l *ladder.Ladder, s *snapshot.Snapshot) (dropped, harmless []string) {
+	bound := map[string]bool{}
+	for _, b := range s.DeliveryBindings(l) {
+		bound[b.Key] = true
+	}
+	for _, b := range s.Leftovers.DeadEnds {
+		words, _ := topic.DestinationIn(l, topic.WordsOf(b.Key))
+		if bound[b.Key] {
+			harmless = append(harmless, strings.Join(words, "."))
+		} else {
+			dropped = append(dropped, strings.Join(words, "."))
+		}
+	}
+	return sortedSet(dropped), sortedSet(harmless)
+}
+
+func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+// shortLivedNotes returns lines for Report.Notes about short-lived queues. These are not findings,
+// because they also occur in the middle of an upgrade.
+func shortLivedNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
+	bindings := s.DeliveryBindings(l)
+	shared := map[ladder.Binding]bool{}
+	for _, b := range bindings {
+		if snapshot.IsShared(l.String(), b.Binding) {
+			shared[ladder.Binding{Destination: b.Destination, Key: b.Key}] = true
+		}
+	}
+	var direct, doubled []string
+	for _, b := range bindings {
+		q, exists := s.Queue[b.Destination]
+		switch {
+		case !exists || b.Isolated || b.DestinationType != "queue" || snapshot.IsShared(l.String(), b.Binding) || snapshot.IsRetryKey(l, b.Key):
+		case shared[ladder.Binding{Destination: q.Name, Key: b.Key}]:
+			doubled = append(doubled, q.Name)
+		case l.Config().QueueType == ladder.Quorum && s.IsTemporary(q) && !strings.Contains(q.Name, canaryQueueInfix):
+			direct = append(direct, q.Name)
+		}
+	}
+	if len(direct) > 0 {
+		advice := "Unbind each before it goes away."
+		if broker.HasEntries(l) {
+			advice = "Bind short-lived classic queues with Ladder.BindTemporary, a current Consumer or `ladder bind`. Unbind the others before they go away."
+		}
+		notes = append(notes, fmt.Sprintf("Temporary queues are bound directly: %s. If one is deleted while messages fall due, a level can stop for all destinations. %s",
+			broker.Abbreviate(sortedSet(direct)), advice))
+	}
+	if len(doubled) > 0 {
+		notes = append(notes, fmt.Sprintf("Messages come twice, directly and through %s, to %s. An earlier version of ladder or a call of Ladder.Bind makes the direct binding. "+
+			"Upgrade that program, or run `ladder unbind` and then restart it.", entry.SharedQueue(l.String()), broker.Abbreviate(sortedSet(doubled))))
+	}
+	if _, harmless := splitDeadEnds(l, s); len(harmless) > 0 {
+		notes = append(notes, "Short-lived queues that are gone have left routes for "+broker.Abbreviate(harmless)+". `ladder clean` deletes these routes.")
+	}
+	return notes
+}

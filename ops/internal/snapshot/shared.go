@@ -1,0 +1,88 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// A route is one destination of a short-lived queue.
+type route struct{ presence, key string }
+
+// FollowPresence takes the bindings of a ladder's delivery exchange, and makes those of short-lived
+// queues name their queue. Such a queue is bound through its presence exchange and the shared entry
+// queue, so its binding is replaced by the last one of that route. If there is none, the binding is
+// a dead end.
+func FollowPresence(ctx context.Context, client *broker.Client, ladderName string, all []management.Binding) (bindings, deadEnds []management.Binding, err error) {
+	isPresence := func(b management.Binding) bool {
+		_, ok := entry.ParsePresence(ladderName, b.Destination)
+		return ok && b.DestinationType == "exchange"
+	}
+	if !slices.ContainsFunc(all, isPresence) {
+		return all, nil, nil
+	}
+	output, err := client.Management.BindingsFrom(ctx, client.VHost, entry.SharedQueue(ladderName))
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
+		return nil, nil, err
+	}
+	last := map[route]management.Binding{}
+	for _, b := range output {
+		last[route{entry.Of(ladderName, b.Destination).Presence(), b.Key}] = b
+	}
+	for _, b := range all {
+		if !isPresence(b) {
+			bindings = append(bindings, b)
+		} else if end, ok := last[route{b.Destination, b.Key}]; ok {
+			bindings = append(bindings, end)
+		} else {
+			deadEnds = append(deadEnds, b)
+		}
+	}
+	return bindings, deadEnds, nil
+}
+
+// IsShared reports whether a binding from FollowPresence leads through the shared entry queue.
+func IsShared(ladderName string, b management.Binding) bool {
+	return b.Source == entry.SharedQueue(ladderName)
+}
+
+// followDelivery applies FollowPresence to the delivery exchange's bindings in s.
+func followDelivery(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	delivery := client.Ladder.DeliveryExchange()
+	bindings, deadEnds, err := FollowPresence(ctx, client, client.Ladder.String(), s.Bindings[delivery])
+	if s.Bindings[delivery] = bindings; err != nil || len(deadEnds) == 0 {
+		return err
+	}
+	// Look again, because a queue that has left between the two requests is no dead end.
+	again, err := client.Management.BindingsFrom(ctx, client.VHost, delivery)
+	remains := map[route]bool{}
+	for _, b := range again {
+		remains[route{b.Destination, b.Key}] = true
+	}
+	s.Leftovers.DeadEnds = slices.DeleteFunc(deadEnds, func(b management.Binding) bool { return !remains[route{b.Destination, b.Key}] })
+	return err
+}
+
+// UsesSharedEntry reports whether messages are routed to the shared entry queue.
+func (s *Snapshot) UsesSharedEntry(l *ladder.Ladder) bool {
+	return len(s.Leftovers.DeadEnds) > 0 ||
+		slices.ContainsFunc(s.Bindings[l.DeliveryExchange()], func(b management.Binding) bool { return IsShared(l.String(), b) })
+}
+
+// readSharedEntry reads the shared entry queue and its exchanges, if the ladder uses them.
+func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	if !s.UsesSharedEntry(client.Ladder) {
+		return nil
+	}
+	name := entry.SharedQueue(client.Ladder.String())
+	if err := readExchanges(ctx, client, s, []string{name, entry.SharedInput(client.Ladder.String())}); err != nil {
+		return err
+	}
+	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
+}
