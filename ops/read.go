@@ -28,8 +28,9 @@ type Result struct {
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
 	// Shared is true if the operation may have missed messages because another client was reading
-	// the failed or parking queue. In that case, repeat the operation. Unless [Operator.First] is
-	// used, an operation waits up to five seconds for the other client to requeue its messages.
+	// the queue. In that case, repeat the operation. Unless [Operator.First] is used, an operation
+	// on a failed or parking queue waits up to five seconds for the other client to requeue its
+	// messages. A classic queue does not show a client that took messages earlier with basic.get.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`

@@ -207,7 +207,7 @@ func TestExitCodes(t *testing.T) {
 	} {
 		assert.Equal(t, want, exitCode(err), err)
 	}
-	assert.EqualError(t, notMovedError{held}, "dead-letter workers still hold messages: 2 of a, 1 of b")
+	assert.EqualError(t, notMovedError{held}, "other readers or dead-letter workers still hold messages: 2 of a, 1 of b")
 }
 
 func TestABrokerThatIsNotThere(t *testing.T) {

@@ -69,7 +69,7 @@ func (e notMovedError) Error() string {
 	for _, name := range sortedKeys(e.cause.Messages) {
 		queues = append(queues, fmt.Sprintf("%d of %s", e.cause.Messages[name], name))
 	}
-	return "dead-letter workers still hold messages: " + strings.Join(queues, ", ")
+	return "other readers or dead-letter workers still hold messages: " + strings.Join(queues, ", ")
 }
 
 func (e notMovedError) Unwrap() error { return e.cause }

@@ -137,7 +137,7 @@ func TestFaultHiddenMessagesAreNotRemoved(t *testing.T) {
 	var waiting *ladder.NotEmptyError
 	require.ErrorAs(t, s.operator.Remove(fixture.Unhurried(t)), &waiting)
 	assert.Equal(t, hidden, waiting.Messages)
-	_, err := s.operator.Move(fixture.Unhurried(t), to.operator, nil)
+	_, err := hasty(s.operator).Move(fixture.Unhurried(t), to.operator, nil)
 	require.ErrorAs(t, err, &waiting)
 	assert.Equal(t, hidden, waiting.Messages)
 }

@@ -38,7 +38,7 @@ func TestFaultRemoveEntries(t *testing.T) {
 			assert.Contains(s, s.exchanges(), s.ladder.DeliveryExchange())
 			to := s.beside(ladder.Config{Levels: 2})
 			to.declare()
-			_, err := s.operator.Move(fixture.Unhurried(s), to.operator, nil)
+			_, err := hasty(s.operator).Move(fixture.Unhurried(s), to.operator, nil)
 			keeps(s, err)
 		},
 		"a message enters after the first count": func(s *site) {

@@ -97,14 +97,14 @@ func TestFaultInterruptedMovesLoseNothing(t *testing.T) {
 	from.fill(messages, 20*time.Minute, time.Hour)
 	for range 10 {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond+rand.N(400*time.Millisecond))
-		_, err := from.operator.Move(ctx, to.operator, nil)
+		_, err := hasty(from.operator).Move(ctx, to.operator, nil)
 		cancel()
 		if err == nil {
 			break
 		}
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
-	_, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	_, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Zero(t, from.inspect().Waiting)
 	moved := int64(0)
@@ -132,7 +132,7 @@ func TestMoveKeepsWhatIsTooLongForTheOtherLadder(t *testing.T) {
 	require.NoError(t, err)
 	from.publish(route.Exchange, route.Key, amqp.Publishing{})
 
-	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 3, result.Kept)
 	assert.Equal(t, 1, result.Done)
@@ -151,7 +151,7 @@ func TestMoveFromAQueueThatIsDeleted(t *testing.T) {
 	begun := make(chan struct{}, 1)
 	from.fill(1, time.Hour, 2*time.Hour)
 	go func() {
-		_, err := from.operator.Move(ctx, to.operator, func(ops.Result) { begun <- struct{}{} })
+		_, err := hasty(from.operator).Move(ctx, to.operator, func(ops.Result) { begun <- struct{}{} })
 		ended <- err
 	}()
 	<-begun

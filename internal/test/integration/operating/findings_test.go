@@ -348,7 +348,7 @@ func TestFaultInspectStuckDeadLetters(t *testing.T) {
 	assert.EqualValues(t, 3, report.Levels[0].Stuck)
 	to := s.beside(fixture.Slow(classic, fixture.Named("other")))
 	to.declareConsumers()
-	_, err = s.filtered(omitStatistics).operator.Move(fixture.Unhurried(t), to.operator, nil)
+	_, err = hasty(s.filtered(omitStatistics).operator).Move(fixture.Unhurried(t), to.operator, nil)
 	assert.ErrorContains(t, err, "3 in "+s.ladder.Level(0), "a move without statistics")
 	s.declare()
 	// Messages that move on before the destination is bound again are parked.

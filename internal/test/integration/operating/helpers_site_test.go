@@ -244,8 +244,11 @@ func (s *site) afterStatistics(o *ops.Operator, messages int64, only ...string) 
 		}
 		return sum == messages
 	})
-	return inside.Of(o).WithStatisticsWait(o, 0)
+	return hasty(o)
 }
+
+// hasty returns a copy of an operator that does not wait for newer statistics.
+func hasty(o *ops.Operator) *ops.Operator { return inside.Of(o).WithStatisticsWait(o, 0) }
 
 // assertCanary checks that each of a canary's messages arrived once and on time.
 func assertCanary(tb testing.TB, report *ops.CanaryReport) {

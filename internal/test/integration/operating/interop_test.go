@@ -333,7 +333,7 @@ func TestFaultMoveFromForeignLadders(t *testing.T) {
 				require.True(t, ok)
 			}
 			here, there := to.collect(), from.collect()
-			result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+			result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 			require.NoError(t, err)
 			assert.Zero(t, result.Kept, "%v", result.Errors)
 			assert.Positive(t, result.Done)
@@ -356,7 +356,7 @@ func TestMoveLeavesWhatIsTooLong(t *testing.T) {
 		exchange, key, msg, _ := theirs(from, delay.String(), delay)
 		from.publish(exchange, key, msg)
 	}
-	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 1, result.Kept)
@@ -376,7 +376,7 @@ func TestMoveByTheKey(t *testing.T) {
 		msg.Headers = headers
 		from.publish(exchange, key, msg)
 	}
-	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	left := map[string]time.Duration{}

@@ -56,7 +56,7 @@ func moveAndExit(text string) error {
 	if err != nil {
 		return err
 	}
-	_, err = from.Move(context.Background(), to, progress)
+	_, err = hasty(from).Move(context.Background(), to, progress)
 	return err
 }
 

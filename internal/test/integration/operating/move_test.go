@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -58,7 +59,7 @@ func TestMove(t *testing.T) {
 			from, to := newSite(t, broker, configs[0]), newSite(t, broker, configs[1])
 			there, here := from.collect(), to.collect()
 			due := from.fill(120, 2*time.Second, 10*time.Second)
-			result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+			result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 			require.NoError(t, err)
 			assert.Zero(t, result.Kept, "%v", result.Errors)
 			assert.Zero(t, fixture.AllArrived(t, len(due), there, here))
@@ -83,7 +84,7 @@ func TestMoveOfStrangeMessages(t *testing.T) {
 	require.NoError(t, err)
 	from.publish(route.Exchange, route.Key, amqp.Publishing{MessageId: "without an instant"})
 	before := time.Now()
-	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 1, result.Kept)
@@ -107,7 +108,7 @@ func TestMoveKeepsWhatTheOtherLadderRefuses(t *testing.T) {
 	due := from.fill(3, time.Hour, 2*time.Hour)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	_, err := from.operator.Move(ctx, to.operator, nil)
+	_, err := hasty(from.operator).Move(ctx, to.operator, nil)
 	require.Error(t, err)
 	from.until("all wait", func() bool { return from.inspect().Waiting == int64(len(due)) })
 }
@@ -122,7 +123,7 @@ func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
 		require.NoError(t, err)
 		from.publish(route.Exchange, route.Key, amqp.Publishing{})
 	}
-	result, err := from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Equal(t, 2, result.Kept)
@@ -133,10 +134,65 @@ func TestMoveKeepsWhatNobodyHasBoundThere(t *testing.T) {
 	to.do(func(ch *amqp.Channel) error {
 		return to.ladder.Bind(testwait.Context(t), ch, boundQueue, "elsewhere")
 	})
-	result, err = from.operator.Move(testwait.Context(t), to.operator, nil)
+	result, err = hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 2, result.Done)
 	assert.Zero(t, result.Kept)
+}
+
+// withAnotherReader puts two messages into the highest level of a new ladder. The returned channel
+// has read one of them, and has not acknowledged it.
+func withAnotherReader(t *testing.T, queueType ladder.QueueType) (s *site, reader *amqp.Channel) {
+	t.Helper()
+	s = newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour, QueueType: queueType})
+	s.fill(2, 50*time.Minute, time.Hour)
+	reader, err := s.conn.Channel()
+	require.NoError(t, err)
+	_, found, err := reader.Get(s.ladder.Level(0), false)
+	require.NoError(t, err)
+	require.True(t, found)
+	return s, reader
+}
+
+// Only the statistics show the reader of a classic queue, and they lag when the move begins.
+func TestFaultMoveBesideAnotherReader(t *testing.T) {
+	t.Parallel()
+	other := ladder.Config{Levels: 1, Unit: time.Hour, QueueType: ladder.Classic}
+	t.Run("keeps its message", func(t *testing.T) {
+		t.Parallel()
+		from, _ := withAnotherReader(t, ladder.Classic)
+		_, err := from.operator.Move(fixture.Unhurried(t), newSite(t, from.broker, other).operator, nil)
+		var left *ladder.NotEmptyError
+		require.ErrorAs(t, err, &left)
+		assert.Equal(t, map[string]int{from.ladder.Level(0): 1}, left.Messages)
+	})
+	t.Run("returns its message", func(t *testing.T) {
+		t.Parallel()
+		from, reader := withAnotherReader(t, ladder.Classic)
+		// Any time of return must work. After three seconds, the move has usually read the level.
+		release := sync.OnceFunc(func() { time.AfterFunc(3*time.Second, func() { _ = reader.Close() }) })
+		result, err := from.operator.Move(fixture.Unhurried(t), newSite(t, from.broker, other).operator, func(ops.Result) { release() })
+		require.NoError(t, err)
+		assert.Equal(t, 2, result.Done)
+	})
+}
+
+func TestMoveAndRealignNoticeTheReaderOfAQuorumQueue(t *testing.T) {
+	t.Parallel()
+	from, reader := withAnotherReader(t, ladder.Quorum)
+	to, o := newSite(t, from.broker, from.ladder.Config()), from.newOperator(withoutAPI)
+	result, err := from.operator.Realign(testwait.Context(t), nil)
+	require.NoError(t, err)
+	assert.Equal(t, ops.Result{Done: 1, Shared: true}, result)
+	result, err = o.Move(testwait.Context(t), to.operator, nil)
+	require.ErrorContains(t, err, "another client is reading")
+	assert.Equal(t, 1, result.Done)
+
+	require.NoError(t, reader.Close())
+	from.waitForDepth(from.ladder.Level(0), 1)
+	result, err = o.Move(testwait.Context(t), to.operator, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
 }
 
 func TestMovesThatCannotBe(t *testing.T) {

@@ -149,7 +149,7 @@ func BenchmarkRealign(b *testing.B) {
 			return messages / time.Since(begin).Seconds()
 		}
 		realigned := rate(func() (ops.Result, error) { return from.operator.Realign(b.Context(), nil) })
-		moved := rate(func() (ops.Result, error) { return from.operator.Move(b.Context(), to.operator, nil) })
+		moved := rate(func() (ops.Result, error) { return hasty(from.operator).Move(b.Context(), to.operator, nil) })
 		b.ReportMetric(realigned, "realigned/s")
 		b.ReportMetric(moved, "moved/s")
 		b.ReportMetric(realigned/moved, "ratio")
