@@ -11,7 +11,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -19,9 +18,11 @@ import (
 )
 
 // An entry queue sits in front of a consumer's queue, and forwards retries to it by dead-lettering.
-// The canary declares its own entry queue, which differs from a consumer's in three ways:
+// The canary declares its own entry queue, which differs from a consumer's in four ways:
 //
 //   - It needs no cleanup: the queue expires, and its exchanges are auto-delete.
+//   - It dead-letters at most once, and so has no dead-letter worker. If a declaration times out on
+//     a slow node, RabbitMQ leaves that worker behind, which then ends dead-lettering on the node.
 //   - Its name has another form, so that a concurrent inspection does not report on it.
 //   - Its alternate exchange leads to the canary's queue instead of the parking queue. So
 //     strayProbe, which no binding matches, is routed like a parked message without being parked.
@@ -47,6 +48,7 @@ func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 	}
 	arguments := broker.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
 	arguments["x-dead-letter-exchange"], arguments["x-expires"] = name, c.queueExpiry().Milliseconds()
+	arguments["x-dead-letter-strategy"] = "at-most-once" // the default, but a policy could change that
 	err = c.client.WithSession(ctx, func(s *session.Session) error {
 		if err := c.declareExchange(ctx, s, c.alternateExchangeName(), "fanout", "", nil); err != nil {
 			return err
@@ -74,8 +76,7 @@ func (c *canary) declareExchange(ctx context.Context, s *session.Session, name, 
 	return s.Pipeline(ctx, exchange, declare.BindRequest(name, key, c.queue))
 }
 
-// deleteEntry deletes the entry queue and its exchanges. The exchanges go first: deleting a quorum
-// queue while it dead-letters can stop all dead-lettering on a node of RabbitMQ 4.3.
+// deleteEntry deletes the entry queue and its exchanges.
 func (c *canary) deleteEntry(ctx context.Context, s *session.Session) error {
 	if c.entrySetup == (pathOutcome{}) || !broker.HasEntries(c.client.Ladder) {
 		return nil
@@ -85,9 +86,6 @@ func (c *canary) deleteEntry(ctx context.Context, s *session.Session) error {
 			if err := ch.ExchangeDelete(name, false, false); err != nil {
 				return err
 			}
-		}
-		if err := await.Sleep(ctx, duplicateWindow); err != nil {
-			return err
 		}
 		_, err := ch.QueueDelete(c.entryName(), false, false, false)
 		return err

@@ -203,6 +203,9 @@ func TestCanaryLeavesOnlyWhatEndsByItself(t *testing.T) {
 	require.Len(t, queues, 2)
 	for _, q := range queues {
 		assert.Contains(t, q.Arguments, "x-expires", q.Name)
+		if q.Type == "quorum" { // without the argument, a policy could give it a dead-letter worker
+			assert.Equal(t, "at-most-once", q.Arguments["x-dead-letter-strategy"])
+		}
 	}
 	setPolicy("queues", `\.canary-`, false, map[string]any{"expires": 100})(s)
 	s.until("nothing is left", func() bool { return len(s.canaryObjects()) == 0 })
