@@ -19,8 +19,10 @@ func (removeCommand) Help() string {
 	return `Stop the publishers first. The command fails while the ladder has messages. It needs --management-url, because AMQP does not
 show messages in holding queues, or messages that are due but stuck. The check takes 15 seconds, or 30 with entry queues.
 
---force works without --management-url, but then does not delete the entry queues. If the ladder has a journal, the command
-deletes it with all its notes, even without --journal.`
+--force works without --management-url, but then does not delete the entry queues. Before you use --force, stop all programs
+that use the ladder. If one declares a queue just as it is deleted, RabbitMQ can stop dead-lettering on the whole node.
+
+If the ladder has a journal, the command deletes it with all its notes, even without --journal.`
 }
 
 func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
@@ -37,6 +39,9 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	}
 	if l.Config().Format != ladder.FormatLadder {
 		what += ", for all programs that use it"
+	}
+	if c.Force {
+		what += "\n  Stop all its programs first. If one declares the ladder meanwhile, RabbitMQ can stop dead-lettering on the whole node."
 	}
 	prompt := confirmPrompt{action: what, answer: l.String(), skip: c.Yes, summarize: func(ctx context.Context) (string, error) { return fetchRemovalSummary(ctx, o) }}
 	if err := prompt.ask(ctx, flags, stdio); err != nil {

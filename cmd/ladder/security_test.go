@@ -178,7 +178,7 @@ func TestQuestions(t *testing.T) {
 		says      []string
 	}{
 		{[]string{"parking", "drop", "--note", "x", "--destination", "emial"}, []string{`Delete all messages for "emial" of ladder.5x100ms.parking`, "2 of 3 parked messages"}},
-		{[]string{"remove", "--force"}, []string{"Remove ladder.5x100ms with all messages in it", "0 messages wait, 3 are parked"}},
+		{[]string{"remove", "--force"}, []string{"Remove ladder.5x100ms with all messages in it", "Stop all its programs first", "0 messages wait, 3 are parked"}},
 		{[]string{"--management-url=", "remove", "--force"}, []string{"at least 0 messages wait, 3 are parked"}},
 		{[]string{"remove"}, []string{"Remove ladder.5x100ms", "3 are parked"}},
 		{[]string{"move", "--to-name", "other"}, []string{"Move all messages of ladder.5x100ms into other.5x100ms", "0 messages wait"}},
