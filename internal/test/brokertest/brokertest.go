@@ -68,6 +68,7 @@ type Broker struct {
 	source     string
 	server     *testserver.Server // nil for the broker of LADDER_AMQP_URL
 	cluster    []*Broker          // the nodes that were started together, with this one
+	guarded    bool               // guardWorkers has run on it
 }
 
 // AMQPURL returns the URL of the broker's default virtual host. Its user is an administrator.
@@ -236,6 +237,7 @@ func (l *lazyBroker) close() error {
 	if l.broker == nil {
 		return nil
 	}
+	l.broker.reportOrphans(os.Stderr)
 	err := l.broker.Close()
 	l.broker = nil
 	return err

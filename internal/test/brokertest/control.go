@@ -69,12 +69,18 @@ func (b *Broker) Ctl(ctx context.Context, args ...string) (string, error) {
 // Eval runs Erlang expressions on the node. It is much quicker than rabbitmqctl eval, because
 // erl_call does not start an Erlang VM.
 func (b *Broker) Eval(ctx context.Context, code string) error {
+	_, err := b.evaluate(ctx, code)
+	return err
+}
+
+// evaluate is like Eval, and returns the last expression's value in the form "{ok, VALUE}".
+func (b *Broker) evaluate(ctx context.Context, code string) (string, error) {
 	// Each caller needs its own name. With -r, all those of one second would get the same.
 	output, err := b.Shell(ctx, `erl_call -h caller$$ -sname "${RABBITMQ_NODENAME:-rabbit}" -e <<'END'`+"\n"+code+"\nEND")
 	if err == nil && !strings.HasPrefix(output, "{ok,") {
-		return fmt.Errorf("brokertest: evaluating %s: %s", code, output)
+		return "", fmt.Errorf("brokertest: evaluating %s: %s", code, output)
 	}
-	return err
+	return output, err
 }
 
 // Shell runs a command line in which RabbitMQ's tools reach the node, and returns its output.

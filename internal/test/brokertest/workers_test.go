@@ -1,6 +1,7 @@
 package brokertest
 
 import (
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -14,6 +15,12 @@ func TestSharedBrokerSurvivesAWorkerWithoutAQueue(t *testing.T) {
 	b, err := startShared(t.Context())
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, b.Close()) })
+	report := func() string {
+		var out strings.Builder
+		b.reportOrphans(&out)
+		return out.String()
+	}
+	assert.Empty(t, report())
 
 	require.NoError(t, b.Eval(t.Context(), `
 		{ok, _} = supervisor:start_child(rabbit_fifo_dlx_sup, [rabbit_misc:r(<<"/">>, queue, <<"deleted">>)]),
@@ -30,4 +37,8 @@ func TestSharedBrokerSurvivesAWorkerWithoutAQueue(t *testing.T) {
 		"x-queue-type": "quorum", "x-overflow": "reject-publish", "x-dead-letter-strategy": "at-least-once", "x-dead-letter-exchange": "",
 	})
 	require.NoError(t, err)
+
+	// This process stands in for a worker that still waits for a queue that was never created.
+	require.NoError(t, b.Eval(t.Context(), `ets:insert(brokertest_guard, {rabbit_misc:r(<<"/">>, queue, <<"refused">>), spawn(timer, sleep, [infinity])}).`))
+	assert.Regexp(t, `^brokertest: ORPHANED WORKER of queue deleted in virtual host /: .*\n.* of queue refused .*\n$`, report())
 }
