@@ -121,6 +121,5 @@ func (d *diagnosis) explainStuckExchange(names entry.Names) (problem, remedy str
 			"Make room in these queues for all waiting messages, or start their nodes."
 	}
 	return "None of its queues refuses messages now. One may have been full or down a short time ago, or was deleted or unbound before it had confirmed a message.",
-		"Resolve any errors above first. If a queue was deleted or unbound, its messages stay until you bind a new queue to exchange " + names.Fork() +
-			" for six minutes, or run the command below."
+		"Resolve any errors above first. " + d.spareQueueRemedy("bind it to exchange "+names.Fork()+" in RabbitMQ's management UI", "unbind it")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
@@ -99,7 +100,7 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 	for name, n := range s.DeadLetters.MaybeStuck {
 		if stuck[name] == 0 {
 			d.add(Warning, DeadLettersStuck, "queue "+name, describeCount(n)+" past their time, and their number did not fall during this inspection.",
-				"Inspect again: the broker may only be busy. If they stay, a destination's queue rejects them or has no majority.")
+				"Inspect again: the broker may only be busy. If they stay, a destination's queue rejects them, has no majority or was deleted.")
 		}
 	}
 	queues := slices.DeleteFunc(slices.Concat(broker.LevelsOf(d.ladder), s.Holding.Queues), func(name string) bool { return stuck[name] == 0 })
@@ -161,9 +162,29 @@ func (d *diagnosis) stuckRemedy(c snapshot.Cause, full, stuck []string) string {
 	case len(full) > 0 && d.ladder.EntryQueue(full[0]) != "":
 		remedy = "Run " + commandline.For("isolate", full...) + "."
 	case c == snapshot.NoCause:
-		remedy = "The inspection found no queue that refuses these messages now. A queue may have been full or down some minutes ago. If not, check the broker's CPU, disk and log."
+		remedy = "The inspection found no queue that refuses these messages now. A queue may have been full or down some minutes ago, or the broker may be overloaded: check its CPU, disk and log."
+	}
+	if c != snapshot.CertainCause {
+		// A spare queue for all destinations would also take the messages that should be parked.
+		remedy += " " + d.spareQueueRemedy("run "+commandline.For("bind", "SPARE", "DESTINATION")+
+			" for each destination that the old queue had, or for all if in doubt. Skip destinations that have no queue now, or SPARE takes their messages instead of the parking queue",
+			"run "+commandline.For("unbind", "SPARE", "DESTINATION")+" for each")
 	}
 	return remedy + " " + d.restartWorkersRemedy(stuck...)
+}
+
+// spareQueueRemedy explains the causes that an inspection cannot see, given the steps that bind and
+// unbind a queue. If a target queue goes away while all others have confirmed a message, the
+// dead-letter worker keeps that message until a new target confirms it.
+func (d *diagnosis) spareQueueRemedy(bind, unbind string) string {
+	remedy := "If a queue was deleted or unbound before it had confirmed a message, waiting may not help. To release such messages without rabbitmqctl, " +
+		"declare a durable queue with a new name (SPARE) and no limits, and " + bind + ". SPARE gets copies of the stuck messages at the next retry, " +
+		"and of other messages that fall due. When this finding is gone, " + unbind + ", and only then delete SPARE."
+	if version.Before(d.snapshot.Broker.Version, 4, 0, 0) {
+		remedy += " If the broker's log reports a dead-letter cycle, a publisher has copied the header x-death from an earlier delivery. " +
+			"RabbitMQ 3 never passes such a message on, so make the publisher drop that header."
+	}
+	return remedy
 }
 
 // restartWorkersRemedy says how to restart the dead-letter workers of the given queues. A restart
@@ -178,7 +199,8 @@ func (d *diagnosis) restartWorkersRemedy(queues ...string) string {
 	code := fmt.Sprintf(`S = rabbit_fifo_dlx_sup, [{supervisor:terminate_child(S, P), supervisor:start_child(S, [Q])} || `+
 		`{_, P, _, _} <- supervisor:which_children(S), Q <- [element(2, sys:get_state(P))], N <- [%s], Q == rabbit_misc:r(%s, queue, N)].`,
 		strings.Join(names, ", "), erlangBinary(d.snapshot.Broker.VHost))
-	return fmt.Sprintf("By default, RabbitMQ retries a message after three to six minutes. To retry at once, run this on %s (up to %d messages can come twice, and this finding stays for ten more seconds): `rabbitmqctl eval '%s'`",
+	return fmt.Sprintf("Never switch the overflow policy of the ladder's queues, even for a moment: that destroys their due messages. "+
+		"By default, RabbitMQ retries a message after three to six minutes. To retry at once, run this on %s (up to %d messages can come twice, and this finding stays for ten more seconds): `rabbitmqctl eval '%s'`",
 		strings.Join(slices.Compact(nodes), " and on "), snapshot.WorkerPrefetch*len(queues), code)
 }
 

@@ -2,6 +2,7 @@ package operating_test
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -101,6 +103,71 @@ func TestFaultInspectAStandstill(t *testing.T) {
 		return len(report.Findings) == 1 && report.Findings[0].Code == ops.ParkingNotEmpty
 	})
 	assert.Contains(t, fmt.Sprint(report.Unseen), "collects no statistics")
+}
+
+// A queue rejects messages that another one has confirmed, and is then deleted. The broker retries
+// every two seconds, many times during an inspection, but releases nothing without a spare queue.
+func TestFaultSpareQueueReleasesStuckMessages(t *testing.T) {
+	t.Parallel()
+	const sent, prefetch = 40, 32
+	// stick returns the remedy of the finding. send must reach the queues inbox and gone.
+	stick := func(s *site, code ops.Code, send func()) string {
+		s.Helper()
+		queueLike("gone", amqp.Table{"x-queue-type": "classic", "x-max-length": 0, "x-overflow": "reject-publish"})(s)
+		send()
+		s.waitForDepth(boundQueue, prefetch)
+		deleteQueue("gone")(s)
+		remedy := s.filtered(omitStatistics).finds(code, "").Remedy // without statistics, it takes only 12 seconds
+		require.Equal(s, prefetch, s.depth(boundQueue))
+		assert.Contains(s, remedy, "Never switch the overflow policy")
+		assert.Equal(s, version.Before(s.broker.Version(), 4, 0, 0), strings.Contains(remedy, "x-death"))
+		queueLike("SPARE", nil)(s)
+		return remedy
+	}
+	release := func(s *site, bind, unbind func() error) {
+		s.Helper()
+		require.NoError(s, bind())
+		s.waitForDepth(boundQueue, sent)
+		s.waitForDepth("SPARE", sent)
+		s.until("the finding is gone", func() bool { r := s.inspect(); return r.Waiting == 0 && len(r.Findings) == 0 })
+		require.NoError(s, unbind())
+		deleteQueue("SPARE")(s)
+		s.healthy()
+		assert.Equal(s, sent, s.depth(boundQueue), "no message comes twice")
+	}
+	newLevel := func(t *testing.T) *site {
+		t.Helper()
+		s := newSite(t, brokertest.Controlled(t), ladder.Config{Levels: 1})
+		brokertest.UseLevels(t, s.url)
+		return s
+	}
+
+	t.Run("level", func(t *testing.T) {
+		t.Parallel()
+		s, ctx := newLevel(t), fixture.Unhurried(t)
+		remedy := stick(s, ops.DeadLettersStuck, func() {
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(ctx, ch, "gone", boundDestination) })
+			s.delayRaw(sent, time.Second, boundDestination, nil)
+		})
+		assert.Regexp(t, " bind SPARE DESTINATION`.* unbind SPARE DESTINATION`.* delete SPARE", remedy)
+		release(s, func() error { return s.operator.Bind(ctx, "SPARE", boundDestination) },
+			func() error { return s.operator.Unbind(ctx, "SPARE", boundDestination) })
+	})
+	t.Run("exchange", func(t *testing.T) {
+		t.Parallel()
+		s := newLevel(t)
+		ch := fixture.ChannelOn(t, s.conn)
+		remedy := stick(s, ops.EntryStuck, func() {
+			s.feedExchange(t, "events", 0)
+			require.NoError(t, ch.QueueBind(boundQueue, "order", "events", false, nil))
+			require.NoError(t, ch.QueueBind("gone", "order", "events", false, nil))
+			s.feedExchange(t, "events", sent)
+		})
+		named := regexp.MustCompile(`bind it to exchange (\S+) .* unbind it.* delete SPARE`).FindStringSubmatch(remedy)
+		require.NotNil(t, named, remedy)
+		release(s, func() error { return ch.QueueBind("SPARE", "", named[1], false, nil) },
+			func() error { return ch.QueueUnbind("SPARE", "", named[1], nil) })
+	})
 }
 
 func TestInspectFindsNothingUnderLoad(t *testing.T) {
