@@ -78,18 +78,43 @@ func (d *diagnosis) checkSubscribers() {
 	for _, name := range queues {
 		if !d.checkedQueues[name] {
 			d.checkedQueues[name] = true
-			d.checkSubscriber(s.Queue[name])
+			d.checkRunning("queue "+name, s.Queue[name], " While it is down, it can block all delayed messages for its exchange.")
 		}
 	}
 }
 
-func (d *diagnosis) checkSubscriber(q management.Queue) {
-	object, effect := "queue "+q.Name, " While it is down, it can block all delayed messages for its exchange."
-	if b := d.snapshot.Broker; b.Nodes() > 1 && version.Before(b.Version, 4, 0, 0) && q.Type == "classic" && q.Durable && !q.Exclusive {
-		effect = " While it is down, RabbitMQ 3 can drop the delayed messages that its exchange should route to it."
-		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect, "Use a quorum queue, or RabbitMQ 4.")
+// exchangeNotes returns lines for Report.Notes about connected exchanges and their subscribers.
+// These are not findings, because deployments that accept the risks must pass [Operator.Verify].
+func exchangeNotes(s *snapshot.Snapshot) (notes []string) {
+	const see = " See docs/reference/exchanges.md#subscribers-that-come-and-go."
+	dropsWhileDown := s.Broker.Nodes() > 1 && version.Before(s.Broker.Version, 4, 0, 0)
+	for _, name := range s.Entries.Exchanges {
+		if e, exists := s.Exchange[name]; exists && (e.AutoDelete || !e.Durable) {
+			notes = append(notes, "Exchange "+name+" is auto-delete or not durable. When RabbitMQ deletes it, its delayed messages are parked until it is connected again. "+
+				"Make it permanent, or put a forwarding queue in front of it, which can lose messages."+see)
+		}
+		var temporary, classic []string
+		_, subscribers := s.Reachable(name) // this ends at a forwarding queue
+		for _, subscriber := range subscribers {
+			q := s.Queue[subscriber] // it has no type if it was deleted during the inspection
+			if q.Type != "" && s.IsTemporary(q) {
+				temporary = append(temporary, subscriber)
+			}
+			if dropsWhileDown && q.Type == "classic" && q.Durable && !q.Exclusive {
+				classic = append(classic, subscriber)
+			}
+		}
+		if len(temporary) > 0 {
+			notes = append(notes, fmt.Sprintf("Exchange %s routes to temporary queues: %s. A queue that is deleted just as a delayed message reaches it can leave that message stuck, "+
+				"and %d such messages block all delayed messages for the exchange. Put a forwarding queue in front of the temporary queues.%s",
+				name, broker.Abbreviate(temporary), snapshot.WorkerPrefetch, see))
+		}
+		if len(classic) > 0 {
+			notes = append(notes, "Exchange "+name+" routes to classic queues: "+broker.Abbreviate(classic)+
+				". While the node of such a queue is down, RabbitMQ 3 can drop the queue's delayed messages. Use quorum queues, or RabbitMQ 4.")
+		}
 	}
-	d.checkRunning(object, q, effect)
+	return notes
 }
 
 // checkRouting reports an exchange that may route a delayed message differently from a direct one.

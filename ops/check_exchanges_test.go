@@ -21,7 +21,7 @@ func diagnosisOfEvents(t *testing.T, kind, key string, orders management.Queue) 
 	s := snapshot.New()
 	orders.Name = "orders"
 	s.Entries.Exchanges, s.Queue["orders"] = []string{"events"}, orders
-	s.Exchange["events"] = management.Exchange{Name: "events", Type: kind, Arguments: map[string]any{"x-delayed-type": "topic"}}
+	s.Exchange["events"] = management.Exchange{Name: "events", Type: kind, Durable: true, Arguments: map[string]any{"x-delayed-type": "topic"}}
 	s.Bindings["events"] = []management.Binding{{Source: "events", Destination: "orders", DestinationType: "queue", Key: key}}
 	return &diagnosis{ladder: l, snapshot: s, checkedQueues: map[string]bool{}}
 }
@@ -88,10 +88,42 @@ func TestSubscriberExplainsAStuckEntry(t *testing.T) {
 
 func TestClassicSubscriberInAClusterOfRabbitMQ3(t *testing.T) {
 	t.Parallel()
-	for version, findings := range map[string]int{"3.10.8": 1, "4.0.5": 0} {
+	for version, notes := range map[string]int{"3.10.8": 1, "4.0.5": 0} {
 		d := diagnosisOfEvents(t, "topic", "#", management.Queue{Type: "classic", Durable: true})
 		d.snapshot.Broker.Version, d.snapshot.Broker.NodesUp = version, []string{"a", "b", "c"}
 		d.checkSubscribers()
-		assert.Len(t, d.findings, findings, version)
+		assert.Empty(t, d.findings, version)
+		assert.Len(t, exchangeNotes(d.snapshot), notes, version)
+	}
+}
+
+func TestNotesAboutTemporarySubscribersAndExchanges(t *testing.T) {
+	t.Parallel()
+	const subscriber, exchange = "Exchange events routes to temporary queues: orders.", "Exchange events is auto-delete or not durable."
+	permanent, queue := management.Exchange{Durable: true}, management.Queue{Type: "classic", Durable: true}
+	for name, c := range map[string]struct {
+		exchange management.Exchange
+		queue    management.Queue
+		note     string
+	}{
+		"permanent":            {permanent, queue, ""},
+		"deleted queue":        {permanent, management.Queue{}, ""},
+		"transient queue":      {permanent, management.Queue{Type: "classic"}, subscriber},
+		"exclusive queue":      {permanent, management.Queue{Type: "classic", Durable: true, Exclusive: true}, subscriber},
+		"auto-delete queue":    {permanent, management.Queue{Type: "classic", Durable: true, AutoDelete: true}, subscriber},
+		"expiring queue":       {permanent, management.Queue{Type: "quorum", Durable: true, Arguments: map[string]any{"x-expires": 1000.0}}, subscriber},
+		"transient exchange":   {management.Exchange{}, queue, exchange},
+		"auto-delete exchange": {management.Exchange{Durable: true, AutoDelete: true}, queue, exchange},
+	} {
+		s := diagnosisOfEvents(t, "topic", "#", c.queue).snapshot
+		c.exchange.Name = "events"
+		s.Exchange["events"] = c.exchange
+		if notes := exchangeNotes(s); c.note == "" {
+			assert.Empty(t, notes, name)
+		} else if assert.Len(t, notes, 1, name) {
+			assert.Contains(t, notes[0], c.note, name)
+		}
+		delete(s.Exchange, "events")
+		assert.Empty(t, exchangeNotes(s), "a missing exchange has a finding instead")
 	}
 }

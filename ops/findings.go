@@ -131,8 +131,8 @@ const (
 	// BrokerRestarted is a broker that restarted while messages waited. Some of them can be late.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node
-	// is. A queue behind an entry queue is not reported; see [Operator.Isolate]. On RabbitMQ 3, the
-	// classic queues behind Report.Exchanges are reported too.
+	// is. A queue behind an entry queue is not reported; see [Operator.Isolate]. On RabbitMQ 3,
+	// Report.Notes names the classic queues behind Report.Exchanges.
 	ClassicInCluster Code = "classic-in-cluster"
 	// ClassicWithQuorum is a classic ladder with a quorum queue as a destination.
 	ClassicWithQuorum Code = "classic-with-quorum"

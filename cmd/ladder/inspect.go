@@ -98,7 +98,11 @@ func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	if r.Timers != nil && len(timers)+len(r.Timers.unseen()) == 0 {
 		fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")
 	}
-	for _, note := range r.Notes {
+	printNotes(out, r.Notes)
+}
+
+func printNotes(out io.Writer, notes []string) {
+	for _, note := range notes {
 		printParagraph(out, cell{text: "NOTE"}, note)
 	}
 }

@@ -49,7 +49,7 @@ type commandLine struct {
 	UI      uiCommand       `cmd:"" group:"Everyday" name:"ui" help:"Serve a web page that shows, retries and deletes messages."`
 
 	Declare declareCommand `cmd:"" group:"Setup and test" help:"Declare the ladder. Adds only missing objects."`
-	Verify  verifyCommand  `cmd:"" group:"Setup and test" help:"Check the ladder during a deployment. Prints only problems."`
+	Verify  verifyCommand  `cmd:"" group:"Setup and test" help:"Check the ladder during a deployment. Prints problems and notes."`
 	Canary  canaryCommand  `cmd:"" group:"Setup and test" summary:"Test the ladder with messages, in about half a minute." help:"Test the levels, entry queues, holding queues and parking with messages, in about half a minute."`
 	Publish publishCommand `cmd:"" group:"Setup and test" help:"Publish a message with a delay."`
 	Explain explainCommand `cmd:"" group:"Setup and test" help:"Show which levels a delay goes through. Needs no broker."`

@@ -14,8 +14,8 @@ type verifyCommand struct {
 }
 
 func (verifyCommand) Help() string {
-	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints the checks that it skipped, for
-example because it has no management API. Skipped checks do not change the exit code.
+	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints notes about risks, and the checks
+that it skipped, for example because it has no management API. Notes and skipped checks do not change the exit code.
 
 Examples:
   ladder verify --destinations billing
@@ -38,11 +38,14 @@ func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	}
 	bad := report.Has(atLeast)
 	if flags.wantsJSON() {
-		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen}); err != nil {
+		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen, "notes": report.Notes}); err != nil {
 			return err
 		}
-	} else if bad || len(report.Unseen) > 0 {
-		printProblems(stdio.out, report.Findings, report.Unseen)
+	} else {
+		if bad || len(report.Unseen) > 0 {
+			printProblems(stdio.out, report.Findings, report.Unseen)
+		}
+		printNotes(stdio.out, report.Notes)
 	}
 	if bad {
 		return errors.Join(errFindings, errReported)

@@ -14,7 +14,7 @@ func (c *Client) Queues(ctx context.Context, vhost, pattern string) ([]Queue, er
 	return listMatching[Queue](ctx, c, "/api/queues/"+url.PathEscape(vhost), pattern, "columns="+queueColumns)
 }
 
-const queueColumns = "name,type,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
+const queueColumns = "name,type,durable,auto_delete,exclusive,arguments,effective_policy_definition,policy,operator_policy,leader,members,online,state,node,consumers," +
 	"messages,messages_ready,messages_unacknowledged,messages_delayed,last_delayed_at,messages_dlx,message_bytes_ready,message_bytes_dlx"
 
 // QuorumQueues returns the quorum queues whose names match a regular expression, keyed by name. The
