@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -87,7 +86,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	object := "queue " + name
 	if _, exposed := slices.BinarySearch(d.unisolatedQueues, name); !exposed {
 		effect := " While it is down, its messages wait in its entry queue."
-		if d.snapshot.BoundTarget(entry.Of(d.ladder.String(), name)) == "" {
+		if d.behindSharedEntry[name] {
 			effect = " While it is down, messages that fall due for it are lost."
 		}
 		d.checkRunning(object, q, effect)

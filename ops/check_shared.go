@@ -81,10 +81,12 @@ func shortLivedNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
 			shared[ladder.Binding{Destination: b.Destination, Key: b.Key}] = true
 		}
 	}
-	var direct, doubled []string
+	var direct, doubled, full []string
 	for _, b := range bindings {
 		q, exists := s.Queue[b.Destination]
 		switch {
+		case snapshot.IsShared(l.String(), b.Binding) && s.RefusalReason(q) == snapshot.QueueFull:
+			full = append(full, q.Name)
 		case !exists || b.Isolated || b.DestinationType != "queue" || snapshot.IsShared(l.String(), b.Binding) || snapshot.IsRetryKey(l, b.Key):
 		case shared[ladder.Binding{Destination: q.Name, Key: b.Key}]:
 			doubled = append(doubled, q.Name)
@@ -101,8 +103,12 @@ func shortLivedNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
 			broker.Abbreviate(sortedSet(direct)), advice))
 	}
 	if len(doubled) > 0 {
-		notes = append(notes, fmt.Sprintf("Messages come twice, directly and through %s, to %s. An earlier version of ladder or a call of Ladder.Bind makes the direct binding. "+
-			"Upgrade that program, or run `ladder unbind` and then restart it.", entry.SharedQueue(l.String()), broker.Abbreviate(sortedSet(doubled))))
+		notes = append(notes, fmt.Sprintf("Messages come twice, directly and through %s, to %s. "+
+			"The direct binding comes from an earlier version of ladder, a call of Ladder.Bind, or a consumer without permission for that queue. "+
+			"Correct that program, or run `ladder unbind` and then restart it.", entry.SharedQueue(l.String()), broker.Abbreviate(sortedSet(doubled))))
+	}
+	if len(full) > 0 {
+		notes = append(notes, "Short-lived queues are full, and lose the messages that fall due: "+broker.Abbreviate(sortedSet(full))+". With `ladder isolate`, such messages wait.")
 	}
 	if _, harmless := splitDeadEnds(l, s); len(harmless) > 0 {
 		notes = append(notes, "Short-lived queues that are gone have left routes for "+broker.Abbreviate(harmless)+". `ladder clean` deletes these routes.")

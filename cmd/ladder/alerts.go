@@ -263,11 +263,11 @@ func (r *alertRules) holdingMissingRule() alertRule {
 
 // atMostOnceRule fires if the levels seem to have lost at-least-once dead-lettering. RabbitMQ counts
 // dead letters only for the whole broker, and some queues dead-letter at most once on purpose: the
-// shared entry queue, a canary's entry queue, and those in front of users' exchanges. Their
-// messages have passed an at-least-once queue before, so the rule compares the two counters.
+// shared entry queue, a canary's entry queue, and the manual's forwarding queues. A delayed message
+// has passed an at-least-once queue before, so the rule compares the two counters.
 //
-// Only the shared entry queue also gets messages without a delay. While it exists, the rule
-// therefore needs more evidence: a level got shorter, but nothing expired at least once.
+// Shared entry queues and forwarding queues also get messages without a delay. While one exists,
+// the rule therefore needs more evidence: a level got shorter, but nothing expired at least once.
 func (r *alertRules) atMostOnceRule() alertRule {
 	expired := func(strategy string) string {
 		return fmt.Sprintf("(sum(increase(%s[10m])) or vector(0))", r.brokerMetric("rabbitmq_global_messages_dead_lettered_expired_total",
@@ -276,7 +276,7 @@ func (r *alertRules) atMostOnceRule() alertRule {
 	atLeastOnce := expired("at_least_once")
 	levelsFell := fmt.Sprintf("resets(%s[%s]) > 0", r.totalMessages(r.levelsPattern(0)), promDuration(lookbackWindow))
 	expr := fmt.Sprintf("%s > 2 * %s\nunless on () (%s\n  unless on () (%s and on () %s == 0))",
-		expired("at_most_once"), atLeastOnce, lastInWindow(r.totalMessages(".+"+regexp.QuoteMeta(entry.SharedInfix))), levelsFell, atLeastOnce)
+		expired("at_most_once"), atLeastOnce, lastInWindow(r.totalMessages(".+"+anyOf(entry.SharedInfix, ".forward"))), levelsFell, atLeastOnce)
 	return r.newRule("LadderAtMostOnce", "warning", "5m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }

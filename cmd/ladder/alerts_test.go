@@ -391,13 +391,14 @@ func TestFaultAlertsFireAndStaySilent(t *testing.T) {
 			s.queue("b", "level-01", "100+20x1000", "95+20x1000")
 		}), scenario{}},
 
-		"a policy took at-least-once":                    {unreliable, scenario{alerts: atMostOnce}},
-		"a policy took at-least-once, each minute":       {both(unreliable, counts(lossy, "0+4x1000")), scenario{interval: "1m", alerts: atMostOnce}},
-		"a policy took at-least-once from most queues":   {both(counts(lossy, "0+1x1000"), counts(letters("expired", "quorum", reliably), "0x40 1x1000")), scenario{alerts: atMostOnce}},
-		"a policy took at-least-once, with shared entry": {both(unreliable, sharedEntry, busy), scenario{alerts: atMostOnce}},
-		"each message passes one at-most-once queue":     {counts(lossy, "0+20x1000"), scenario{}},
-		"the shared entry gets messages without a delay": {both(unreliable, sharedEntry), scenario{}},
-		"the shared entry gets few messages from levels": {both(counts(lossy, "0+900x1000"), sharedEntry, busy), scenario{}},
+		"a policy took at-least-once":                      {unreliable, scenario{alerts: atMostOnce}},
+		"a policy took at-least-once, each minute":         {both(unreliable, counts(lossy, "0+4x1000")), scenario{interval: "1m", alerts: atMostOnce}},
+		"a policy took at-least-once from most queues":     {both(counts(lossy, "0+1x1000"), counts(letters("expired", "quorum", reliably), "0x40 1x1000")), scenario{alerts: atMostOnce}},
+		"a policy took at-least-once, with shared entry":   {both(unreliable, sharedEntry, busy), scenario{alerts: atMostOnce}},
+		"each message passes one at-most-once queue":       {counts(lossy, "0+20x1000"), scenario{}},
+		"the shared entry gets messages without a delay":   {both(unreliable, sharedEntry), scenario{}},
+		"a forwarding queue gets messages without a delay": {both(unreliable, func(s scraped) { s.queue("a", "events.forward", "0x1000", "0x1000") }), scenario{}},
+		"the shared entry gets few messages from levels":   {both(counts(lossy, "0+900x1000"), sharedEntry, busy), scenario{}},
 
 		"no program is scraped": {func(s scraped) {
 			maps.DeleteFunc(s, func(series, _ string) bool { return strings.Contains(series, `job="shop"`) })

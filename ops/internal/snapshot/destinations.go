@@ -93,14 +93,15 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 
 // UnisolatedQueues returns the sorted names of the queues that get messages without an entry queue
 // in between. If a queue has an entry queue, a direct binding for retries does not count, because
-// that binding only serves earlier versions of this library.
+// that binding only serves earlier versions of this library. A queue behind the shared entry queue
+// gets its own entry queue at its first retry.
 func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
-	exchanges := map[string]bool{}
+	exchanges, shared := map[string]bool{}, s.BehindSharedEntry(l)
 	for _, w := range s.DeliveryBindings(l) {
 		switch {
 		case w.DestinationType != "queue":
 			exchanges[w.Destination] = true
-		case IsShared(l.String(), w.Binding):
+		case IsShared(l.String(), w.Binding) || shared[w.Destination] && IsRetryKey(l, w.Key):
 		case !w.Isolated && (!IsRetryKey(l, w.Key) || s.BoundTarget(entry.Of(l.String(), w.Destination)) == ""):
 			queues = append(queues, w.Destination)
 		}

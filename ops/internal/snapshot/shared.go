@@ -69,10 +69,20 @@ func followDelivery(ctx context.Context, client *broker.Client, s *Snapshot) err
 	return err
 }
 
+// BehindSharedEntry returns the set of queues that are bound through the shared entry queue.
+func (s *Snapshot) BehindSharedEntry(l *ladder.Ladder) map[string]bool {
+	queues := map[string]bool{}
+	for _, b := range s.Bindings[l.DeliveryExchange()] {
+		if IsShared(l.String(), b) {
+			queues[b.Destination] = true
+		}
+	}
+	return queues
+}
+
 // UsesSharedEntry reports whether messages are routed to the shared entry queue.
 func (s *Snapshot) UsesSharedEntry(l *ladder.Ladder) bool {
-	return len(s.Leftovers.DeadEnds) > 0 ||
-		slices.ContainsFunc(s.Bindings[l.DeliveryExchange()], func(b management.Binding) bool { return IsShared(l.String(), b) })
+	return len(s.Leftovers.DeadEnds)+len(s.BehindSharedEntry(l)) > 0
 }
 
 // readSharedEntry reads the shared entry queue and its exchanges, if the ladder uses them.

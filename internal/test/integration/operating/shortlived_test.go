@@ -122,19 +122,38 @@ func TestIsolatingAShortLivedQueueEndsItsSharedRoute(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	l, ctx := s.ladder, fixture.Unhurried(t)
 	s.ruleQueues("pod", false, map[string]any{"max-length": 1000, "overflow": "reject-publish"})
-	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "pod", Destinations: []string{"news"}, QueueArguments: shortLived()}
-	ignore := func(context.Context, *ladder.Delivery) error { return nil }
-	require.NoError(t, fixture.Start(t, l, config, ignore)())
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "pod", Destinations: []string{"news"}, QueueArguments: shortLived()})
+	require.NoError(t, err)
+	fixture.Internals.BinderOf(c).SetRenewInterval(50 * time.Millisecond)
+	var got fixture.Arrivals
+	fixture.StartConsumer(t, c, func(_ context.Context, d *ladder.Delivery) error {
+		got.Add(d, "pod")
+		return nil
+	})
+	s.durableQueue("other", shortLived())
+	require.NoError(t, s.operator.Bind(ctx, "other", "news"))
 
-	_, err := s.operator.Isolate(ctx, ops.IsolateConfig{Queues: []string{"pod"}, Force: true})
+	_, err = s.operator.Isolate(ctx, ops.IsolateConfig{Queues: []string{"pod"}, Force: true})
 	require.NoError(t, err)
-	require.NoError(t, fixture.Start(t, l, config, ignore)())
-	assert.Equal(t, []string{"pod"}, s.targetsOf("news"))
-	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 1, "news")
-	fixture.WaitForCount(t, s.url, "pod", 1)
-	d, _, err := fixture.ChannelOn(t, s.conn).Get("pod", true)
-	require.NoError(t, err)
-	assert.Equal(t, l.EntryQueue("pod"), d.Exchange)
+	s.until("the queue has one route", func() bool { return slices.Equal(s.targetsOf("news"), []string{"other", "pod"}) })
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 20, "news")
+	fixture.WaitForCount(t, s.url, "other", 20)
+	assert.Zero(t, fixture.AllArrived(t, 20, &got))
+	for _, a := range got.List() {
+		require.Equal(t, l.EntryQueue("pod"), a.Exchange)
+	}
+}
+
+func TestFullShortLivedQueueIsNotedAndDelaysNoOthers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, ctx := s.ladder, fixture.Unhurried(t)
+	s.ruleQueues("pod", false, map[string]any{"max-length": 1, "overflow": "reject-publish"})
+	require.NoError(t, s.newOperator(withoutAPI).Declare(ctx, ops.ConsumerObjects{Queue: "pod", Arguments: shortLived(), Destinations: []string{"news"}}))
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "news", boundDestination)
+	fixture.WaitForCount(t, s.url, boundQueue, 50)
+	s.until("it notes the full queue", func() bool { return strings.Contains(s.notes(), "are full, and lose the messages that fall due: pod.") })
+	s.healthy()
 }
 
 // strandRoute leaves a route without its queue, as a crash of a broker with Mnesia can.
@@ -181,7 +200,7 @@ func TestFaultShortLivedQueuesAndAKilledBroker(t *testing.T) {
 	t.Parallel()
 	const n = 100
 	broker := brokertest.Private(t)
-	s := newSiteIn(t, broker, broker.AMQPURL(), ladder.Config{Levels: 1, Unit: 100 * time.Millisecond})
+	s := newSiteIn(t, broker, broker.AMQPURL(), ladder.Config{Levels: 1, Unit: 10 * time.Second})
 	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	s.durableQueue("pod", shortLived())
 	require.NoError(t, s.operator.Bind(ctx, "pod", "durable"))
@@ -192,10 +211,12 @@ func TestFaultShortLivedQueuesAndAKilledBroker(t *testing.T) {
 	}
 	require.NoError(t, broker.SaveQueues(ctx))
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
+	sendMany(t, p, l, n, "durable", "anonymous")
+	due := time.Now().Add(l.Config().Unit)
 	require.NoError(t, broker.Kill(ctx))
+	time.Sleep(time.Until(due))
 	require.NoError(t, broker.Start(ctx))
 
-	sendMany(t, p, l, n, "durable", "anonymous")
 	fixture.WaitForCount(t, s.url, "pod", n)
 	fixture.WaitForCount(t, s.url, l.ParkingQueue(), n)
 
@@ -207,6 +228,6 @@ func TestFaultShortLivedQueuesAndAKilledBroker(t *testing.T) {
 		_, err := s.operator.Clean(testwait.Context(t))
 		require.NoError(t, err)
 	}
-	sendMany(t, p, l, n, "named")
-	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 2*n)
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "named", 0, amqp.Publishing{}))
+	fixture.WaitForCount(t, s.url, l.ParkingQueue(), n+1)
 }
