@@ -19,6 +19,8 @@ type account struct {
 	mu         sync.Mutex
 	began      time.Time
 	records    map[string]*record // by MessageId
+	watched    []*record          // the messages for the bystander, which are not in the scenario
+	brokerBack time.Time          // when the broker's last restart ended
 	faults     []span
 	pauses     []span
 	heldKeys   map[heldKey]bool
@@ -37,6 +39,10 @@ type record struct {
 	replays        []time.Time
 	ends           []string // for each copy: endHandled, endDropped, or the queue where it was found
 	atNeighbour    int      // how often the neighbour's handler got it
+
+	// These fields are only for the bystander's messages.
+	watched           bool
+	accepted, arrived time.Time // when the publish returned, and when the first copy arrived
 }
 
 const (
@@ -136,7 +142,7 @@ func (a *account) faultsSince(t time.Time) int {
 func (m *record) missing() bool { return m.confirmed && len(m.ends) == 0 }
 
 func (a *account) missingAtNeighbour(m *record) bool {
-	return a.has[neighbour] && m.confirmed && !m.viaExchange && m.atNeighbour == 0
+	return a.has[neighbour] && m.confirmed && !m.viaExchange && !m.watched && m.atNeighbour == 0
 }
 
 func (a *account) allCalls() []*call {

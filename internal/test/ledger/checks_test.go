@@ -1,11 +1,13 @@
 package ledger
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 const (
@@ -16,6 +18,9 @@ const (
 	// copiesPerFault is the most duplicates that one fault can explain: the publisher, a level, the
 	// entry queue and the consumer can each repeat a message.
 	copiesPerFault = 4
+	// maxLateness is how late the bystander's messages may be. A blocked level exceeds any limit, so
+	// this one can allow for a loaded machine.
+	maxLateness = testwait.Limit
 )
 
 // check adds the violations that show only in the complete account.
@@ -27,6 +32,12 @@ func (a *account) check() {
 		for i, c := range m.calls {
 			a.checkStart(m, c)
 			a.checkAttempt(m, m.calls[:i], c)
+		}
+	}
+	for _, m := range a.watched {
+		a.checkCopies(m)
+		if by := a.lateness(m); by > maxLateness {
+			a.violate(late, m.id, "the bystander waited %v for it", by)
 		}
 	}
 	calls := a.allCalls()
@@ -74,6 +85,15 @@ func (a *account) checkDue(m *record, arrived time.Time) {
 	if ahead := m.due.Sub(arrived); ahead > precision {
 		a.violate(early, m.id, "it arrived %v before it was due", ahead)
 	}
+}
+
+// lateness returns how long the bystander has waited for a message, or is still waiting. The time
+// until the publish was confirmed and the broker was back does not count.
+func (a *account) lateness(m *record) time.Duration {
+	if !m.confirmed {
+		return 0
+	}
+	return cmp.Or(m.arrived, time.Now()).Sub(slices.MaxFunc([]time.Time{m.due, m.accepted, a.brokerBack}, time.Time.Compare))
 }
 
 func (a *account) checkStart(m *record, c *call) {

@@ -3,6 +3,10 @@
 // faults, and then accounts for each message. A seed fixes the scenario but not the timing, so a
 // failure can need several runs to appear again.
 //
+// In some scenarios, other services use the same ladder. Their short-lived queues come and go, or
+// they purge, delete or fill a queue. A bystander must get its messages on time nevertheless. At the
+// end of each scenario, the levels must be empty.
+//
 // Without flags, TestFaultLedger runs a few fixed seeds. The flags are:
 //
 //	-seed N       the first seed; defaults to 1 with -seeds

@@ -2,11 +2,15 @@ package ledger
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -17,9 +21,8 @@ func (r *run) unfinished() int {
 }
 
 // mayBeHeldByBroker reports whether a level may be keeping an expired message from its next queue.
-// RabbitMQ 3.10.8 can do so after a restart, and has done so while an operator was reading the level.
 func (r *run) mayBeHeldByBroker() bool {
-	return r.unfinished() > 0 && (r.restart() != noRestart || r.has[migrate] || r.has[realign])
+	return r.unfinished() > 0 && r.provokesHolding()
 }
 
 func (r *run) count(matches func(*account, *record) bool) (n int) {
@@ -33,12 +36,16 @@ func (r *run) count(matches func(*account, *record) bool) (n int) {
 	return n
 }
 
-// drain lets the replicas work until they have finished all messages, or none for maxWait.
+// drain lets the replicas work until they have finished all messages, or none for maxWait. It
+// gives up sooner if the run has failed already, because the bystander has waited too long.
 func (r *run) drain() {
-	for left := r.unfinished(); left > 0; left = r.unfinished() {
+	overdue := func() bool {
+		return !r.provokesHolding() && r.count(func(a *account, m *record) bool { return m.watched && a.lateness(m) > maxLateness }) > 0
+	}
+	for left := r.unfinished(); left > 0 && !overdue(); left = r.unfinished() {
 		progressed := testwait.Poll(maxWait, func() bool {
 			r.collect(failedQueue, deadQueue)
-			return r.unfinished() < left
+			return r.unfinished() < left || overdue()
 		})
 		if !progressed {
 			return
@@ -61,15 +68,47 @@ func (r *run) finish(ctx context.Context) {
 	}
 	all = append(all, final...)
 	missing := func(_ *account, m *record) bool { return m.missing() }
+	var levelsErr error
 	testwait.Poll(testwait.Limit, func() bool { // the checks report the messages that don't appear
 		r.collect(final...)
-		return r.count(missing) == 0 && !slices.ContainsFunc(all, r.hasMessages)
+		levelsErr = r.checkLevels(ctx)
+		return levelsErr == nil && r.count(missing) == 0 && !slices.ContainsFunc(all, r.hasMessages)
 	})
+	if levelsErr != nil {
+		r.violate(levelNotEmpty, "%v", levelsErr)
+	}
 	if r.has[journal] {
 		if err := r.retry(ctx, "reading the journal", r.checkJournal); err != nil {
 			r.violate(stepFailed, "%v", err)
 		}
 	}
+}
+
+// checkLevels returns an error if a level has messages. It asks the management API, because AMQP
+// does not count the messages that a dead-letter worker holds.
+func (r *run) checkLevels(ctx context.Context) error {
+	if r.provokesHolding() && strings.HasPrefix(r.broker.Version(), "3.10.") {
+		return nil // the broker may hold a duplicate
+	}
+	client, err := management.New(management.Config{URL: r.broker.ManagementURL()})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	var errs []error
+	for _, l := range r.ladders {
+		for k := range levels {
+			switch q, err := client.Queue(ctx, r.vhost, l.Level(k)); {
+			case err != nil:
+				return err
+			case q.Messages == nil:
+				errs = append(errs, fmt.Errorf("%s has no statistics", q.Name))
+			case *q.Messages > 0:
+				errs = append(errs, fmt.Errorf("%s has %d messages", q.Name, *q.Messages))
+			}
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (r *run) hasMessages(queue string) (has bool) {
@@ -106,6 +145,10 @@ func (r *run) receive(queue string, deliveries <-chan amqp.Delivery) {
 		r.account.update(func(a *account) {
 			m := a.record(d.MessageId)
 			a.note(m.id, "is found in %s: attempt %d, failure %v, deaths %v", queue, d.Attempt, d.Failure, d.Deaths)
+			if m.watched { // the copy for a deleted queue is parked
+				a.checkDue(m, time.Now())
+				return
+			}
 			a.checkFound(m, queue, d)
 			m.ends = append(m.ends, queue)
 		})

@@ -25,6 +25,10 @@ var actions = map[feature]func(*run, context.Context, event) error{
 	dropFailed:     (*run).dropFailed,
 	realign:        (*run).realign,
 	migrate:        (*run).migrate,
+	visit:          (*run).visit,
+	purge:          (*run).purge,
+	deleteIsolated: (*run).deleteIsolated,
+	fillIsolated:   (*run).fillIsolated,
 }
 
 // deploy gives do the only access to the replicas, of which there is at least one.

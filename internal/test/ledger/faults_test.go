@@ -67,9 +67,16 @@ func (b *sharedBroker) restart(ctx context.Context, how feature, runs []*run, pr
 	}
 	for i, r := range runs {
 		ends[i]()
-		r.note("%s ends", how)
+		r.noteBrokerBack()
 	}
 	return err
+}
+
+func (r *run) noteBrokerBack() {
+	r.account.update(func(a *account) {
+		a.brokerBack = time.Now()
+		a.note("", "the broker is back")
+	})
 }
 
 // killReplica replaces the oldest replica, which loses its network before it can shut down.

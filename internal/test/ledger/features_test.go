@@ -80,6 +80,16 @@ const (
 	migrate        feature = "migrate"
 )
 
+// Events of other services on the same ladder. Each of them brings the bystander into the scenario.
+const (
+	visit          feature = "visit" // consumers with short-lived queues come and go
+	purge          feature = "purge"
+	deleteIsolated feature = "delete"
+	fillIsolated   feature = "fill"
+)
+
+var serviceEvents = []feature{visit, purge, deleteIsolated, fillIsolated}
+
 // Restarts of the broker. A scenario has at most one.
 const (
 	noRestart  feature = "steadybroker"
@@ -101,6 +111,8 @@ var percentages = map[feature]int{
 
 	restartReplica: 40, addReplica: 30, killReplica: 15, cutNetwork: 15, stallNetwork: 15, outage: 45, throttle: 30,
 	pause: 30, timedPause: 15, isolate: 20, replayFailed: 30, dropFailed: 15, realign: 15, migrate: 12,
+
+	visit: 25, purge: 15, deleteIsolated: 15, fillIsolated: 15,
 
 	stopBroker: 18, killBroker: 15,
 }

@@ -110,7 +110,12 @@ func runTogether(t *testing.T, broker *sharedBroker, restart feature, scenarios 
 
 	concurrently(runs, (*run).drain)
 	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && fixture.Release(t, broker.Broker) {
-		concurrently(runs, (*run).drain)
+		concurrently(runs, func(r *run) {
+			if r.provokesHolding() {
+				r.noteBrokerBack()
+			}
+			r.drain()
+		})
 	}
 	concurrently(runs, func(r *run) { r.finish(ctx) })
 	closeAll()
@@ -164,6 +169,10 @@ func TestFixedSeeds(t *testing.T) {
 		assert.False(t, s.has[classicQueue] && s.has[singleActive], "seed %d can crash a queue before RabbitMQ 3.10.13", seed)
 	}
 	assert.Positive(t, withoutFaults, "only a seed without faults shows that messages arrive exactly once")
+	assert.True(t, slices.ContainsFunc(fixedSeeds, func(seed uint64) bool {
+		s := newScenario(seed, nil, nil)
+		return s.has[visit] && !s.provokesHolding()
+	}), "only a seed without a restart shows a level that visitors have blocked")
 	// A migration takes minutes if the broker holds a message: see mayBeHeldByBroker.
 	tooSlow := []feature{migrate, longRun, flood, slowRateLimit, flapping, poison, rejectPublish, fullFailedQueue, stopBroker}
 	for f := range percentages {

@@ -17,6 +17,8 @@ const (
 	multiplied      problem = "multiplied"
 	changed         problem = "changed"
 	stuck           problem = "stuck"
+	late            problem = "late"
+	levelNotEmpty   problem = "level not empty"
 	tooOld          problem = "too old"
 	wrongAttempt    problem = "wrong attempt"
 	wronglyFailed   problem = "wrongly failed"

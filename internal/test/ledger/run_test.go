@@ -37,6 +37,8 @@ type run struct {
 	plain              *amqp.Connection             // see channel
 	collectors         map[string]*amqp.Channel     // by queue
 	collecting         sync.WaitGroup
+	bystander          bystander
+	services           atomic.Int32 // how many have started
 
 	// Events of one sort don't overlap. Take these locks in the order of their declaration.
 	pausing, isolating sync.Mutex
@@ -70,6 +72,11 @@ func (r *run) setUp(ctx context.Context) error {
 	}
 	if err := r.replacePublisher(ctx); err != nil {
 		return err
+	}
+	if r.hasBystander() {
+		if err := r.startBystander(ctx); err != nil {
+			return err
+		}
 	}
 	return r.declare(ctx, "binding the queues", func(context.Context) error {
 		return r.withChannel(func(ch *amqp.Channel) error {
@@ -151,6 +158,9 @@ func (r *run) play(ctx context.Context, prepared <-chan struct{}) {
 	r.account.update(func(a *account) { a.began = began })
 	var all sync.WaitGroup
 	all.Go(func() { r.publishAll(ctx, began, prepared) })
+	if r.hasBystander() {
+		all.Go(func() { r.probeLevels(ctx) })
+	}
 	for _, e := range r.events {
 		all.Go(func() {
 			time.Sleep(time.Until(began.Add(e.at)))
@@ -245,13 +255,17 @@ func (r *run) publishToExchange(ctx context.Context, p amqp.Publishing) error {
 // broker. Only one goroutine may call it at a time.
 func (r *run) channel() (*amqp.Channel, error) {
 	if r.plain == nil || r.plain.IsClosed() {
-		conn, err := amqp.DialConfig(r.url, amqp.Config{Heartbeat: testwait.Limit})
+		conn, err := r.dial()
 		if err != nil {
 			return nil, err
 		}
 		r.plain = conn
 	}
 	return r.plain.Channel()
+}
+
+func (r *run) dial() (*amqp.Connection, error) {
+	return amqp.DialConfig(r.url, amqp.Config{Heartbeat: testwait.Limit})
 }
 
 func (r *run) withChannel(do func(*amqp.Channel) error) error {
@@ -304,6 +318,7 @@ func (r *run) violate(p problem, format string, args ...any) {
 
 func (r *run) close(ctx context.Context) {
 	r.stopAll()
+	r.stopBystander(ctx)
 	r.closePublisher(ctx)
 	if o := r.operator.Load(); o != nil {
 		o.Close()

@@ -114,6 +114,20 @@ func (s *scenario) drawFeatures(with, without featureSet) {
 	if s.has[expiringQueue] {
 		s.has.remove(pause, timedPause) // Pause refuses a queue that would expire meanwhile
 	}
+	if s.has[migrate] || s.has[rejectPublish] {
+		// The other services don't migrate, and a full work queue may delay the bystander.
+		s.has.remove(serviceEvents...)
+	}
+}
+
+func (s *scenario) hasBystander() bool {
+	return slices.ContainsFunc(serviceEvents, func(f feature) bool { return s.has[f] })
+}
+
+// provokesHolding reports whether a level can keep an expired message from its next queue. RabbitMQ
+// 3.10.8 can do so after a restart, and has done so while an operator was reading the level.
+func (s *scenario) provokesHolding() bool {
+	return s.restart() != noRestart || s.has[migrate] || s.has[realign]
 }
 
 // restart returns how the broker is restarted.
@@ -175,7 +189,8 @@ func (s *scenario) queueSettings() (arguments, policy amqp.Table) {
 	add(s.has[classicQueue], arguments, amqp.Table{"x-queue-type": "classic"})
 	add(s.has[classicQueue] && s.has[priorities], arguments, amqp.Table{"x-max-priority": int64(9)})
 	add(s.has[singleActive], arguments, amqp.Table{"x-single-active-consumer": true})
-	add(s.has[expiringQueue], arguments, amqp.Table{"x-expires": time.Hour.Milliseconds()})
+	// A classic queue that expires within an hour is short-lived, and may lose messages.
+	add(s.has[expiringQueue], arguments, amqp.Table{"x-expires": 2 * time.Hour.Milliseconds()})
 	add(s.has[deliveryLimit], limits, amqp.Table{"delivery-limit": int64(maxReturns)})
 	add(s.has[dropHead], limits, amqp.Table{"max-length": int64(8)})
 	add(s.has[rejectPublish], limits, amqp.Table{"max-length": int64(8), "overflow": "reject-publish"})
@@ -242,8 +257,10 @@ func (s *scenario) drawEvents() {
 			continue
 		}
 		count := 1 + s.random(kind).IntN(3)
-		if kind == migrate || kind == pause || kind == timedPause {
+		if slices.Contains([]feature{migrate, pause, timedPause, purge, deleteIsolated, fillIsolated}, kind) {
 			count = 1
+		} else if kind == visit {
+			count = 3 // a deletion must win a race to do harm
 		}
 		for i := range count {
 			r := s.random(kind, i)

@@ -55,6 +55,13 @@ func TestChecks(t *testing.T) {
 			}
 		}
 	}
+	// watch adds a message for the bystander, which was due at the beginning.
+	watch := func(after time.Duration, ends ...string) change {
+		return func(a *account, _ *record) {
+			a.watched = []*record{{watched: true, confirmed: true, due: a.began, arrived: a.began.Add(after), ends: ends}}
+		}
+	}
+	brokerBack := func(a *account, _ *record) { a.brokerBack = a.began.Add(maxLateness) }
 
 	for name, c := range map[string]struct {
 		changes []change
@@ -79,6 +86,10 @@ func TestChecks(t *testing.T) {
 		"attempt not counted":            {[]change{sameAttempt}, wrongAttempt},
 		"failed with attempts left":      {[]change{failed}, wronglyFailed},
 		"left in the queue, not handled": {[]change{copies(0), leftInQueue, copies(1)}, stuck},
+		"bystander on time":              {[]change{watch(maxLateness, endHandled)}, ""},
+		"bystander late":                 {[]change{watch(2*maxLateness, endHandled)}, late},
+		"bystander late by a restart":    {[]change{watch(2*maxLateness, endHandled), brokerBack}, ""},
+		"lost for the bystander":         {[]change{watch(0)}, lost},
 		"a key's hold":                   {[]change{unavailable, holds("", true, false)}, ""},
 		"a hold of another key":          {[]change{unavailable, holds("a", true, false)}, wrongHold},
 		"a hold that begins twice":       {[]change{unavailable, holds("", true, true, false)}, wrongHold},
